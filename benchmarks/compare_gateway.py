@@ -18,7 +18,7 @@ from benchmarks.compare_etcd import alone, build_etcdload, fastest, missing
 from benchmarks.coord_cluster import CoordCluster
 from benchmarks.etcd_cluster import EtcdCluster
 from benchmarks.workloads import EtcdSetting, Result, Workload, run_etcd
-from coord.cli.gateway_process import kept_running
+from coord.cli.nodes.gateway_process import kept_running
 from tests.coord.gateway.servers import wait_until_served
 
 KEYS_PER_RUN = 1_000_000

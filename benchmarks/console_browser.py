@@ -17,8 +17,8 @@ from benchmarks.console_pages import fill, served
 from coord import aio
 from coord.testing.local_cluster import started_cluster
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.jobs.keys import Places
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from tests.workers.console.chromium import Page, chromium
@@ -46,7 +46,7 @@ def content_ms(page: Page, address: str) -> float:
 
 async def push(endpoints: str, page: Page, address: str, clients: int, edits: int) -> list[float]:
     """Edit a schedule so often; return how long each client took to hear of each edit."""
-    key = ScheduleKeys(KeyLayout()).spec("report")
+    key = SchedulePlaces(Places()).spec("report")
     heard_ms: list[float] = []
 
     async def listen(ready: asyncio.Barrier, heard: "asyncio.Queue[float]") -> None:

@@ -25,13 +25,13 @@ from coord import aio
 from coord.client import ops
 from coord.protocol.requests import TxnOp
 from coord.testing.local_cluster import started_cluster
-from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.jobs.job import DAY_MS, Job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import RunOutcome
-from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Cron, Edit, Schedule, ScheduleState, encode
-from coord.workers.schedules.stored_form import encode_state
+from coord.workers.schedules.starting.stored_form import encode_state
+from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.times import dues
 
 ZONES = ("Europe/Berlin", "Asia/Shanghai", "Asia/Kolkata", "America/New_York")
@@ -49,7 +49,7 @@ REQUESTS = {
 
 def keys_of(number: int, now_unix_ms: int, days: int) -> Iterator[TxnOp]:
     """Yield what an edit, the steward and workers leave of one schedule."""
-    at, since, name = ScheduleKeys(KeyLayout()), now_unix_ms - days * DAY_MS, f"push-{number:05}"
+    at, since, name = SchedulePlaces(Places()), now_unix_ms - days * DAY_MS, f"push-{number:05}"
     rule = Cron(f"{number % 12 * 5} {7 + number // 12 % 14} * * *", ZONES[number // 168 % 4])
     job = Job("push", {"text": f"Offer {number}: free delivery until Sunday", "audience": "all"})
     schedule = Schedule(name, job, rule, title=f"Campaign {number // 100}", edited_unix_ms=since)

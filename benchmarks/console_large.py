@@ -22,9 +22,9 @@ from coord.client import ops
 from coord.protocol.requests import TxnOp
 from coord.testing.local_cluster import started_cluster
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import end_steps
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import end_steps
 from tests.workers.console.chromium import Page, chromium
 
 KINDS = 40
@@ -48,7 +48,7 @@ def endings(ended: int) -> Iterator[list[TxnOp]]:
             state, "send", 1, 1, "w", cause=cause, created_unix_ms=at_ms, ended_unix_ms=at_ms
         )
         steps += end_steps(
-            KeyLayout(), JobId(f"q{number % 11 // 6}", f"5{number + 1:016x}0000"), job, ending
+            Places(), JobId(f"q{number % 11 // 6}", f"5{number + 1:016x}0000"), job, ending
         )
         if len(steps) > 1000 or number == count - 1:
             yield steps

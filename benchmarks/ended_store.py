@@ -19,7 +19,10 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compact, DeleteRange, LeaseGrant, Put, Txn
 from coord.recipes.parts.expiry import KEYS_MAX as LEASE_KEYS
 from coord.simulation.cluster.harness.feed import Feed, load
-from coord.store.blocks import (
+from coord.store.machine import Store
+from coord.store.mvcc.leases import LeaseState
+from coord.store.packed.block import KEYS_MAX, LEASE, PackedBlock, key_hash, pack_block
+from coord.store.snapshots.blocks import (
     PACKED_MAGIC,
     Block,
     Head,
@@ -29,10 +32,7 @@ from coord.store.blocks import (
     PackedRows,
     UndoRows,
 )
-from coord.store.blockstream import BlockWriter
-from coord.store.leases import LeaseState
-from coord.store.machine import Store
-from coord.store.packed.block import KEYS_MAX, LEASE, PackedBlock, key_hash, pack_block
+from coord.store.snapshots.blockstream import BlockWriter
 
 WORKERS = 4  # each has its own leases, so a block has keys of so many
 JOB_MS = 10

@@ -18,7 +18,7 @@ from typing import Protocol
 from coord import ops
 from coord.client.channel import LoopChannel, LoopDialer, new_dialer
 from coord.client.client import Client
-from coord.client.settings import Settings
+from coord.client.config.settings import Settings
 from coord.protocol.requests import Compare
 from coord.recipes.election import Election
 from coord.recipes.lock import Lock

@@ -49,7 +49,7 @@ def exact_cpu_s(pids: Iterable[int]) -> float:
 def connector() -> Any:
     """Return a function that connects to a store, which does a leader's work but for I/O."""
     from coord.client.client import Client
-    from coord.client.settings import Settings
+    from coord.client.config.settings import Settings
     from coord.protocol.frames import Batch, WatchEvents, WriteFrame
     from coord.store.sizes import answer_bytes
     from coord.store.watches import WatchIndex, WatchSpec

@@ -11,9 +11,9 @@ from pathlib import Path
 import coord
 from benchmarks.coord_cluster import CoordCluster, pause
 from benchmarks.varied_app import app, calls
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 
-DONE = KeyLayout().queue("default").done
+DONE = Places().queue("default").done
 PATIENCE_S = 900.0
 
 

@@ -18,7 +18,7 @@ import attrs
 import click
 
 from coord import aio
-from coord.client.event_loop import run
+from coord.client.concurrency.event_loop import run
 from coord.node.server.affinity import Affinity
 from coord.recipes.consumer import Consumer
 from coord.recipes.lock import Lock

@@ -41,21 +41,26 @@ from coord.workers.flows.suspensions import indexing
 from coord.workers.gates.conditions import Drained
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.durable import FlowKeys
-from coord.workers.jobs.functions import KnownFunctions, Parameters, encode_functions, wanted_by
-from coord.workers.jobs.intervals import Cause, Interval
+from coord.workers.jobs.fleet.functions import (
+    KnownFunctions,
+    Parameters,
+    encode_functions,
+    wanted_by,
+)
 from coord.workers.jobs.job import DAY_MS, Attempt, JobOutcome
+from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.jobs.lifecycle.transitions import end_waiting
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import end_waiting
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS
 from coord.workers.overview.relays import RelayReport, write_report
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.run import Run, RunState, encode_run
 from coord.workers.schedules.checks import forget_decoded
 from coord.workers.schedules.schedule import Deadline, MissedDeadline, ScheduleState, encode
 from coord.workers.schedules.store import ScheduleStore
+from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.worker_registry import WorkerEntry
 
 COMMAND = (sys.executable, "-m", "coord.cli")
@@ -121,7 +126,7 @@ async def plant(store: JobStore) -> None:
     await write_report(store, RelayReport("zz", now, failure="OperationalError"))
     suspension = encode_record(Record(Kind.SUSPENSION, Status.WAITING, cause="NameError"))
     left = await store.enqueue("zz.unknown", Job("gone", limits=("zz",)))
-    wanted, pipelines = wanted_by(Job("gone")), PipelineKeys(at)
+    wanted, pipelines = wanted_by(Job("gone")), PipelinePlaces(at)
     schedules, yearly = ScheduleStore(client, at, timer), Every(timedelta(days=365))
     states = {
         "zz-late": ScheduleState(now - 400 * DAY_MS),

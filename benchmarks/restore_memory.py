@@ -26,10 +26,10 @@ from coord.protocol.frames import WriteFrame
 from coord.protocol.limits import MIB
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put
-from coord.store.blocks import Block, Head, KeyRows, UndoRows
-from coord.store.blockstream import BlockWriter
 from coord.store.dedup import INTERNAL_WRITER
-from coord.store.restart import nothing_deleted
+from coord.store.snapshots.blocks import Block, Head, KeyRows, UndoRows
+from coord.store.snapshots.blockstream import BlockWriter
+from coord.store.snapshots.restart import nothing_deleted
 
 _KEYS = 100  # of a block, and of an entry
 

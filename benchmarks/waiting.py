@@ -31,9 +31,9 @@ from benchmarks.coord_cluster import CoordCluster, pause
 from benchmarks.cpu_time import children, cpu_seconds, resident_bytes
 from benchmarks.waiting_app import lateness, nothing
 from coord import aio
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job, decode_job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.schedules.schedule import Every, Overlap, schedule_for
 from coord.workers.schedules.store import ScheduleStore
@@ -48,7 +48,7 @@ MINUTE_MS = 60_000
 FIRING_S = 15.0  # of firings that are looked at
 CLIENTS = 50
 EDITS = 20
-PLACES = KeyLayout()
+PLACES = Places()
 
 
 @frozen

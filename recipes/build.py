@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from coord.client import ops
-from coord.client.callbacks import check_callback
+from coord.client.concurrency.callbacks import check_callback
 from coord.client.ops import Text
 from coord.client.retrying import until_answered
 from coord.errors import ErrorCode, Misuse

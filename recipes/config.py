@@ -26,8 +26,8 @@ from weakref import WeakSet
 from attrs import frozen
 
 from coord.client import ops
-from coord.client.callbacks import check_callback
-from coord.client.greenlets import compute_aside
+from coord.client.concurrency.callbacks import check_callback
+from coord.client.concurrency.greenlets import compute_aside
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Unavailable, error_from
 from coord.process import forks as process

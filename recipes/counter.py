@@ -23,7 +23,7 @@ from math import gcd
 from attrs import frozen
 
 from coord.client import ops
-from coord.client.callbacks import check_callback
+from coord.client.concurrency.callbacks import check_callback
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse
 from coord.process import forks as process

@@ -21,8 +21,8 @@ from typing import Any, TypeVar
 
 from coord.aliases import warns_of_bare_ms
 from coord.client.blocking import Client, Session
-from coord.client.callbacks import check_callback, is_async
-from coord.client.portal import Portal
+from coord.client.concurrency.callbacks import check_callback, is_async
+from coord.client.concurrency.portal import Portal
 from coord.errors import ErrorCode, Misuse
 from coord.process import forks as process
 from coord.recipes import stm

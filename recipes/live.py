@@ -11,7 +11,7 @@ Cost: as for a mirror, and one task.
 
 from collections.abc import Callable, Mapping
 
-from coord.client.callbacks import check_callback
+from coord.client.concurrency.callbacks import check_callback
 from coord.client.ops import Text
 from coord.client.retrying import RETRY_S as RETRY_S
 from coord.protocol.model import Event, KeyValue

@@ -19,7 +19,7 @@ from enum import Enum
 from attrs import frozen
 
 from coord.client import ops
-from coord.client.callbacks import check_callback
+from coord.client.concurrency.callbacks import check_callback
 from coord.client.ops import Text
 from coord.protocol.model import Cause, Event, EventKind
 from coord.recipes.parts.interfaces import KeyStore

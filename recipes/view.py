@@ -14,10 +14,10 @@ from types import TracebackType
 from typing import Self
 
 from coord.client import ops
-from coord.client.callbacks import check_callback
+from coord.client.concurrency.callbacks import check_callback
+from coord.client.concurrency.tasks import first_of
 from coord.client.ops import Text
 from coord.client.retrying import is_closed
-from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.process import forks as process
 from coord.protocol.model import Event, KeyValue

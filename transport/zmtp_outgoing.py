@@ -6,12 +6,13 @@ heartbeat has arrived, because a long message before it may take many seconds on
 """
 
 import socket as network
+import threading
 from collections.abc import Callable
+from typing import Any
 
 from coord.old_names.renamed import add_old_names
-from coord.transport.addresses import begin_to_connect, parse, reason_of
+from coord.transport.addresses import Address, begin_to_connect, local_target, parse, reason_of
 from coord.transport.link_fault import LinkFault
-from coord.transport.lookup import Lookup
 from coord.transport.settings import LinkSettings
 from coord.transport.tcp_counts import TcpCounts
 from coord.transport.tls import SCRATCH_BYTES, TlsStream
@@ -23,6 +24,9 @@ from coord.transport.zmtp_connection import READ_BYTES, Connection, ConnectionEn
 from coord.transport.zmtp_poller import READABLE, WRITABLE, Poller, monotonic_ms
 from coord.transport.zmtp_wire import Decoder, Event, ping
 
+Target = tuple[int, Any]
+"""An address family and a socket address."""
+
 _READS_PER_TURN = 4
 _LOOKUP_MS = 10.0  # interval for checking a name lookup
 _LONG_MS = 1_000.0  # an attempt without an answer for so long is worth telling
@@ -31,6 +35,45 @@ OnEvents = Callable[[list[Event]], None]
 """Told what arrived."""
 OnChange = Callable[[bool], None]
 """Called when the connection is established or lost."""
+
+
+class Lookup:
+    """A lookup, started when created. Numeric addresses and local paths are resolved at once."""
+
+    def __init__(self, address: Address) -> None:
+        self._address = address
+        self.found: list[Target] = []
+        """Where to connect, best first; empty if there is no such host."""
+        self.is_over = True
+        """Whether the lookup is finished."""
+        if address.is_local:
+            self.found = [(network.AF_UNIX, local_target(address))]
+            return
+        try:
+            self.found = self._ask(network.AI_NUMERICHOST)
+        except (OSError, ValueError):
+            self.is_over = False
+            # A daemon thread, so that a name server that never answers does not keep the process
+            # alive.
+            asking = threading.Thread(target=self._ask_for_name, name="coord-lookup", daemon=True)
+            try:
+                asking.start()
+            except RuntimeError:
+                self.is_over = True  # no more threads available: treat it as no answer
+
+    def _ask_for_name(self) -> None:
+        try:
+            self.found = self._ask(0)
+        except (OSError, ValueError):
+            self.found = []
+        finally:
+            self.is_over = True
+
+    def _ask(self, flags: int) -> list[Target]:
+        answers = network.getaddrinfo(
+            self._address.host, self._address.port, type=network.SOCK_STREAM, flags=flags
+        )
+        return [(int(family), target) for family, _, _, _, target in answers]
 
 
 class Outgoing:

@@ -17,47 +17,47 @@ from coord.workers.flows.store import Choice, FlowView
 from coord.workers.flows.suspensions import SuspendedGroup
 from coord.workers.gates.evaluation import GateExplanation
 from coord.workers.gates.gate import Gate, GateEvent, GateState
-from coord.workers.jobs import signals
 from coord.workers.jobs.activity import Activity, Source
-from coord.workers.jobs.intervals import Fired
+from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.job import Job, JobId, JobOutcome
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.listing import Page
-from coord.workers.jobs.lookup import JobStatus
-from coord.workers.jobs.new_job import NewJob, WhenTaken
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.operations import signals
+from coord.workers.jobs.queries.listing import Page
+from coord.workers.jobs.queries.lookup import JobStatus
+from coord.workers.jobs.queries.queues import QueueView
+from coord.workers.jobs.queries.waits import Told
 from coord.workers.jobs.quota import Quota, QuotaView
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
-from coord.workers.jobs.waits import Told
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStatus, LimitView
 from coord.workers.pipelines.explanation import PipelineExplanation
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.retry_plan import StageRetry
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.plan import Drift
-from coord.workers.schedules.action_plans import ManyAction, Planned
-from coord.workers.schedules.action_records import ScheduleAction
-from coord.workers.schedules.action_work import Progress
-from coord.workers.schedules.actions import ActionResult
-from coord.workers.schedules.day_list import DayPage
-from coord.workers.schedules.edits import Change
-from coord.workers.schedules.history import Version
-from coord.workers.schedules.intervals import IntervalRecord
-from coord.workers.schedules.keys import ScheduleKeys
-from coord.workers.schedules.listing import SortBy
-from coord.workers.schedules.manual_runs import Day
-from coord.workers.schedules.removed import RemovedPage
-from coord.workers.schedules.runs import RunRecord
+from coord.workers.schedules.changes.edits import Change
+from coord.workers.schedules.changes.history import Version
+from coord.workers.schedules.changes.manual_runs import Day
+from coord.workers.schedules.changes.removed import RemovedPage
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.lists.day_list import DayPage
+from coord.workers.schedules.lists.listing import SortBy
+from coord.workers.schedules.many.action_plans import ManyAction, Planned
+from coord.workers.schedules.many.action_records import ScheduleAction
+from coord.workers.schedules.many.action_work import Progress
+from coord.workers.schedules.many.actions import ActionResult
 from coord.workers.schedules.schedule import Backfill, Schedule, StartedId
 from coord.workers.schedules.sheets.cells import DateOrder
 from coord.workers.schedules.sheets.changes import ChangePlan
 from coord.workers.schedules.sheets.csv_file import Separator
+from coord.workers.schedules.starting.intervals import IntervalRecord
+from coord.workers.schedules.starting.runs import RunRecord
+from coord.workers.schedules.starting.unended import StoppedRuns
 from coord.workers.schedules.store import Listed, Preview, SchedulePage
-from coord.workers.schedules.unended import StoppedRuns
+from coord.workers.timetable.intervals import Fired
 
 class ActivityLog:
     """The log of one space."""
@@ -84,7 +84,7 @@ class FlowStore:
         self,
         client: Client | BlockingProxy,
         /,
-        places: KeyLayout | None = ...,
+        places: Places | None = ...,
         timer: Timer | None = ...,
         codecs: Codecs | None = ...,
     ) -> None: ...
@@ -125,7 +125,7 @@ class GateStore:
         self,
         client: Client | BlockingProxy,
         /,
-        places: KeyLayout | None = ...,
+        places: Places | None = ...,
         timer: Timer | None = ...,
     ) -> None: ...
     @property
@@ -163,7 +163,7 @@ class JobStore:
         self,
         client: Client | BlockingProxy,
         /,
-        places: KeyLayout | None = ...,
+        places: Places | None = ...,
         timer: Timer | None = ...,
         *,
         seal: signals.Seal | None = ...,
@@ -176,7 +176,7 @@ class JobStore:
     def client(self) -> BlockingProxy:
         """The client it uses."""
     @property
-    def places(self) -> KeyLayout:
+    def places(self) -> Places:
         """The keys of the space."""
     def enqueue(
         self,
@@ -284,7 +284,7 @@ class LimitStore:
         self,
         client: Client | BlockingProxy,
         /,
-        places: KeyLayout | None = ...,
+        places: Places | None = ...,
         timer: Timer | None = ...,
     ) -> None: ...
     @property
@@ -306,7 +306,7 @@ class PipelineStore:
         self,
         client: Client | BlockingProxy,
         /,
-        places: KeyLayout | None = ...,
+        places: Places | None = ...,
         timer: Timer | None = ...,
         before_start: Callable[[Pipeline], Pipeline] | None = ...,
         codecs: Codecs | None = ...,
@@ -314,7 +314,7 @@ class PipelineStore:
     @property
     def site(self) -> Site: ...
     @property
-    def places(self) -> PipelineKeys: ...
+    def places(self) -> PipelinePlaces: ...
     @property
     def activity(self) -> ActivityLog: ...
     def start(
@@ -403,7 +403,7 @@ class QuotaStore:
         self,
         client: Client | BlockingProxy,
         /,
-        places: KeyLayout | None = ...,
+        places: Places | None = ...,
         timer: Timer | None = ...,
         on_change: Callable[[], None] | None = ...,
     ) -> None: ...
@@ -422,7 +422,7 @@ class ScheduleStore:
         self,
         client: Client | BlockingProxy,
         /,
-        places: KeyLayout | None = ...,
+        places: Places | None = ...,
         timer: Timer | None = ...,
         app: Application | None = ...,
     ) -> None: ...
@@ -432,7 +432,7 @@ class ScheduleStore:
     def client(self) -> BlockingProxy:
         """The client it uses."""
     @property
-    def places(self) -> ScheduleKeys:
+    def places(self) -> SchedulePlaces:
         """The keys of schedules."""
     @property
     def timer(self) -> BlockingProxy:

@@ -14,11 +14,11 @@ from typing import Protocol
 
 import msgspec
 
-from coord.client.connection import Connection
+from coord.client.config.connection import Connection
 from coord.old_names.renamed import add_old_names
 from coord.workers.events.subscription import Subscription
-from coord.workers.jobs.functions import Batching, Parameters
-from coord.workers.jobs.new_job import WhenTaken
+from coord.workers.jobs.calls.new_job import WhenTaken
+from coord.workers.jobs.fleet.functions import Batching, Parameters
 from coord.workers.jobs.states import State
 
 MESSAGE_BYTES_MAX = 64 * 1024 * 1024

@@ -3,13 +3,13 @@
 from typing import cast
 
 from coord.errors import CoordError, Misuse, Refused
-from coord.workers.jobs.bad_arguments import BadArguments as BadArguments
 from coord.workers.jobs.errors import DuplicateJob as DuplicateJob
 from coord.workers.jobs.errors import JobFailed as JobFailed
 from coord.workers.jobs.errors import NotKept as NotKept
 from coord.workers.jobs.errors import NotReplayable as NotReplayable
 from coord.workers.jobs.errors import QuotaExceeded as QuotaExceeded
 from coord.workers.jobs.errors import UnknownJob as UnknownJob
+from coord.workers.jobs.fields.bad_arguments import BadArguments as BadArguments
 from coord.workers.jobs.job import JobId
 
 

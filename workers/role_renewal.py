@@ -21,10 +21,10 @@ from coord.client.auth import RoleInfo
 from coord.client.ops import prefix_end
 from coord.errors import Misuse
 from coord.version import VERSION
-from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
-from coord.workers.jobs.names import is_name
+from coord.workers.jobs.fields.names import is_name
+from coord.workers.jobs.keys import SPACE_DEFAULT, Places
 from coord.workers.roles import is_newer_than_0_4
-from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.schedules.keys import SchedulePlaces
 
 _LANDMARKS = (b"worker/", b"queue/", b"signal/", b"schedule/")  # what follows a space in a key
 
@@ -187,7 +187,7 @@ def _recognized(role: RoleInfo, spaces: Collection[bytes]) -> Renewal:
 
 
 def _candidates(role: RoleInfo, space: bytes) -> Iterator[RoleRecipe]:
-    at, specs = KeyLayout(space), ScheduleKeys(KeyLayout(space)).specs
+    at, specs = Places(space), SchedulePlaces(Places(space)).specs
     reads = [each.key for each in role.permissions if each.access is Access.READ]
     writes = [each for each in role.permissions if each.access is Access.WRITE]
     written = [each.key for each in writes]

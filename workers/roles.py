@@ -14,15 +14,15 @@ from coord.auth.records import Permission
 from coord.client.auth import permission
 from coord.client.ops import prefix_end
 from coord.errors import ErrorCode, error_from
-from coord.workers.jobs.durable import UNDO
-from coord.workers.jobs.functions import last_functions_key
-from coord.workers.jobs.keys import KeyLayout, unique_of
-from coord.workers.jobs.names import PIPELINE_GROUPS, check_name
-from coord.workers.jobs.order import FAN_OUT_KEYS
-from coord.workers.jobs.signals import ISOLATED_START
-from coord.workers.jobs.transitions import queue_limit
+from coord.workers.jobs.calls.order import FAN_OUT_KEYS
+from coord.workers.jobs.fields.names import PIPELINE_GROUPS, check_name
+from coord.workers.jobs.fleet.functions import last_functions_key
+from coord.workers.jobs.keys import Places, unique_of
+from coord.workers.jobs.lifecycle.durable import UNDO
+from coord.workers.jobs.lifecycle.transitions import queue_limit
+from coord.workers.jobs.operations.signals import ISOLATED_START
 from coord.workers.reconcile.kind import record_key
-from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.schedules.keys import SchedulePlaces
 
 
 def viewer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
@@ -33,7 +33,7 @@ def viewer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
     """
     if not queues:
         return _granting("read", [space])
-    at = KeyLayout(space)
+    at = Places(space)
     places = [at.workers, at.features, at.functions, last_functions_key(at), at.subscriptions]
     places += [at.quotas]
     places += [at.limits, at.steward, at.uniques, at.former_holders, at.forwards, at.outbox]
@@ -59,7 +59,7 @@ def enqueuer(
     """
     if isolated and not queues:
         raise error_from(ErrorCode.INVALID_OPTION, "an isolated role needs queues")
-    at, reading = KeyLayout(space), viewer(space, queues)
+    at, reading = Places(space), viewer(space, queues)
     if not queues:
         for_jobs = [at.due, at.uniques, at.groups, at.cancels, at.logs, at.outbox]
         for_jobs += [record_key(at, "limit")]
@@ -76,7 +76,7 @@ def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...
     It reads the receipts of idempotency keys, and the workers with their functions, which tell
     whether a signal must be encrypted.
     """
-    at = KeyLayout(space)
+    at = Places(space)
     starts = [*map(_id_start, queues)] or [b""]
     about = (at.workers, at.feature("signals"), at.functions, last_functions_key(at))
     return (
@@ -101,26 +101,26 @@ def operator(
     _check_no(queues)
     if not schedules:
         return (permission("readwrite", space, prefix=True),)
-    at = KeyLayout(space)
+    at = Places(space)
     editing = (each for name in dict.fromkeys(schedules) for each in _editing(at, name))
-    actions = permission("write", ScheduleKeys(at).all_of_actions, prefix=True)
+    actions = permission("write", SchedulePlaces(at).all_of_actions, prefix=True)
     return (*viewer(space), _matching(at.activity, b""), actions, *editing)
 
 
 def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
     """May run jobs and be the steward, but not edit schedules."""
     _check_no(queues)
-    schedules = ScheduleKeys(KeyLayout(space))
-    closed = (schedules.specs, schedules.histories, record_key(KeyLayout(space), "schedule"))
+    schedules = SchedulePlaces(Places(space))
+    closed = (schedules.specs, schedules.histories, record_key(Places(space), "schedule"))
     ranges = _ranges_without(space, closed)
     return (*viewer(space), *(permission("write", low, range_end=high) for low, high in ranges))
 
 
 def is_newer_than_0_4(given: Permission, space: bytes) -> bool:
     """Tell whether 0.4.0 left out a permission, so that its roles are recognized without it."""
-    at = KeyLayout(space)
+    at = Places(space)
     records = (record_key(at, "limit"), record_key(at, "schedule"))
-    newer = (*records, at.acknowledgements, ScheduleKeys(at).all_of_actions)
+    newer = (*records, at.acknowledgements, SchedulePlaces(at).all_of_actions)
     return given.range_end in (b"", prefix_end(given.key)) and given.key.startswith(newer)
 
 
@@ -130,7 +130,7 @@ def _check_no(queues: Sequence[str]) -> None:
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
-def _enqueuing(at: KeyLayout, name: str) -> Iterator[Permission]:
+def _enqueuing(at: Places, name: str) -> Iterator[Permission]:
     """Yield the permissions to write the jobs of one queue, and their entries in the indexes."""
     queue, start, limit = at.queue(name), _id_start(name), queue_limit(name)
     places = [queue.ready, queue.later, queue.parked, queue.done, queue.wanted, queue.left_jobs]
@@ -141,7 +141,7 @@ def _enqueuing(at: KeyLayout, name: str) -> Iterator[Permission]:
     yield _matching(at.groups, b"*/open/" + start + b"*", "read")  # tested when a job is cancelled
 
 
-def _naming(at: KeyLayout, name: str, *, isolated: bool) -> Iterator[Permission]:
+def _naming(at: Places, name: str, *, isolated: bool) -> Iterator[Permission]:
     """Yield the permissions to give the jobs of one queue unique keys, order keys and groups."""
     start = _id_start(name)
     job, own = start + b"*", start if isolated else b""
@@ -162,9 +162,9 @@ def _naming(at: KeyLayout, name: str, *, isolated: bool) -> Iterator[Permission]
     yield _matching(at.starts + start, b"*/" + start + kind + b"*")
 
 
-def _editing(at: KeyLayout, pattern: str) -> Iterator[Permission]:
+def _editing(at: Places, pattern: str) -> Iterator[Permission]:
     """Yield the permissions to edit one schedule, or for "NAME*" all that begin with NAME."""
-    keys, name, is_prefix = ScheduleKeys(at), pattern.removesuffix("*"), pattern.endswith("*")
+    keys, name, is_prefix = SchedulePlaces(at), pattern.removesuffix("*"), pattern.endswith("*")
     if pattern != "*":
         check_name("schedule", name)
     declared = record_key(at, "schedule", name)
@@ -178,7 +178,7 @@ def _editing(at: KeyLayout, pattern: str) -> Iterator[Permission]:
     yield _matching(history, b"*/" if is_prefix else b"")  # it appends edits, and changes none
 
 
-def _requests(at: KeyLayout) -> tuple[bytes, ...]:
+def _requests(at: Places) -> tuple[bytes, ...]:
     """Return the prefixes of requests to the worker of a job, each followed by its id."""
     return at.cancels, at.cancels + UNDO.encode(), at.log_wishes
 
@@ -187,7 +187,7 @@ def _id_start(queue: str) -> bytes:
     return f"{check_name('queue', queue)}:".encode()
 
 
-def _errors(at: KeyLayout, queue: str) -> bytes:
+def _errors(at: Places, queue: str) -> bytes:
     return at.errors + f"{queue}/".encode()
 
 

@@ -15,8 +15,9 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
 from coord.version import VERSION
-from coord.workers.jobs.format_level import FormatLevel
-from coord.workers.jobs.functions import (
+from coord.workers.jobs.fields.stored_fields import Since
+from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.jobs.fleet.functions import (
     KnownFunctions,
     Wanted,
     decode_functions,
@@ -24,9 +25,8 @@ from coord.workers.jobs.functions import (
     wanted_by,
 )
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.queue_patterns import is_served
-from coord.workers.jobs.stored_fields import Since
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queries.queue_patterns import is_served
 
 OLDEST_PEER = (0, 5)  # the oldest release whose workers can run beside this one
 JOBS_LISTED_MAX = 50
@@ -125,16 +125,14 @@ class WorkerCommand(Enum):
     STACKS = "stacks"  #: write the stacks of the jobs' threads
 
 
-async def living_workers(client: KeyStore, places: KeyLayout) -> list[WorkerEntry]:
+async def living_workers(client: KeyStore, places: Places) -> list[WorkerEntry]:
     """Return all living workers, by name."""
     found, _ = await read_all(client, places.workers, prefix=True)
     entries = (read_entry(kv.value) for _, kv in sorted(found.items()))
     return [entry for entry in entries if entry is not None]
 
 
-async def send_command(
-    client: KeyStore, places: KeyLayout, worker: str, order: WorkerCommand
-) -> int:
+async def send_command(client: KeyStore, places: Places, worker: str, order: WorkerCommand) -> int:
     """Give an order to a worker; if it ends before it receives the order, that is deleted.
 
     Returns:
@@ -143,7 +141,7 @@ async def send_command(
     return await _send(client, places, worker, order.value)
 
 
-async def send_slots(client: KeyStore, places: KeyLayout, worker: str, slots: int) -> int:
+async def send_slots(client: KeyStore, places: Places, worker: str, slots: int) -> int:
     """Tell a worker how many jobs to run at a time from now on; see `send_command`.
 
     Raises:
@@ -159,7 +157,7 @@ def read_slots(value: bytes) -> int:
     return int(found[1]) if found else 0
 
 
-async def _send(client: KeyStore, places: KeyLayout, worker: str, order: str) -> int:
+async def _send(client: KeyStore, places: Places, worker: str, order: str) -> int:
     key = places.workers + worker.encode()
     while entry := only(await client.get(key)):
         reply = await client.txn(
@@ -206,7 +204,7 @@ class WorkerFunctions:
 
 
 async def knowing_workers(
-    client: KeyStore, places: KeyLayout, workers: Sequence[WorkerEntry] | None = None
+    client: KeyStore, places: Places, workers: Sequence[WorkerEntry] | None = None
 ) -> list[WorkerFunctions]:
     """Return the living workers, by name, with their job functions.
 
@@ -235,14 +233,14 @@ def unrun_text(name: str, why: str) -> str:
     return f"no living worker runs {name} ({why})"
 
 
-async def wanted_in(client: KeyStore, places: KeyLayout, queue: str) -> list[Wanted]:
+async def wanted_in(client: KeyStore, places: Places, queue: str) -> list[Wanted]:
     """Return what workers need to run the left jobs of a queue, as far as there are any."""
     pages = Pages(client, places.queue(queue).wanted, limit=KINDS_MAX, most=16 * KINDS_MAX)
     announced = [kv async for page in pages for kv in page.kvs]
     return [wanted for kv in announced if (wanted := decode_wanted(kv.value)) is not None]
 
 
-async def left_as(client: KeyStore, places: KeyLayout, job_id: JobId, job: Job) -> Wanted | None:
+async def left_as(client: KeyStore, places: Places, job_id: JobId, job: Job) -> Wanted | None:
     """Return what a worker needs to run a left job; None if the job is parked for its limits."""
     at, args = places.queue(job_id.queue), tuple(sorted(job.args))
     kinds = await wanted_in(client, places, job_id.queue)
@@ -254,7 +252,7 @@ async def left_as(client: KeyStore, places: KeyLayout, job_id: JobId, job: Job) 
 
 
 async def why_unrun(
-    client: KeyStore, places: KeyLayout, queue: str, job: Job, left: Wanted | None = None
+    client: KeyStore, places: Places, queue: str, job: Job, left: Wanted | None = None
 ) -> str:
     """Return why no living worker runs a job of a queue; "" if one does, or may.
 
@@ -276,7 +274,7 @@ async def why_unrun(
 
 
 async def unrun_in(
-    client: KeyStore, places: KeyLayout, queue: str, living: Iterable[WorkerFunctions]
+    client: KeyStore, places: Places, queue: str, living: Iterable[WorkerFunctions]
 ) -> list[Wanted]:
     """Return the requirements of left jobs in a queue that no living worker meets."""
     kinds = await wanted_in(client, places, queue)
@@ -284,7 +282,7 @@ async def unrun_in(
 
 
 async def left_unrun(
-    client: KeyStore, places: KeyLayout, queue: str, living: Iterable[WorkerFunctions]
+    client: KeyStore, places: Places, queue: str, living: Iterable[WorkerFunctions]
 ) -> list[tuple[Wanted, frozenset[str]]]:
     """Return the left jobs of a queue that no living worker can run: requirements and first items.
 

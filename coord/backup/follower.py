@@ -31,7 +31,7 @@ from coord.protocol.backup_position import PREFIX, BackupPosition
 from coord.protocol.codec import decode_batch
 from coord.protocol.limits import MIB
 from coord.protocol.requests import DeleteRange, LogReply
-from coord.store.restart import survey
+from coord.store.snapshots.restart import survey
 
 _PART_BYTES = PART_BYTES
 _LINK_TRIES = 8  # entries before a snapshot, of which those of elections are empty

@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator
 import attrs
 
 from coord.protocol.model import KeyValue
-from coord.store.blocks import KeyRows, UndoRows
-from coord.store.blockstream import BlockReader
-from coord.workers.jobs import attempts
+from coord.store.snapshots.blocks import KeyRows, UndoRows
+from coord.store.snapshots.blockstream import BlockReader
 from coord.workers.jobs.job import decode_job, encode_job
 from coord.workers.jobs.keys import SPACE_DEFAULT
+from coord.workers.jobs.lifecycle import attempts
 from coord.workers.worker_registry import read_entry
 
 JOB_KEY = re.compile(

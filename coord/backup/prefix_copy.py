@@ -24,10 +24,10 @@ from coord.protocol import backup_position
 from coord.protocol.limits import KIB
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, Txn, TxnReply
-from coord.store.blocks import KeyRows, OriginRows, UndoRows
-from coord.store.blockstream import BlockReader
-from coord.workers.jobs import holds
-from coord.workers.jobs.keys import KeyLayout
+from coord.store.snapshots.blocks import KeyRows, OriginRows, UndoRows
+from coord.store.snapshots.blockstream import BlockReader
+from coord.workers.jobs.fleet import holds
+from coord.workers.jobs.keys import Places
 
 _PAGE_KEYS = 1_000
 _TXN_KEYS = 256
@@ -96,11 +96,11 @@ def copy_prefix(
     live = dict(_live_revisions(client, prefix))
     spaces.found.update(job["space"] for job in _jobs(live))
     touched = [
-        KeyLayout(space)
+        Places(space)
         for space in sorted(spaces.found)
         if space.startswith(prefix) or (space and prefix.startswith(space))
     ]
-    touched += {KeyLayout(b"") for job in _jobs(saved) if prefix and not job["space"]}
+    touched += {Places(b"") for job in _jobs(saved) if prefix and not job["space"]}
     own_holds = tuple(places.holds for places in touched)
     saved = {key: kv for key, kv in saved.items() if not key.startswith(own_holds)}
     if rewind:
@@ -137,7 +137,7 @@ def copy_prefix(
 
 
 @contextmanager
-def _told_if_interrupted(copied: Copied, held: list[KeyLayout]) -> Iterator[None]:
+def _told_if_interrupted(copied: Copied, held: list[Places]) -> Iterator[None]:
     """Add to an error what the copy leaves behind; the error alone says that nothing was done."""
     try:
         yield
@@ -150,7 +150,7 @@ def _told_if_interrupted(copied: Copied, held: list[KeyLayout]) -> Iterator[None
         raise
 
 
-def _hold(client: Client, spaces: list[KeyLayout], prefix: bytes, rewind: bool) -> None:
+def _hold(client: Client, spaces: list[Places], prefix: bytes, rewind: bool) -> None:
     """Hold all these spaces, or none."""
     signs = [places.workers for places in spaces]
     puts = [ops.put(places.holds + holds.COPY + prefix) for places in spaces]
@@ -164,10 +164,10 @@ def _hold(client: Client, spaces: list[KeyLayout], prefix: bytes, rewind: bool) 
     )
 
 
-def _end_sessions(client: Client, spaces: JobSpaces, held: list[KeyLayout]) -> None:
+def _end_sessions(client: Client, spaces: JobSpaces, held: list[Places]) -> None:
     """End the sessions of the saved workers: one may be frozen, and unaware of a delete."""
     for lease, space in spaces.sessions.items():
-        if KeyLayout(space) in held:
+        if Places(space) in held:
             try:
                 client.revoke(lease)
             except Refused as error:

@@ -11,10 +11,10 @@ import attrs
 from coord.errors import CoordError
 from coord.protocol.limits import MIB
 from coord.protocol.parts import PART_HEADER_BYTES, NewParts, SnapshotChunk
+from coord.store.loading.restore import SnapshotLoader
 from coord.store.machine import Store
-from coord.store.packer import PackingSettings
+from coord.store.mvcc.packer import PackingSettings
 from coord.store.part import PartWriter
-from coord.store.restore import SnapshotLoader
 
 SPILL_BYTES = 8 * MIB  # of history or of packed keys in memory are written out
 _PACKING = PackingSettings(unpacked_keys=1)

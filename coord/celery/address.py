@@ -7,10 +7,10 @@ from urllib.parse import quote
 from attrs import evolve, field, frozen
 
 from coord.celery.keys import space_prefix
-from coord.client.credentials import Access
-from coord.client.url import DEFAULT_PORT as DEFAULT_PORT
-from coord.client.url import SCHEMES as SCHEMES
-from coord.client.url import is_url, parse_url
+from coord.client.config.credentials import Access
+from coord.client.config.url import DEFAULT_PORT as DEFAULT_PORT
+from coord.client.config.url import SCHEMES as SCHEMES
+from coord.client.config.url import is_url, parse_url
 
 _SSL_OPTIONS = {"ca_certs": "cacert", "certfile": "cert", "keyfile": "key"}
 """Names of the files in Celery's `broker_use_ssl`, there also with the prefix "ssl_"."""

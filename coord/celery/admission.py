@@ -1,4 +1,4 @@
-"""Lets a connection consume only while its space is not held, as `workers/jobs/holds.py` has it."""
+"""Lets a connection consume only while its space is not held, like a worker (`fleet/holds.py`)."""
 
 import asyncio
 import logging

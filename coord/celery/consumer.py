@@ -29,10 +29,10 @@ from coord.celery.stored_message import StoredMessage, decode_message
 from coord.celery.unsent import UnsentMessages
 from coord.client import ops
 from coord.client.client import Client
+from coord.client.concurrency.tasks import first_of
 from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.retrying import keep_running, until_answered
 from coord.client.session import Session
-from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.limits import CLAIM_KEYS_MAX
 from coord.protocol.model import EventKind, KeyValue

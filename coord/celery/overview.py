@@ -20,8 +20,8 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import read_keys
-from coord.workers.jobs.holds import read_holds
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.fleet.holds import read_holds
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 
 SPACES_MAX = 1000
@@ -84,7 +84,7 @@ async def celery_holds(client: KeyStore) -> dict[bytes, tuple[str, ...]]:
         spaces = await celery_spaces(client)
     for prefix in map(space_prefix, spaces):
         with if_permitted():
-            found[prefix] = await read_holds(client, KeyLayout(prefix))
+            found[prefix] = await read_holds(client, Places(prefix))
     return found
 
 

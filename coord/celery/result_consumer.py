@@ -22,7 +22,7 @@ from celery.exceptions import TimeoutError as CeleryTimeoutError
 from coord.celery.cluster_connection import ClusterConnection
 from coord.celery.patience import waiting
 from coord.celery.result_watches import ResultWatches
-from coord.client.greenlets import Signal
+from coord.client.concurrency.greenlets import Signal
 from coord.process import forks as process
 from coord.transport.waker import Waker
 

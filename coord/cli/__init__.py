@@ -1,4 +1,18 @@
-"""The command line: `coord serve`, `up`, `put`, `get`, `watch` and the rest."""
+"""The command line. `commands` names every command and its module.
+
+main, commands, exits          the command `coord`, its table of subcommands, and exit codes
+jobs/, dev, celery             the commands for jobs, workers, schedules and pipelines
+keys/, recipes/                those for keys and leases; for locks, elections and queues
+nodes/, members/               run and inspect members; change who is a member
+servers/, backups/             prepare a machine for production; save and restore its data
+security/                      users, roles, tokens and certificates
+load/, demo/, version          `coord bench`, `coord demo` and `coord version`
+connection, access, own_store  how commands connect and log in
+arguments, moments             parameter types for keys, leases and times
+settings, settings_file        options from the environment and from a file
+output, rich_console           plain lines, JSON and tables
+option_help, other_names       help that leads with the usual options; etcdctl's names
+"""
 
 from coord.cli.main import main
 

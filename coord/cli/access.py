@@ -13,8 +13,8 @@ from typing import Any, TypeVar, cast
 import click
 from click.core import ParameterSource
 
-from coord.client.connection import Connection, completed, unpacked
-from coord.client.credentials import (
+from coord.client.config.connection import Connection, completed, unpacked
+from coord.client.config.credentials import (
     CACERT,
     CERT,
     KEY,
@@ -25,7 +25,7 @@ from coord.client.credentials import (
     read_password,
     set_variables,
 )
-from coord.client.settings import ENDPOINTS_VARIABLE, endpoints_from
+from coord.client.config.settings import ENDPOINTS_VARIABLE, endpoints_from
 from coord.process.text_files import lasting_path
 
 R = TypeVar("R")

@@ -8,14 +8,14 @@ from typing import Any
 
 import click
 
-from coord.cli import embedded
-from coord.cli.console_process import ConsoleProcess, check_installed
-from coord.cli.jobs.worker_start import run_worker, start
-from coord.client.connection import Connection
-from coord.client.embedded import place_of
-from coord.client.settings import ENDPOINTS_VARIABLE
+from coord.cli.backups import embedded
+from coord.cli.jobs.workers.worker_start import run_worker, start
+from coord.cli.nodes.console_process import ConsoleProcess, check_installed
+from coord.client.config.connection import Connection
+from coord.client.config.embedded import place_of
+from coord.client.config.settings import ENDPOINTS_VARIABLE
 from coord.errors import Misuse
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 
 CONSOLE = ("127.0.0.1", 7480)
 _OF_WORKER = ("app", "include", "slots", "log_level")
@@ -44,7 +44,7 @@ def dev(listen: str | None, no_console: bool, **given: Any) -> int:
     has_started_store = False
 
     @contextlib.asynccontextmanager
-    async def beside(connection: Connection, places: KeyLayout) -> AsyncIterator[None]:
+    async def beside(connection: Connection, places: Places) -> AsyncIterator[None]:
         nonlocal has_started_store
         _refuse_cluster(connection.endpoints, given["app"])
         has_started_store = embedded.running_pid(place_of(os.environ)) is None

@@ -41,7 +41,10 @@ _HINTS: dict[tuple[str | None, str], str] = {
     for option in options.split()
 }
 """Our spelling of what people are used to from other job queues, by command and option."""
-_LOGGING = ("coord.cli.jobs.worker", "coord.cli.serve")  # their processes log with structlog
+_LOGGING = (
+    "coord.cli.jobs.workers.worker",
+    "coord.cli.nodes.serve",
+)  # their processes log with structlog
 
 
 class CommandLine(click.Group):

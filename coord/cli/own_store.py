@@ -8,7 +8,7 @@ import os
 
 import click
 
-from coord.client.settings import ENDPOINTS_VARIABLE, embedded_home, endpoints_from
+from coord.client.config.settings import ENDPOINTS_VARIABLE, embedded_home, endpoints_from
 from coord.old_names.renamed import add_old_names
 
 HELPER = "store-declarations"

@@ -1,5 +1,15 @@
 """The client: a core without I/O, a driver that runs it on asyncio, and two APIs.
 
-`coord.connect` and `coord.aio.connect` create clients. Both APIs have the same methods. Retries,
-numbering, routing, watches and leases are implemented only in the core.
+`coord.connect` and `coord.aio.connect` create clients. Both APIs have the same methods.
+
+client, blocking, factory       the asyncio API, the blocking API, and their creation
+ops, auth, node_calls, locks    requests on keys, users and nodes; the contract of `lock`
+session, watch, waiting_claim   what lasts longer than a request
+sans_io/                        the core: retries, numbering, routing, watches and leases
+driver, channel, clock          connect the core to sockets and timers
+watchdog                        renews leases while the event loop is blocked
+config/                         where a client connects, and as whom
+concurrency/                    event loops, threads and greenlets
+large_reads, snapshot_parts     read what is too large for one answer
+retrying, reserve, page_notice  repeat a request; use the members' reserve; report a page
 """

@@ -18,13 +18,13 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack, cast
 from coord.aliases import Duration, to_ms, warns_of_bare_ms
 from coord.client import auth, factory, session, watch
 from coord.client import client as aio
-from coord.client.callbacks import check_callback
-from coord.client.credentials import Access
-from coord.client.greenlets import new_caller
+from coord.client.concurrency.callbacks import check_callback
+from coord.client.concurrency.greenlets import new_caller
+from coord.client.concurrency.portal import Portal
+from coord.client.config.credentials import Access
+from coord.client.config.settings import BLOCKED_MS_MAX, ReadFrom
 from coord.client.locks import Held, block_locks
 from coord.client.ops import Text
-from coord.client.portal import Portal
-from coord.client.settings import BLOCKED_MS_MAX, ReadFrom
 from coord.process import forks as process
 
 P = ParamSpec("P")

@@ -17,15 +17,15 @@ import attrs
 from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
 from coord.client import ops
 from coord.client.auth import Auth
-from coord.client.claims import ClaimSink
+from coord.client.concurrency.portal import Portal
+from coord.client.config.settings import Settings, check_blocked
 from coord.client.driver import Driver
 from coord.client.locks import Held, block_locks
 from coord.client.node_calls import NodeCalls
 from coord.client.ops import Text
-from coord.client.portal import Portal
 from coord.client.reserve import may_use_reserve
+from coord.client.sans_io.claims import ClaimSink
 from coord.client.session import Session
-from coord.client.settings import Settings, check_blocked
 from coord.client.waiting_claim import Carrier
 from coord.client.watch import Watch
 from coord.errors import ErrorCode, NotDone, Refused

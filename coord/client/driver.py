@@ -17,22 +17,22 @@ import attrs
 from coord.auth import scram
 from coord.client import ops
 from coord.client.channel import LoopChannel, LoopDialer
-from coord.client.claims import ClaimLane, ClaimSink
 from coord.client.clock import Alarm, boot_s
-from coord.client.core import TICK_MS, ClientCore
-from coord.client.credentials import Credentials
-from coord.client.embedded import EmbeddedPlace, place_of, start_if_gone
-from coord.client.event_loop import open_standard_files
-from coord.client.greenlets import compute_aside
-from coord.client.leases import RENEW_FRACTION, KeptLease
-from coord.client.loop_caller import LoopCaller
-from coord.client.packets import NEVER_MS
-from coord.client.settings import Settings, check_timeout
-from coord.client.shield import outlasting
+from coord.client.concurrency.event_loop import open_standard_files
+from coord.client.concurrency.greenlets import compute_aside
+from coord.client.concurrency.loop_caller import LoopCaller
+from coord.client.concurrency.shield import outlasting
+from coord.client.config.credentials import Credentials
+from coord.client.config.embedded import EmbeddedPlace, place_of, start_if_gone
+from coord.client.config.settings import Settings, check_timeout
+from coord.client.sans_io.claims import ClaimLane, ClaimSink
+from coord.client.sans_io.core import TICK_MS, ClientCore
+from coord.client.sans_io.leases import RENEW_FRACTION, KeptLease
+from coord.client.sans_io.packets import NEVER_MS
+from coord.client.sans_io.watches import BatchReceipt, HeldWatch
 from coord.client.waiting_claim import Carrier
 from coord.client.watch import Watch, WatchFeed
 from coord.client.watchdog import Watchdog
-from coord.client.watches import BatchReceipt, HeldWatch
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.old_names.renamed import add_old_names
 from coord.process import forks as process

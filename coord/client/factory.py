@@ -9,9 +9,9 @@ from typing import Unpack, get_args
 from coord.aliases import Duration, to_ms
 from coord.client.channel import new_dialer
 from coord.client.client import Client
-from coord.client.connection import unpacked
-from coord.client.credentials import Access, credentials_from, tls_from
-from coord.client.settings import (
+from coord.client.config.connection import unpacked
+from coord.client.config.credentials import Access, credentials_from, tls_from
+from coord.client.config.settings import (
     BLOCKED_MS_MAX,
     ReadFrom,
     Settings,

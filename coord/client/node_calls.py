@@ -11,9 +11,9 @@ from typing import Any, cast
 
 from coord.aliases import Duration, to_ms
 from coord.client import ops
+from coord.client.config.settings import endpoints_from
 from coord.client.driver import Driver
-from coord.client.reads import LEADER
-from coord.client.settings import endpoints_from
+from coord.client.sans_io.reads import LEADER
 from coord.errors import CoordError, ErrorCode, Unavailable, error_from
 from coord.protocol.requests import (
     ChangeMembers,

@@ -8,7 +8,7 @@ from collections.abc import Callable, Generator
 from types import TracebackType
 from typing import Any, Protocol
 
-from coord.client.callbacks import check_callback
+from coord.client.concurrency.callbacks import check_callback
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.process import forks as process
 from coord.protocol.requests import LeaseGrantReply, LeaseKeepAliveReply, LeaseRevokeReply

@@ -9,7 +9,7 @@ from typing import Protocol, runtime_checkable
 
 import msgspec
 
-from coord.client.claims import ClaimSink
+from coord.client.sans_io.claims import ClaimSink
 from coord.errors import CoordError
 from coord.protocol.requests import Txn, TxnReply
 from coord.protocol.waiting_claims import Demand, Sources

@@ -14,7 +14,7 @@ from types import TracebackType
 import attrs
 
 from coord.aliases import Duration, to_ms, warns_of_bare_ms
-from coord.client.watches import BatchReceipt
+from coord.client.sans_io.watches import BatchReceipt
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.protocol.model import Event
 

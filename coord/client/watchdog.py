@@ -18,10 +18,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol
 
-from coord.client.greenlets import compute_aside, refuse_eventlet, thread_id
-from coord.client.leases import RENEW_FRACTION, KeptLease
-from coord.client.loop_caller import LoopCaller
-from coord.client.spare_loop import start_on_spare_loop
+from coord.client.concurrency.greenlets import compute_aside, refuse_eventlet, thread_id
+from coord.client.concurrency.loop_caller import LoopCaller
+from coord.client.concurrency.spare_loop import start_on_spare_loop
+from coord.client.sans_io.leases import RENEW_FRACTION, KeptLease
 from coord.errors import CoordError, Misuse
 from coord.protocol.requests import LeaseKeepAlive, WriteOp
 

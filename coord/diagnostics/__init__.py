@@ -1,6 +1,7 @@
 """Diagnoses a cluster from outside, for `coord doctor` and the console.
 
 members           the status of each member, and the leader's list of members
+clusters, links   what these statuses tell about the cluster, and about who hears whom
 cluster_facts     reads clocks, progress and hashes of the data
 cluster_findings  turns these facts into findings; `network_findings` does so for links
 finding           a finding and its severity

@@ -6,7 +6,7 @@ from typing import Protocol, runtime_checkable
 
 from attrs import field, frozen
 
-from coord.client.clusters import own_cluster
+from coord.diagnostics.clusters import own_cluster
 from coord.diagnostics.members import AsksMembers, Member, read_member_list, statuses_of
 from coord.errors import CoordError
 from coord.protocol.requests import HashReply, MemberState, StatusReply

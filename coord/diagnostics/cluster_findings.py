@@ -6,11 +6,11 @@ Values that an older version does not report cause no finding.
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from coord.client.clusters import foreigners, own_cluster
-from coord.client.links import SILENT_MS, Links
-from coord.client.links import joined as _and
 from coord.diagnostics.cluster_facts import ClockReading, ClusterFacts
+from coord.diagnostics.clusters import foreigners, own_cluster
 from coord.diagnostics.finding import Finding, error, note, warning
+from coord.diagnostics.links import SILENT_MS, Links
+from coord.diagnostics.links import joined as _and
 from coord.diagnostics.members import Member, leader_text, statuses_of
 from coord.diagnostics.network_findings import is_cut_off, misses_leader, network_findings
 from coord.durations import span_text

@@ -3,8 +3,8 @@
 from collections.abc import Collection, Iterator
 from urllib.parse import urlsplit
 
-from coord.client.links import Link, Links, joined
 from coord.diagnostics.finding import Finding, error, warning
+from coord.diagnostics.links import Link, Links, joined
 from coord.durations import span_text
 from coord.protocol.member_warnings import LOSS_SHARE, MORE_CPU
 

@@ -18,10 +18,10 @@ from coord.django.backend import Backend, coord_backends
 from coord.django.models import OutboxRow
 from coord.django.results import moment
 from coord.errors import CoordError
-from coord.workers.jobs.encoded import described, described_args
+from coord.workers.jobs.fields.encoded import described, described_args
+from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.tracebacks import headline
 from coord.workers.views.job_text import attempts_of
 
 STATES = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)

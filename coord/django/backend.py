@@ -18,7 +18,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.utils.module_loading import import_string, module_has_submodule
 
-from coord.client.credentials import Access
+from coord.client.config.credentials import Access
 from coord.config import address_fault
 from coord.django.commits import enqueue_at_commit, on_commit, open_transaction
 from coord.django.framework import (
@@ -56,12 +56,12 @@ from coord.workers.app.call import Call
 from coord.workers.facade.app import App
 from coord.workers.facade.django_setup import DjangoConnections
 from coord.workers.facade.importing import import_all
-from coord.workers.jobs.headers import ROW_ID
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.calls.options import JobOptions
+from coord.workers.jobs.fields.headers import ROW_ID
+from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import JobStatus
-from coord.workers.jobs.names import check_name
-from coord.workers.jobs.new_job import NewJob
-from coord.workers.jobs.options import JobOptions
+from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.outbox.outbox import Outbox, Pending
 from coord.workers.outbox.rows import decode_row, is_row_id

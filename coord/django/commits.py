@@ -11,9 +11,9 @@ from coord.django.rollbacks import unless_undone
 from coord.errors import Refused
 from coord.workers.app.call import Call, Sending
 from coord.workers.facade.app import App
-from coord.workers.jobs.checks import check_job
+from coord.workers.jobs.admission.quota_guard import accepted_work
+from coord.workers.jobs.calls.checks import check_job
 from coord.workers.jobs.job import DAY_MS, JobId
-from coord.workers.jobs.quota_guard import accepted_work
 from coord.workers.outbox.receipts import enqueue_rows, lookup_ms
 from coord.workers.outbox.rows import Row
 

@@ -16,9 +16,9 @@ from django.utils import timezone
 from coord.aliases import aliased
 from coord.django.framework import MAIN, Framework, is_task
 from coord.errors import Misuse
+from coord.workers.jobs.calls.option_types import OptionChanges
+from coord.workers.jobs.calls.options import ARGS, OPTIONS, JobOptions, resolve_options
 from coord.workers.jobs.job import PRIORITY_DEFAULT, PRIORITY_MAX
-from coord.workers.jobs.option_types import OptionChanges
-from coord.workers.jobs.options import ARGS, OPTIONS, JobOptions, resolve_options
 
 F = TypeVar("F", bound=Callable[..., Any])
 DEFAULTS = JobOptions(attempts_max=1)  # as Django promises: a task runs once

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 from coord.django.framework import framework_of
 from coord.workers.app.handle import result_of
 from coord.workers.codecs.chain import Codecs
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import Attempt
-from coord.workers.jobs.lookup import JobStatus
-from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.states import State
-from coord.workers.jobs.tracebacks import headline
 from coord.workers.views.job_text import attempts_of
 
 _STATUS = {

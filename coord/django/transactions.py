@@ -11,7 +11,7 @@ from coord.django.rollbacks import unless_undone
 from coord.django.shortcut import take_shortcut
 from coord.workers.app.function import JobType
 from coord.workers.facade.app import App
-from coord.workers.jobs.quota_guard import accepted_work
+from coord.workers.jobs.admission.quota_guard import accepted_work
 from coord.workers.outbox.databases import DIALECTS
 from coord.workers.outbox.outbox import Outbox, Pending
 from coord.workers.outbox.rows import TABLE, Table

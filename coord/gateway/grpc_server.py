@@ -15,11 +15,11 @@ from google.protobuf.message import DecodeError
 from coord.errors import CoordError
 from coord.gateway.caller import CALL_BYTES, Caller
 from coord.gateway.callers import Callers, fault_for
-from coord.gateway.deadlines import exceeded, seconds_of
 from coord.gateway.faults import Code, Fault
-from coord.gateway.http2 import Headers, Http2Connection, NewStream, Stream, encoded_field
 from coord.gateway.messages import Message
-from coord.gateway.services import Call
+from coord.gateway.rpc.services import Call
+from coord.gateway.wire.deadlines import exceeded, seconds_of
+from coord.gateway.wire.http2 import Headers, Http2Connection, NewStream, Stream, encoded_field
 
 REQUEST_BYTES_MAX = 2 * 1024 * 1024  # as in etcd: 1.5 MiB for the request, plus overhead
 _TOGETHER_MAX = 1000  # messages of a stream that are processed together

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from coord.gateway.services import Call
+from coord.gateway.rpc.services import Call
 
 PATHS = {
     "etcdserverpb.KV": {

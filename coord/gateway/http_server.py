@@ -11,20 +11,20 @@ import attrs
 import h11
 from wsproto.utilities import RemoteProtocolError
 
-from coord.client.tasks import unless
+from coord.client.concurrency.tasks import unless
 from coord.errors import CoordError
 from coord.gateway.caller import CALL_BYTES, Caller
 from coord.gateway.callers import fault_for
-from coord.gateway.deadlines import time_limit
-from coord.gateway.exchange import Exchange, Page
 from coord.gateway.faults import Code, Fault
-from coord.gateway.http1_exchange import Http1Connection, Http1Exchange, phrase
-from coord.gateway.http2 import Headers, Http2Connection, Stream
-from coord.gateway.http2_exchange import Http2Exchange
-from coord.gateway.json_messages import compact, read, written
 from coord.gateway.messages import Message
-from coord.gateway.services import Call
-from coord.gateway.websocket import WebSocket, authorization, is_asked
+from coord.gateway.rpc.services import Call
+from coord.gateway.wire.deadlines import time_limit
+from coord.gateway.wire.exchange import Exchange, Page
+from coord.gateway.wire.http1_exchange import Http1Connection, Http1Exchange, phrase
+from coord.gateway.wire.http2 import Headers, Http2Connection, Stream
+from coord.gateway.wire.http2_exchange import Http2Exchange
+from coord.gateway.wire.json_messages import compact, read, written
+from coord.gateway.wire.websocket import WebSocket, authorization, is_asked
 
 __all__ = ["HttpServer", "Page", "Pages"]
 

@@ -10,8 +10,8 @@ from coord.errors import CoordError, ErrorCode
 from coord.gateway.caller import Caller
 from coord.gateway.faults import fault_of
 from coord.gateway.http_server import Page, Pages
-from coord.gateway.json_messages import compact
-from coord.gateway.maintenance import API_VERSION
+from coord.gateway.rpc.maintenance import API_VERSION
+from coord.gateway.wire.json_messages import compact
 from coord.monitoring.health import checked, healthy, included
 from coord.monitoring.server import Query, Response
 from coord.protocol.member_warnings import MEMORY_ALARM

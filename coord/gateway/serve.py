@@ -14,19 +14,19 @@ from typing import Unpack
 import attrs
 
 from coord import aio
-from coord.client.credentials import Access
+from coord.client.concurrency.tasks import first_of
+from coord.client.config.credentials import Access
 from coord.client.retrying import until_answered
-from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.gateway.callers import Callers
 from coord.gateway.grpc_server import GrpcServer
 from coord.gateway.http_paths import paths
 from coord.gateway.http_server import HttpServer
 from coord.gateway.member import Member
-from coord.gateway.one_port import OnePort
 from coord.gateway.pages import PAGES
-from coord.gateway.services import calls
+from coord.gateway.rpc.services import calls
 from coord.gateway.trust import TrustedConnections
+from coord.gateway.wire.one_port import OnePort
 from coord.transport.settings import TlsFiles
 from coord.transport.tls_context import TlsContext
 

@@ -21,11 +21,11 @@ from coord.workers.app.call import Call
 from coord.workers.app.context import Context, Retry, Suspension
 from coord.workers.app.hooks import EndedJob, Hooks, Loss, RunningStep
 from coord.workers.errors import SoftLimitExceeded
-from coord.workers.jobs.encoded import described, described_args
-from coord.workers.jobs.headers import SCHEDULE_JITTER, SCHEDULE_RULE, trace_id_of
+from coord.workers.jobs.fields.encoded import described, described_args
+from coord.workers.jobs.fields.headers import SCHEDULE_JITTER, SCHEDULE_RULE, trace_id_of
+from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import Job, JobId, own_args, wait_ms
 from coord.workers.jobs.states import State
-from coord.workers.jobs.tracebacks import headline
 from coord.workers.schedules.schedule import Cron, Every, ScheduleRule
 from coord.workers.timetable.times import debian_line
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import attrs
 
-from coord.client.credentials import read_password
+from coord.client.config.credentials import read_password
 from coord.errors import ErrorCode, Misuse
 
 MEMBER_ACCOUNT, WORKER_ACCOUNT, CONSOLE_ACCOUNT = "coord", "coord-worker", "coord-console"

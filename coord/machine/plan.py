@@ -12,7 +12,7 @@ from pathlib import Path
 import attrs
 
 from coord.certificates.issuer import Pair, issue_member, issue_server
-from coord.client.url import file_text
+from coord.client.config.url import file_text
 from coord.errors import ErrorCode, Misuse
 from coord.machine.layout import CONSOLE_ACCOUNT, MEMBER_ACCOUNT, PAGE, WORKER_ACCOUNT, Machine
 

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from coord.client.url import file_text, read_connection
+from coord.client.config.url import file_text, read_connection
 from coord.errors import NotDone
 from coord.machine.layout import MEMBER_ACCOUNT, PAGE, USERS, Machine
 from coord.machine.plan import Entry

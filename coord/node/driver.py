@@ -45,9 +45,9 @@ from coord.raft.messages import (
     Written,
 )
 from coord.raft.settings import RaftSettings, Restored
+from coord.store.loading.restore import SnapshotLoader
 from coord.store.machine import Store
-from coord.store.packer import PackingSettings
-from coord.store.restore import SnapshotLoader
+from coord.store.mvcc.packer import PackingSettings
 from coord.transport.base import ClientListener, PeerTransport
 from coord.wal.interfaces import Completion, SnapshotSaved, Storage
 

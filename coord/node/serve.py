@@ -42,7 +42,7 @@ from coord.protocol import limits
 from coord.protocol.ids import ClusterId, NodeId
 from coord.protocol.parts import DamagedPart
 from coord.raft.messages import SnapshotMeta
-from coord.store.packer import PackingSettings
+from coord.store.mvcc.packer import PackingSettings
 from coord.transport.base import Refusal
 from coord.transport.zmtp import open_node_transport, raise_file_limit
 from coord.wal.disk import RealDisk

@@ -10,7 +10,7 @@ from coord.node.memory_plan import MemoryPlan
 from coord.protocol import limits
 from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Member, Membership
-from coord.store.packer import PackingSettings
+from coord.store.mvcc.packer import PackingSettings
 
 
 @attrs.frozen(kw_only=True)

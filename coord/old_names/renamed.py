@@ -5,30 +5,32 @@ importing it by its old path makes that call. Type checkers do not see the old n
 cannot use them.
 """
 
+import functools
 import importlib
 import sys
+from typing import Any
 
 from coord.old_names import adapters
 
 RENAMED: dict[str, str] = {
     "coord.cli.demo.index.display": "Bars.say=log Lines.say=log",
     "coord.cli.demo.index.summary": "in_words=summary_lines",
-    "coord.cli.jobs.known_names": (
+    "coord.cli.jobs.parts.known_names": (
         "tell_unknown=warn_unknown tell_if_nobody_runs=warn_if_unrunnable"
     ),
-    "coord.cli.jobs.reload": "LOOK_S=POLL_S",
+    "coord.cli.jobs.workers.reload": "LOOK_S=POLL_S",
     "coord.cli.own_store": "tell_own_store=warn_own_store",
     "coord.cli.recipes.command_runner": "say=write_lines",
     "coord.cli.recipes.connection": "until_told=until_signalled",
     "coord.cli.recipes.queue_consumer": "Taking=ItemConsumer Tell=Reporter",
-    "coord.client.authenticator": "LogIns=Authenticator",
-    "coord.client.clusters": "Foreigner=ForeignNode",
-    "coord.client.core": "ClientCore.keep=start_renewing",
+    "coord.client.concurrency.portal": "Portal.tell=call_soon",
     "coord.client.driver": "Driver.keep=start_renewing",
-    "coord.client.leases": "LeaseKeeper.keep=start_renewing",
-    "coord.client.packets": "WritePacket.keep=subset",
-    "coord.client.portal": "Portal.tell=call_soon",
-    "coord.client.routes": "Routes.heard=mark_active Routes.shut_out=on_auth_failure",
+    "coord.client.sans_io.authenticator": "LogIns=Authenticator",
+    "coord.client.sans_io.core": "ClientCore.keep=start_renewing",
+    "coord.client.sans_io.leases": "LeaseKeeper.keep=start_renewing",
+    "coord.client.sans_io.packets": "WritePacket.keep=subset",
+    "coord.client.sans_io.routes": "Routes.heard=mark_active Routes.shut_out=on_auth_failure",
+    "coord.diagnostics.clusters": "Foreigner=ForeignNode",
     "coord.node.clients.hasher": "Hashing=Hasher",
     "coord.node.clients.intake": "Intake.spread_news=broadcast_changes",
     "coord.node.clients.outbox": "Outbox.note_errors=count_errors",
@@ -70,10 +72,11 @@ RENAMED: dict[str, str] = {
     "coord.recipes.parts.line": "first_of=read_first",
     "coord.recipes.parts.timer": "LOOK_S=RECHECK_S",
     "coord.recipes.parts.waits": "until_told=until_set",
+    "coord.simulation.jobs.harness.schedule_world": "ScheduleWorld.steward(term)=tenure",
     "coord.store.dedup": "Writer.keep=record",
-    "coord.store.keyspace": "Keyspace.tell_scans=notify_scans Keyspace.pause=@pause",
-    "coord.store.packer": "Packing=PackingSettings",
-    "coord.store.restart": "Survey=SnapshotSummary",
+    "coord.store.mvcc.keyspace": "Keyspace.tell_scans=notify_scans Keyspace.pause=@pause",
+    "coord.store.mvcc.packer": "Packing=PackingSettings",
+    "coord.store.snapshots.restart": "Survey=SnapshotSummary",
     "coord.store.watches": "Sighting=EventBatch",
     "coord.transport.addresses": "let_go=close_listener",
     "coord.transport.link_fault": "LinkFault.note=record",
@@ -104,26 +107,37 @@ RENAMED: dict[str, str] = {
         "Said=LogChunk NotOurs=FramingError Listen=LogListener Tail.tell=notify"
     ),
     "coord.workers.console.application": "API=coord.workers.console.old_routes:API",
-    "coord.workers.gates.conditions": "words=condition_text Given=SignalRecord",
-    "coord.workers.gates.gate": "Note=GateEvent GatePlaces=GateKeys",
-    "coord.workers.gates.store": "Standing=GateStatus",
-    "coord.workers.jobs.cancellation": (
-        "CHUNK_JOBS=coord.workers.jobs.purge:CHUNK_JOBS REASON=coord.workers.jobs.purge:REASON "
-        "purge=coord.workers.jobs.purge:purge drop=coord.workers.jobs.purge:drop"
+    "coord.workers.gates.chore": (
+        "GateChore.run(term)=tenure Keeper(term)=tenure Keeper.term=tenure"
     ),
-    "coord.workers.retired.free_slots": "FreeSlots.looks=reads",
+    "coord.workers.gates.conditions": "words=condition_text Given=SignalRecord",
+    "coord.workers.gates.gate": "Note=GateEvent GateKeys=GatePlaces",
+    "coord.workers.gates.store": "Standing=GateStatus",
     "coord.workers.jobs.job": (
-        "headline=coord.workers.jobs.tracebacks:headline "
-        "BadArguments=coord.workers.jobs.bad_arguments:BadArguments "
-        "not_kept=coord.workers.jobs.bad_arguments:not_kept"
+        "headline=coord.workers.jobs.fields.tracebacks:headline "
+        "BadArguments=coord.workers.jobs.fields.bad_arguments:BadArguments "
+        "not_kept=coord.workers.jobs.fields.bad_arguments:not_kept"
     ),
     "coord.workers.jobs.keys": "QueuePlaces=QueueKeys",
-    "coord.workers.jobs.listing": (
-        "LOOKED_AT_MAX=coord.workers.jobs.search:SCANNED_MAX "
-        "READ_AT_ONCE=coord.workers.jobs.search:READ_AT_ONCE "
-        "search=coord.workers.jobs.search:search"
+    "coord.workers.jobs.lifecycle.transitions": (
+        "tell=announce_left tell_no_more=retract_left Slot=coord.workers.retired.free_slots:Slot "
+        "HANDED_BYTES_MAX=coord.workers.retired.free_slots:HANDED_BYTES_MAX "
+        "assign=coord.workers.retired.free_slots:assign "
+        "slot_of=coord.workers.retired.free_slots:slot_of"
     ),
-    "coord.workers.jobs.lookup": "standing=status_from_key",
+    "coord.workers.jobs.operations.cancellation": (
+        "CHUNK_JOBS=coord.workers.jobs.operations.purge:CHUNK_JOBS "
+        "REASON=coord.workers.jobs.operations.purge:REASON "
+        "purge=coord.workers.jobs.operations.purge:purge "
+        "drop=coord.workers.jobs.operations.purge:drop"
+    ),
+    "coord.workers.jobs.queries.listing": (
+        "LOOKED_AT_MAX=coord.workers.jobs.queries.search:SCANNED_MAX "
+        "READ_AT_ONCE=coord.workers.jobs.queries.search:READ_AT_ONCE "
+        "search=coord.workers.jobs.queries.search:search"
+    ),
+    "coord.workers.jobs.queries.lookup": "standing=status_from_key",
+    "coord.workers.jobs.queries.waits": "LOOK_ENDINGS=READ_ENDINGS LOOK_JOBS=READ_JOBS",
     "coord.workers.jobs.site": (
         "KNOWN_MAX=coord.workers.retired.free_slots:KNOWN_MAX "
         "QUEUES_MAX=coord.workers.retired.free_slots:QUEUES_MAX "
@@ -131,49 +145,22 @@ RENAMED: dict[str, str] = {
         "FreeSlots=coord.workers.retired.free_slots:FreeSlots Site.slots=@slots"
     ),
     "coord.workers.jobs.states": "Step=Transition STEPS=TRANSITIONS",
-    "coord.workers.jobs.transitions": (
-        "tell=announce_left tell_no_more=retract_left Slot=coord.workers.retired.free_slots:Slot "
-        "HANDED_BYTES_MAX=coord.workers.retired.free_slots:HANDED_BYTES_MAX "
-        "assign=coord.workers.retired.free_slots:assign "
-        "slot_of=coord.workers.retired.free_slots:slot_of"
+    "coord.workers.limits.chore": (
+        "AdmissionChore.run(term)=tenure park_ready(term)=tenure Attention=WorkQueue"
     ),
-    "coord.workers.jobs.waits": "LOOK_ENDINGS=READ_ENDINGS LOOK_JOBS=READ_JOBS",
-    "coord.workers.limits.chore": "Attention=WorkQueue",
     "coord.workers.limits.store": "Standing=LimitStatus",
     "coord.workers.overview.reader": "look=read_overview",
     "coord.workers.overview.unrun": "look_for_unrun=find_unrunnable",
     "coord.workers.pipelines.cache": "PipelineCache.look_again=mark_changed",
-    "coord.workers.pipelines.keys": "PipelinePlaces=PipelineKeys",
+    "coord.workers.pipelines.chore": "PipelineChore.run(term)=tenure",
+    "coord.workers.pipelines.cleanup": "forget_for_ever(term)=tenure",
+    "coord.workers.pipelines.keys": "PipelineKeys=PipelinePlaces",
     "coord.workers.pipelines.plan": "next_look=next_check_unix_ms",
     "coord.workers.pipelines.spec": "Pipeline.needs_repairs=@needs_repairs",
+    "coord.workers.pipelines.stage_jobs": "StageJobs(term)=tenure StageJobs.term=tenure",
     "coord.workers.pipelines.stepper": (
-        "ID_CHARS=coord.workers.pipelines.cache:ID_CHARS "
+        "Stepper(term)=tenure ID_CHARS=coord.workers.pipelines.cache:ID_CHARS "
         "View=coord.workers.pipelines.cache:PipelineCache"
-    ),
-    "coord.workers.schedules.chore": "cancel_standing=cancel_previous",
-    "coord.workers.schedules.edits": "Signed=EditAuthor Desk=EditContext",
-    "coord.workers.schedules.firing": "Known=ScheduleSnapshot standing_job=active_job",
-    "coord.workers.schedules.keys": "SchedulePlaces=ScheduleKeys",
-    "coord.workers.schedules.plan": "Fire=Interval",
-    "coord.workers.schedules.schedule": "State=ScheduleState Firing=Interval",
-    "coord.workers.steward.chore": "SoonerNews=EarliestDueWatch",
-    "coord.workers.worker.child_pool": (
-        "ChildPool.tell_log=request_log Pace=RunTimes RunTimes.note=record "
-        "ChildPool.started=on_started ChildPool.reported=on_progress "
-        "ChildPool.asked=on_flow_message ChildPool.said=on_log ChildPool.loaded=on_loaded "
-        "ChildPool.answered=@answered ChildPool.recalled=on_recalled ChildPool.died=on_died "
-        "ChildPool.words=last_output"
-    ),
-    "coord.workers.worker.child_process": "last_words=last_output ChildProcess.words=output",
-    "coord.workers.worker.clock_check": (
-        "ClockCheck.keep=run AsksStatus=StatusClient AsksAll=ClusterStatusClient LOOK_S=CHECK_S"
-    ),
-    "coord.workers.worker.committer": (
-        "SETTLEMENT_BYTES_MAX=coord.workers.worker.settlement:SETTLEMENT_BYTES_MAX "
-        "settling=coord.workers.worker.settlement:settlement_txn "
-        "size_bytes=coord.workers.worker.settlement:size_bytes "
-        "settled=coord.workers.worker.settlement:settlement_result Committer.look=flush_soon "
-        "Committer.quiet=wait_idle UNDER_WAY_MAX=IN_FLIGHT_MAX"
     ),
     "coord.workers.retired.fetcher": (
         "OFFERS_MAX=coord.workers.retired.offers:OFFERS_MAX "
@@ -183,34 +170,75 @@ RENAMED: dict[str, str] = {
         "Fetcher.look_for_left=recheck_left Fetcher.look_for_room=on_capacity "
         "Fetcher.look=update_waits"
     ),
-    "coord.workers.worker.held_job": "Retry=RetryLater Snooze=SnoozeUntil bury=dead_letter",
-    "coord.workers.worker.job_requests": "Cancels=CancelRequests CancelRequests.follow=@follow",
+    "coord.workers.retired.free_slots": "FreeSlots.looks=reads",
     "coord.workers.retired.offers": (
         "Offers.let_go=@let_go note_of=assignment_key Offers.standing=is_published"
     ),
-    "coord.workers.worker.registration": (
+    "coord.workers.schedules.changes.edits": "Signed=EditAuthor Desk=EditContext",
+    "coord.workers.schedules.changes.manual_runs": (
+        "backfill(desk)=context known_schedule(desk)=context run(desk)=context"
+    ),
+    "coord.workers.schedules.keys": "ScheduleKeys=SchedulePlaces",
+    "coord.workers.schedules.schedule": "State=ScheduleState Firing=Interval",
+    "coord.workers.schedules.starting.chore": (
+        "ScheduleChore.run(term)=tenure cancel_previous(term)=tenure "
+        "cancel_standing=cancel_previous"
+    ),
+    "coord.workers.schedules.starting.firing": "Known=ScheduleSnapshot standing_job=active_job",
+    "coord.workers.schedules.starting.plan": "Fire=Interval",
+    "coord.workers.steward.chore": (
+        "Chore.run(term)=tenure make_moves(term)=tenure SoonerNews=EarliestDueWatch"
+    ),
+    "coord.workers.steward.due": "DueChore.run(term)=tenure DueSteps(term)=tenure",
+    "coord.workers.worker.children.child_pool": (
+        "ChildPool.tell_log=request_log Pace=RunTimes RunTimes.note=record "
+        "ChildPool.started=on_started ChildPool.reported=on_progress "
+        "ChildPool.asked=on_flow_message ChildPool.said=on_log ChildPool.loaded=on_loaded "
+        "ChildPool.answered=@answered ChildPool.recalled=on_recalled ChildPool.died=on_died "
+        "ChildPool.words=last_output"
+    ),
+    "coord.workers.worker.children.child_process": (
+        "last_words=last_output ChildProcess.words=output"
+    ),
+    "coord.workers.worker.claiming.unrunnable_jobs": "LeftJobs.look=update_waits",
+    "coord.workers.worker.committing.committer": (
+        "SETTLEMENT_BYTES_MAX=coord.workers.worker.committing.settlement:SETTLEMENT_BYTES_MAX "
+        "settling=coord.workers.worker.committing.settlement:settlement_txn "
+        "size_bytes=coord.workers.worker.committing.settlement:size_bytes "
+        "settled=coord.workers.worker.committing.settlement:settlement_result "
+        "Committer.look=flush_soon Committer.quiet=wait_idle UNDER_WAY_MAX=IN_FLIGHT_MAX"
+    ),
+    "coord.workers.worker.held_job": "Retry=RetryLater Snooze=SnoozeUntil bury=dead_letter",
+    "coord.workers.worker.membership.clock_check": (
+        "ClockCheck.keep=run AsksStatus=StatusClient AsksAll=ClusterStatusClient LOOK_S=CHECK_S"
+    ),
+    "coord.workers.worker.membership.registration": (
         "Registration.keep=run Registration.say_under=put_ephemeral "
         "Registration.follow_orders=follow_commands"
     ),
+    "coord.workers.worker.running.job_requests": (
+        "Cancels=CancelRequests CancelRequests.follow=@follow"
+    ),
     "coord.workers.worker.session": (
         "WorkerSession.started=on_started WorkerSession.reported=on_progress "
-        "WorkerSession.asked=on_flow_message WorkerSession.said=on_log "
-        "WorkerSession.ended=@ended WorkerSession.returned=on_returned "
-        "WorkerSession.room=on_capacity WorkerSession.fetched=@fetched "
-        "WorkerSession.freed=@freed WorkerSession.settled=@settled "
+        "WorkerSession.asked=on_flow_message WorkerSession.said=on_log WorkerSession.ended=@ended "
+        "WorkerSession.returned=on_returned WorkerSession.room=on_capacity "
+        "WorkerSession.fetched=@fetched WorkerSession.freed=@freed WorkerSession.settled=@settled "
         "WorkerSession.wanted=@wanted WorkerSession.tell_stacks=publish_stacks "
-        "all_chores=coord.workers.worker.elections:all_chores "
-        "LOOK_S=coord.workers.worker.dispatcher:SWEEP_S "
-        "KEEP_S=coord.workers.worker.dispatcher:BACKLOG_WAIT_S"
+        "all_chores=coord.workers.worker.membership.elections:all_chores "
+        "LOOK_S=coord.workers.worker.running.dispatcher:SWEEP_S "
+        "KEEP_S=coord.workers.worker.running.dispatcher:BACKLOG_WAIT_S"
     ),
     "coord.workers.worker.telemetry": "Tally=WorkerCounters",
-    "coord.workers.worker.unrunnable_jobs": "LeftJobs.look=update_waits",
     "coord.workers.worker_registry": (
         "Order=WorkerCommand Knowing=WorkerFunctions JOBS_TOLD_MAX=JOBS_LISTED_MAX "
         "give_order=send_command read_order=read_command"
     ),
 }
-"""For each module: `OLD=NEW`, `OLD=module:NEW`, `Class.OLD=NEW` or `Class.OLD=@ADAPTER`."""
+"""For each module: `OLD=NEW`, `OLD=module:NEW`, `Class.OLD=NEW` or `Class.OLD=@ADAPTER`.
+
+A renamed parameter of a function, method or constructor is `callable(OLD)=NEW`.
+"""
 
 
 class _Alias:
@@ -226,6 +254,31 @@ class _Alias:
         setattr(instance, self._name, value)
 
 
+def _accept_keyword(holder: object, name: str, old: str, new: str) -> None:
+    """Let a callable take its parameter `new` also by the released name, which it then shows."""
+    import inspect
+
+    if isinstance(function := getattr(holder, name), type):
+        holder, name, function = function, "__init__", vars(function)["__init__"]
+    signature = inspect.signature(function)
+    if old in signature.parameters:
+        return  # the module was imported by two of its names
+
+    def call(*args: object, **kwargs: object) -> Any:
+        if old in kwargs and new not in kwargs:
+            kwargs[new] = kwargs.pop(old)
+        return function(*args, **kwargs)
+
+    async def call_async(*args: object, **kwargs: object) -> Any:
+        return await call(*args, **kwargs)
+
+    wrapper: Any = call_async if inspect.iscoroutinefunction(function) else call
+    functools.update_wrapper(wrapper, function)
+    shown = [it.replace(name=old) if it.name == new else it for it in signature.parameters.values()]
+    wrapper.__signature__ = signature.replace(parameters=shown)
+    setattr(holder, name, wrapper)
+
+
 def add_old_names(module_name: str) -> None:
     """Give an imported module, and its classes, the old names that `RENAMED` has for them."""
     namespace = vars(sys.modules[module_name])
@@ -233,7 +286,11 @@ def add_old_names(module_name: str) -> None:
     for entry in RENAMED.get(module_name, "").split():
         old, new = entry.split("=")
         owner, _, attribute = old.rpartition(".")
-        if new.startswith("@"):
+        if old.endswith(")"):
+            name, keyword = attribute.removesuffix(")").split("(")
+            holder = namespace[owner] if owner else sys.modules[module_name]
+            _accept_keyword(holder, name, keyword, new)
+        elif new.startswith("@"):
             setattr(namespace[owner], attribute, getattr(adapters, new[1:]))
         elif owner:
             setattr(namespace[owner], attribute, _Alias(new))

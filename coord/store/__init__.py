@@ -1,11 +1,16 @@
 """The replicated state machine: revisioned keys, leases, claims, watches, and numbered writes.
 
-Pure and deterministic: `machine.py` turns entries into replies. See docs/internals/store.md.
+It is deterministic, and no answer depends on which data a member keeps on disk. See
+docs/internals/store.md.
 
-No answer depends on which data a member keeps on disk:
-
-part                     the place of some bytes in a part file, and how new places are assigned
-archive                  old history in parts, for reads of the past and for watches
-incremental, conversion  write a snapshot that refers to all parts that have not changed
-ledger                   the parts of the newest snapshot, and which files are worth emptying
+machine, state                   turn entries into replies; all that is replicated
+operations/                      what each request does
+mvcc/                            the keys, their history and their leases
+packed/, part                    keys in compact blocks, and the place of such bytes on disk
+snapshots/, loading/             write the state, and build it again
+dedup                            applies a numbered write once
+watches, claim_waits, lookahead  who hears of a change, gets a key, or has a lease renewed
+order, scan, spans, selection    sorted keys, and ranges of them
+budget, sizes, meter, footprint  bound and measure work, answers and memory
+rejection                        the exception that carries an error reply
 """

@@ -13,8 +13,8 @@ import attrs
 from coord.protocol import limits
 from coord.protocol.model import Cause, KeyValue
 from coord.store.dedup import Writers
-from coord.store.history import Change, Changed, Entry, Record, before_of
-from coord.store.keyspace import Keyspace
+from coord.store.mvcc.history import Change, Changed, Entry, Record, before_of
+from coord.store.mvcc.keyspace import Keyspace
 
 _STEP_BYTES = limits.MIB
 _STRETCH_REVISIONS = 256  # changes processed together

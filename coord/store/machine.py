@@ -53,26 +53,26 @@ from coord.protocol.requests import (
     WriterReply,
 )
 from coord.store.budget import Account
-from coord.store.changes_by_key import ChangesByKey
-from coord.store.claims import claim, end_lease, give_back
-from coord.store.content import content_at
 from coord.store.dedup import INTERNAL_WRITER, LARGE_BYTES, Writer
-from coord.store.edits import delete, put
 from coord.store.footprint import Footprint
-from coord.store.incremental import IncrementalSnapshot
-from coord.store.ledger import Ledger
 from coord.store.lookahead import Lookahead
 from coord.store.meter import no_pause
-from coord.store.packer import Packer, PackingSettings
-from coord.store.plain import put_plainly
-from coord.store.reads import answer_get, answer_read, begin_long_read
+from coord.store.mvcc.changes_by_key import ChangesByKey
+from coord.store.mvcc.packer import Packer, PackingSettings
+from coord.store.operations.claims import claim, end_lease, give_back
+from coord.store.operations.content import content_at
+from coord.store.operations.edits import delete, put
+from coord.store.operations.plain import put_plainly
+from coord.store.operations.reads import answer_get, answer_read, begin_long_read
+from coord.store.operations.txn import run_txn
 from coord.store.rejection import Rejection
-from coord.store.salvage import LostKeys, drop_damaged
 from coord.store.scan import next_bytes
-from coord.store.snapshot import CHUNK_BYTES, Snapshot
+from coord.store.snapshots.incremental import IncrementalSnapshot
+from coord.store.snapshots.ledger import Ledger
+from coord.store.snapshots.salvage import LostKeys, drop_damaged
+from coord.store.snapshots.snapshot import CHUNK_BYTES, Snapshot
 from coord.store.spans import high_of
 from coord.store.state import State
-from coord.store.txn import run_txn
 
 ALARM_OF = "alarm of member "
 """In refusals for lack of space, this precedes the numbers of the members. The text is stored for

@@ -1,9 +1,9 @@
 """The replicated state of the store, which is exactly what a snapshot contains."""
 
 from coord.store.dedup import Writers
-from coord.store.history import History
-from coord.store.keyspace import Keyspace
-from coord.store.leases import Leases
+from coord.store.mvcc.history import History
+from coord.store.mvcc.keyspace import Keyspace
+from coord.store.mvcc.leases import Leases
 
 
 class State:

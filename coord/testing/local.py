@@ -24,9 +24,9 @@ from typing import Any, ParamSpec, Self, TypeVar, cast
 
 from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
 from coord.client import ops
-from coord.client.claims import ClaimSink
 from coord.client.locks import Held, block_locks
 from coord.client.ops import Text
+from coord.client.sans_io.claims import ClaimSink
 from coord.client.waiting_claim import Carrier
 from coord.client.watch import WatchBatch
 from coord.errors import CoordError, ErrorCode, MaybeDone, error_from

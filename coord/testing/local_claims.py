@@ -6,7 +6,7 @@ from itertools import count
 
 from attrs import frozen
 
-from coord.client.claims import ClaimSink
+from coord.client.sans_io.claims import ClaimSink
 from coord.errors import CoordError
 from coord.protocol.requests import Txn, TxnReply
 from coord.protocol.waiting_claims import Demand

@@ -56,7 +56,7 @@ _parts_decoder = msgspec.msgpack.Decoder(tuple[SnapshotMeta, PartSizes])
 
 
 def version_for(first_chunk: bytes) -> int:
-    """Return the version of a file whose content begins like this; see coord.store.blocks."""
+    """Return the version of a file that begins like this; see coord.store.snapshots.blocks."""
     is_packed = first_chunk.startswith(MAGIC + bytes((PACKED_VERSION,)))
     return PACKED_VERSION if is_packed else FORMAT_VERSION
 

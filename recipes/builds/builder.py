@@ -12,12 +12,12 @@ from typing import Any, NoReturn, TypeVar, cast
 from attrs import define
 
 from coord.client import ops
-from coord.client.callbacks import is_async
 from coord.client.client import Client
+from coord.client.concurrency.callbacks import is_async
+from coord.client.concurrency.shield import outlasting
+from coord.client.concurrency.tasks import first_result
 from coord.client.ops import Text
 from coord.client.retrying import OnError, until_answered
-from coord.client.shield import outlasting
-from coord.client.tasks import first_result
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
 from coord.process import forks as process
 from coord.protocol.limits import VALUE_BYTES_MAX

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from attrs import evolve, field, frozen
 
 from coord.client import ops
-from coord.client.shield import outlasting
+from coord.client.concurrency.shield import outlasting
 from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, RangeReply, Reply, TxnOp

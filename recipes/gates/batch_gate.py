@@ -18,8 +18,8 @@ batch.
 from collections.abc import Awaitable, Callable, Sequence
 
 from coord.client import ops
+from coord.client.concurrency.tasks import first_of
 from coord.client.ops import Text
-from coord.client.tasks import first_of
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compare, CompareResult, CompareTarget, Txn, TxnOp
 from coord.recipes.errors import NeverOpens

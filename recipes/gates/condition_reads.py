@@ -11,7 +11,7 @@ from functools import partial
 from attrs import frozen
 
 from coord.client import ops
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.protocol.requests import RangeReply, Reply, TxnOp
 from coord.recipes.gates.conditions import Leaf, Met, Opened, Present, Signal, Size, Time

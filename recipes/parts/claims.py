@@ -19,9 +19,9 @@ from types import MappingProxyType
 from typing import Protocol, runtime_checkable
 
 from coord.client import ops
+from coord.client.concurrency.shield import outlasting
 from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.retrying import until_answered
-from coord.client.shield import outlasting
 from coord.errors import CoordError, ErrorCode, MaybeDone, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, ClaimReply, Compare, RangeReply, Reply, TxnOp, TxnReply

@@ -6,8 +6,8 @@ import threading
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from coord.client.greenlets import under_gevent
-from coord.client.loop_caller import LoopCaller
+from coord.client.concurrency.greenlets import under_gevent
+from coord.client.concurrency.loop_caller import LoopCaller
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])

@@ -25,8 +25,8 @@ from coord.testing.local import LocalCluster
 from coord.testing.local_cluster import wait_for
 from coord.workers import Snooze, State
 from coord.workers.blocking import JobStore, ScheduleStore
-from coord.workers.jobs.holds import RESTORE
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.fleet.holds import RESTORE
+from coord.workers.jobs.keys import Places
 
 pytestmark = [pytest.mark.integration]
 
@@ -41,8 +41,8 @@ def client(broker_url: str) -> Iterator[coord.Client]:
 
 
 @pytest.fixture
-def places(request: pytest.FixtureRequest) -> KeyLayout:
-    return KeyLayout(space_prefix(request.node.name))
+def places(request: pytest.FixtureRequest) -> Places:
+    return Places(space_prefix(request.node.name))
 
 
 def saved(*keys: bytes) -> list[bytes]:
@@ -52,14 +52,14 @@ def saved(*keys: bytes) -> list[bytes]:
     return list(cluster.store.snapshot())
 
 
-def copy(client: coord.Client, places: KeyLayout) -> int:
+def copy(client: coord.Client, places: Places) -> int:
     snapshot = saved(Keys(places.space).declared("other"))
     options = {"overwrite": False, "rewind": False, "dry_run": False, "is_same_cluster": True}
     return copy_prefix(snapshot, client, places.space, **options).written
 
 
 def test_nothing_is_delivered_until_the_hold_ends(
-    connection: Any, client: coord.Client, places: KeyLayout, caplog: pytest.LogCaptureFixture
+    connection: Any, client: coord.Client, places: Places, caplog: pytest.LogCaptureFixture
 ) -> None:
     client.put(places.holds + RESTORE)
     connection.Producer().publish("waits", routing_key="mail", declare=[QUEUE])
@@ -76,7 +76,7 @@ def test_nothing_is_delivered_until_the_hold_ends(
 
 
 def test_a_copy_is_refused_beside_a_worker_even_if_its_keys_were_deleted(
-    connection: Any, client: coord.Client, places: KeyLayout
+    connection: Any, client: coord.Client, places: Places
 ) -> None:
     with connection.Consumer([QUEUE]):
         for _ in range(2):
@@ -93,7 +93,7 @@ def test_a_restore_finds_the_spaces_of_celery() -> None:
 
 
 def test_a_real_worker_waits_and_then_runs_each_task(
-    shop: Any, start: Any, client: coord.Client, places: KeyLayout
+    shop: Any, start: Any, client: coord.Client, places: Places
 ) -> None:
     client.put(places.holds + RESTORE)
     results = [shop.price.delay(2, 3), shop.price.apply_async((4, 5), countdown=0.1)]
@@ -104,7 +104,7 @@ def test_a_real_worker_waits_and_then_runs_each_task(
 
 
 def test_doctor_shows_the_hold_and_the_step_that_ends_it(
-    client: coord.Client, places: KeyLayout, broker_url: str
+    client: coord.Client, places: Places, broker_url: str
 ) -> None:
     def run(*words: str) -> str:
         command = [sys.executable, "-m", "coord.cli", *words, "--endpoints", broker_url[8:]]
@@ -135,14 +135,14 @@ def beat(space_url: str, client: coord.Client) -> Iterator[Callable[..., Schedul
         yield start
 
 
-def messages(client: coord.Client, places: KeyLayout) -> int:
+def messages(client: coord.Client, places: Places) -> int:
     return client.get(Keys(places.space).ready("celery"), prefix=True).count
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_beat_sends_each_due_time_of_a_hold_once_after_it(
-    beat: Callable[..., Scheduler], client: coord.Client, places: KeyLayout, is_restarted: bool
+    beat: Callable[..., Scheduler], client: coord.Client, places: Places, is_restarted: bool
 ) -> None:
     scheduler, schedules = beat(0.2), ScheduleStore(client)
     name, queue = schedule_name(scheduler.address, "count"), beat_queue(scheduler.address)
@@ -172,7 +172,7 @@ def test_beat_sends_each_due_time_of_a_hold_once_after_it(
 
 
 def test_beat_writes_its_entries_only_after_the_hold(
-    beat: Callable[..., Scheduler], client: coord.Client, places: KeyLayout
+    beat: Callable[..., Scheduler], client: coord.Client, places: Places
 ) -> None:
     def names() -> list[bytes]:
         found = client.get(places.space, prefix=True).kvs
@@ -186,7 +186,7 @@ def test_beat_writes_its_entries_only_after_the_hold(
 
 
 def test_a_beat_that_has_not_noticed_the_hold_puts_off_its_task(
-    beat: Callable[..., Any], client: coord.Client, places: KeyLayout
+    beat: Callable[..., Any], client: coord.Client, places: Places
 ) -> None:
     scheduler = beat(10**9)
     send = (scheduler._cluster, Mock(id="job"), "count", {"task": "count"})

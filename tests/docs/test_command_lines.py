@@ -23,10 +23,14 @@ from tests.docs.stubs import steps
 pytestmark = pytest.mark.usefixtures("isolated")
 ONLY_PARSED = {
     r"^docs/operations/backup.md": "its times are examples; tests/coord/backup runs the commands",
-    r"^docs/operations/(cluster|recovery)": "tests/integration/test_operations.py runs its scripts",
+    r"^docs/operations/(cluster|recovery)": (
+        "tests/integration/cluster/test_operations.py runs its scripts"
+    ),
     r": member (invite|join|start|restart|rejoin|restore|leave)": "tests/integration has machines",
     r"^docs/guide/production.md: doctor": "it needs a deployed application",
-    r"^docs/guide/first-server.md": "tests/integration/test_first_server.py types its lines",
+    r"^docs/guide/first-server.md": (
+        "tests/integration/deployment/test_first_server.py types its lines"
+    ),
     r"^deploy/": "it needs Kubernetes",
     r"^benchmarks/|^docs/commands/bench": "it is a measurement",
     r": (serve|up|dev|console|gateway|worker start)\b": "it runs until it is stopped",

@@ -24,7 +24,7 @@ import pytest
 
 import coord
 from coord import recipes
-from coord.cli.jobs.pipeline_source import find_pipeline
+from coord.cli.jobs.parts.pipeline_source import find_pipeline
 from coord.recipes import blocking
 from coord.testing import LocalCluster, started_cluster
 from coord.testing.local import in_loop, settle

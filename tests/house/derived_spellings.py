@@ -27,7 +27,7 @@ GIVEN_AS = {
     "exclude": f"collections.abc.Sequence[{_DAY}] | datetime.date",
     "start_by": _DEADLINE,
     "finish_by": _DEADLINE,
-    "order": "coord.workers.jobs.order.Order | str | None",
+    "order": "coord.workers.jobs.calls.order.Order | str | None",
     "note": "str",
 }
 """The settings that take more than the type of their field, or have no field."""

@@ -13,7 +13,7 @@ PROGRAMS = """
 import sys
 sys.modules.update(dict.fromkeys(sys.argv[1:]))  # importing one of these now fails
 import coord.cli.main, coord.cli.demo.command, coord.cli.demo.index.member
-import coord.cli.serve, coord.node.serve, coord.workers.child.__main__
+import coord.cli.nodes.serve, coord.node.serve, coord.workers.child.__main__
 """
 
 

@@ -6,13 +6,13 @@ import re
 import pytest
 
 from coord.aliases import alias_of
+from coord.workers.jobs.calls.options import OPTIONS, STORED, JobOptions
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.options import OPTIONS, STORED, JobOptions
 from coord.workers.pipelines.spec import JobTemplate
 from tests.house.blocking_types import ROOT
 from tests.house.derived_spellings import derived_files, spellings, typed_dict
 
-TYPES = ROOT / "workers" / "jobs" / "option_types.py"
+TYPES = ROOT / "workers" / "jobs" / "calls" / "option_types.py"
 PAGE = ROOT / "docs" / "jobs" / "jobs.md"
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 import pytest
 
-from coord.cli.serve import serve
+from coord.cli.nodes.serve import serve
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = "".join(

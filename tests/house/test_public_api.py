@@ -18,7 +18,7 @@ import pytest
 from coord.cli.main import main
 from coord.cli.settings import ConfigurableCommand
 from coord.protocol import codec, frames
-from coord.store import blocks
+from coord.store.snapshots import blocks
 from coord.transport import framing
 from coord.wal import identity, origin, segment, snapshot, watermark
 from coord.workers.console.routes import ROUTES

@@ -11,8 +11,8 @@ import msgspec
 import pytest
 
 from coord.workers.gates.gate import GateState
+from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL, Since, since
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL, Since, since
 from coord.workers.pipelines.run import Run
 from coord.workers.schedules.schedule import Backfill, Schedule, ScheduleState
 
@@ -23,11 +23,14 @@ NOT_STORED = (
     "child_protocol", "flows.messages", "worker",
     # Shown to people, or returned to programs.
     "console", "views", "pipelines.explanation", "pipelines.job_explanation",
-    "pipelines.retry_plan", "gates.evaluation", "jobs.new_job", "jobs.enqueue", "testing",
+    "pipelines.retry_plan", "gates.evaluation", "testing",
+    "jobs.calls.new_job", "jobs.operations.enqueue",
     # Parts of records, which are only read.
     "pipelines.retries", "gates.run_reads",
 )  # fmt: skip
 """Packages, modules and structs below `coord.workers`."""
+RECORDED_IN = {"app.publications": "jobs", "timetable.intervals": "jobs"}
+"""The packages in which a release had the modules that have since left them."""
 REWRITTEN = (Job, Schedule, ScheduleState, Backfill, Run, GateState)
 
 
@@ -44,7 +47,7 @@ def stored_structs():
             for name, kind in vars(module).items():
                 is_own = isinstance(kind, msgspec.StructMeta) and kind.__module__ == module.__name__
                 if is_own and kind.__name__ == name and is_stored(f"{path}.{name}"):
-                    yield f"{path.partition('.')[0]}.{name}", kind
+                    yield f"{RECORDED_IN.get(path, path.partition('.')[0])}.{name}", kind
 
 
 def without_level(structs, recorded):

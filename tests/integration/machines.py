@@ -16,9 +16,9 @@ import pytest
 import coord
 from coord.certificates import issuer
 from coord.certificates.folder import AUTHORITY, CertificateFolder
-from coord.client.credentials import Access
+from coord.client.config.credentials import Access
 from coord.errors import CoordError, ErrorCode, Refused
-from coord.simulation.cluster.users import ROOT_PASSWORD, apply_change, users_on
+from coord.simulation.cluster.actors.users import ROOT_PASSWORD, apply_change, users_on
 from coord.testing.local_cluster import free_base_port, wait_for
 from coord.transport.zmtp_channel import ZmtpDialer
 from tests import shifted_clock

@@ -13,7 +13,7 @@ import pytest
 
 from coord import aio, ops
 from coord.client.blocking import Client, Session
-from coord.client.settings import Settings
+from coord.client.config.settings import Settings
 from coord.errors import Misuse, NotDone, Refused
 from coord.recipes import blocking
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld

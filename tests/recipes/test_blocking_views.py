@@ -9,7 +9,7 @@ import pytest
 
 from coord import aio
 from coord.client.blocking import Client
-from coord.client.settings import Settings
+from coord.client.config.settings import Settings
 from coord.recipes import blocking
 from coord.recipes.monitor import ChangeKind, KeyChange
 from coord.recipes.registry import Instance

@@ -9,7 +9,7 @@ import pytest
 
 from coord import ops
 from coord.client.client import Client
-from coord.client.settings import Settings
+from coord.client.config.settings import Settings
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.recipes.consumer import Consumer, Marker
 from coord.recipes.delay_queue import DelayQueue, Mover

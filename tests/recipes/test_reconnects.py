@@ -6,7 +6,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from coord.client.client import Client
-from coord.client.settings import Settings
+from coord.client.config.settings import Settings
 from coord.recipes.board import Notice, NoticeBoard
 from coord.recipes.config import Config
 from coord.recipes.monitor import ChangeKind, KeyChange, Monitor

@@ -11,7 +11,7 @@ import pytest
 from coord import aio
 from coord.client.blocking import Client as BlockingClient
 from coord.client.client import Client
-from coord.client.settings import Settings
+from coord.client.config.settings import Settings
 from coord.errors import ErrorCode, Misuse, Refused
 from coord.recipes.consumer import Consumer
 from coord.recipes.election import Election

@@ -15,9 +15,9 @@ import pytest
 
 from coord.transport.addresses import listen, parse
 from coord.transport.base import TransportError
-from coord.transport.lookup import Lookup
 from coord.transport.settings import LinkSettings
 from coord.transport.zmtp import NodeTransport, open_node_transport
+from coord.transport.zmtp_outgoing import Lookup
 from coord.transport.zmtp_wire import GREETING, ready
 from tests.contracts.conftest import Taken
 from tests.transport.tls_net import Net

@@ -5,11 +5,11 @@ import pytest
 
 from coord.errors import Misuse
 from coord.workers import App, Flow, Kit, Pipeline, Stage, Unique, listed
-from coord.workers.jobs.durable import FlowKeys, SentSignal, Start
-from coord.workers.jobs.events import EventType, LifecycleEvent
-from coord.workers.jobs.headers import RUN
-from coord.workers.jobs.isolation import shared_name
+from coord.workers.jobs.calls.isolation import shared_name
+from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.job import Job, encode_job
+from coord.workers.jobs.lifecycle.durable import FlowKeys, SentSignal, Start
+from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent
 from coord.workers.jobs.run_info import inherit_run, is_shared_by_runs
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import group_of

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from coord.workers import App, DuplicateJob, Flow, Kit, Unique
-from coord.workers.jobs.headers import RUN
+from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.run_info import inherit_run
 from coord.workers.jobs.states import State

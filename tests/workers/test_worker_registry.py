@@ -13,11 +13,11 @@ from structlog.testing import capture_logs
 from coord.errors import ErrorCode, Unavailable
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import DEADLINE_S, ended, shows, working
-from coord.workers.worker.registration import Registration
+from coord.workers.worker.membership.registration import Registration
 from coord.workers.worker.shutdown import Shutdown, Urgency
 from coord.workers.worker_registry import (
     WorkerCommand,
@@ -28,7 +28,7 @@ from coord.workers.worker_registry import (
     send_command,
 )
 
-PLACES = KeyLayout()
+PLACES = Places()
 ENTRY = WorkerEntry("w", "host", 1, "1.0", ("default",), 2)
 
 

@@ -8,6 +8,7 @@ catalog              declarations for those who know only a name, with `publishe
 rounding             numbers in requests and files that a float cannot hold
 pipeline_data        a pipeline from a file, completed from the catalog
 handle, timeouts     the result of an enqueued job, and why it is late
+publications         the state and streams that a running job publishes
 context, log_fields  what a running job can use
 hooks, runnable      code around jobs, and a function ready to run within it
 lazy                 attributes that are created on first use

@@ -21,9 +21,9 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.app.arguments import Hints, Signature, signature_of
 from coord.workers.app.context import Context, Running, part_of
 from coord.workers.app.function import JobType
-from coord.workers.jobs.checks import check_whole
-from coord.workers.jobs.functions import Batching
-from coord.workers.jobs.order import Order
+from coord.workers.jobs.calls.checks import check_whole
+from coord.workers.jobs.calls.order import Order
+from coord.workers.jobs.fleet.functions import Batching
 
 SIZE_MAX = 10_000
 WAIT_MS_MAX = 3_600_000  # a worker holds the jobs meanwhile; a gate waits longer, in the store

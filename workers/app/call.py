@@ -13,13 +13,13 @@ from msgspec.structs import replace
 
 from coord.errors import ErrorCode, error_from
 from coord.workers.codecs.chain import Codecs
-from coord.workers.jobs.headers import MODULE
+from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
+from coord.workers.jobs.calls.options import ARGS, JobOptions, Unique
+from coord.workers.jobs.calls.order import skips_dead, with_order
+from coord.workers.jobs.fields.headers import MODULE
+from coord.workers.jobs.fields.templates import filled, limit_names
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.new_job import NewJob, WhenTaken
-from coord.workers.jobs.options import ARGS, JobOptions, Unique
-from coord.workers.jobs.order import skips_dead, with_order
 from coord.workers.jobs.run_info import PER_RUN
-from coord.workers.jobs.templates import filled, limit_names
 
 HASH_CHARS = 32
 _encoder = msgspec.json.Encoder(order="deterministic")

@@ -22,11 +22,11 @@ from coord.workers.app.runnable import Runnable
 from coord.workers.app.schema_check import ignored_fields, schema_fault
 from coord.workers.app.schemas import Schema, schema_of
 from coord.workers.codecs.chain import Codecs
-from coord.workers.jobs.bad_arguments import BadArguments
-from coord.workers.jobs.encoded import ENCRYPTED, SEAL, split_encoded
-from coord.workers.jobs.functions import KnownFunctions, decode_functions, last_functions_key
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.options import JobOptions
+from coord.workers.jobs.calls.options import JobOptions
+from coord.workers.jobs.fields.bad_arguments import BadArguments
+from coord.workers.jobs.fields.encoded import ENCRYPTED, SEAL, split_encoded
+from coord.workers.jobs.fleet.functions import KnownFunctions, decode_functions, last_functions_key
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.worker_registry import knowing_workers
 
@@ -265,7 +265,7 @@ class Catalog:
 
 
 async def read_catalog(
-    client: KeyStore, places: KeyLayout, app: Application | None = None, *, checks: bool = True
+    client: KeyStore, places: Places, app: Application | None = None, *, checks: bool = True
 ) -> Catalog:
     """Return the functions of living workers, and those that each application has last had."""
     last = None

@@ -22,14 +22,14 @@ from coord.workers.app.lazy import lazy
 from coord.workers.app.plumbing import HidesPlumbing
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
-from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
+from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_whole
+from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
+from coord.workers.jobs.fields.limit_names import limit_name
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.limit_names import limit_name
-from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.run_info import RunInfo, is_shared_by_runs, run_of
 
 if TYPE_CHECKING:
-    from coord.workers.jobs.waits import Told
+    from coord.workers.jobs.queries.waits import Told
 
 
 class Retry(Exception):

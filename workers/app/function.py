@@ -25,12 +25,12 @@ from coord.workers.app.context import refuse_in_body
 from coord.workers.app.habits import OF_FUNCTION, missing_attribute, refuse_foreign_options
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
 from coord.workers.codecs.chain import Codecs
-from coord.workers.jobs.bad_arguments import BadArguments
-from coord.workers.jobs.checks import check_whole
-from coord.workers.jobs.names import check_name
-from coord.workers.jobs.option_types import OptionChanges
-from coord.workers.jobs.options import ARGS, JobOptions
-from coord.workers.jobs.queue_patterns import best_match
+from coord.workers.jobs.calls.checks import check_whole
+from coord.workers.jobs.calls.option_types import OptionChanges
+from coord.workers.jobs.calls.options import ARGS, JobOptions
+from coord.workers.jobs.fields.bad_arguments import BadArguments
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.queries.queue_patterns import best_match
 
 if TYPE_CHECKING:
     from coord.workers.jobs.store import JobStore
@@ -189,7 +189,7 @@ class JobType(Generic[P, R]):
             unique = unique_hash(self.name, options.queue, options.unique, args, codecs)
         except TypeError as error:
             raise BadArguments(f"{self.name}: its unique key cannot be made: {error}") from error
-        from coord.workers.jobs.business_keys import find_by_key  # late, like the job store
+        from coord.workers.jobs.queries.business_keys import find_by_key  # late, like the job store
 
         store = await self._app.store()
         if (found := await find_by_key(store.site, unique)) is None:

@@ -19,7 +19,7 @@ import msgspec
 from attrs import frozen
 
 from coord.aliases import Duration, to_seconds
-from coord.client.event_loop import refuse_to_stop_loop
+from coord.client.concurrency.event_loop import refuse_to_stop_loop
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
@@ -30,17 +30,17 @@ from coord.workers.app.timeouts import explained
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.sealing import unseal_async
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
+from coord.workers.jobs.fields.names import DEFAULT_STREAM
 from coord.workers.jobs.job import JobId, JobOutcome
-from coord.workers.jobs.names import DEFAULT_STREAM
 from coord.workers.jobs.states import State
 
 # What needs the job store is imported on first use, so that declaring jobs is quick.
 if TYPE_CHECKING:
     from coord.recipes.progress import Progress
-    from coord.workers.jobs.lookup import JobStatus
-    from coord.workers.jobs.published import StreamItem
+    from coord.workers.app.publications import StreamItem
+    from coord.workers.jobs.queries.lookup import JobStatus
+    from coord.workers.jobs.queries.waits import Told
     from coord.workers.jobs.store import JobStore
-    from coord.workers.jobs.waits import Told
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -77,7 +77,7 @@ class AsyncJobHandle(Generic[R]):
         Raises:
             UnknownJob: the job is unknown, or no longer known.
         """
-        from coord.workers.jobs.lookup import find_moved
+        from coord.workers.jobs.queries.lookup import find_moved
 
         return await find_moved((await self._reached()).site, self.id)
 
@@ -99,7 +99,7 @@ class AsyncJobHandle(Generic[R]):
         timeout_s = to_seconds("timeout", timeout, timeout_s)
         if (body := body_here.get()) is not None:
             return _only([told async for told in body.endings_recorded_async([self.id], timeout_s)])
-        from coord.workers.jobs.waits import time_limit
+        from coord.workers.jobs.queries.waits import time_limit
 
         store = await self._reached()
         with report_wait(str(self.id), timeout_s):
@@ -159,7 +159,7 @@ class AsyncJobHandle(Generic[R]):
             Undecodable, StorageUnavailable: the codecs cannot read it.
         """
         refuse_in_body("get_state")
-        from coord.workers.jobs.published import read_state
+        from coord.workers.app.publications import read_state
 
         stored = await read_state(await self._reached(), self.id, name)
         return default if stored is None else await self._published(name, stored, kind)
@@ -182,8 +182,8 @@ class AsyncJobHandle(Generic[R]):
             Refused: it has succeeded without such a value.
         """
         from coord.workers.app.driven import driven
-        from coord.workers.jobs.published import follow_state
-        from coord.workers.jobs.waits import time_limit
+        from coord.workers.app.publications import follow_state
+        from coord.workers.jobs.queries.waits import time_limit
 
         refuse_in_body("wait_for_state")
         store = await self._reached()
@@ -212,7 +212,7 @@ class AsyncJobHandle(Generic[R]):
             UnknownJob, Misuse, Undecodable, StorageUnavailable: as for `get_state`.
         """
         from coord.workers.app.driven import driven
-        from coord.workers.jobs.published import StreamItem, follow_stream
+        from coord.workers.app.publications import StreamItem, follow_stream
 
         refuse_in_body("stream")
         store = await self._reached()

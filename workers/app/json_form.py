@@ -11,7 +11,7 @@ import msgspec
 
 from coord.workers.app.handle import JobResult
 from coord.workers.jobs.job import JobOutcome
-from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.queries.lookup import JobStatus
 
 
 def as_json(value: Any) -> Any:

@@ -10,8 +10,8 @@ from coord.aliases import resolved_data
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
 from coord.workers.app.stages import changed_calls, stage_call, unique_warning, with_codecs
-from coord.workers.jobs.encoded import split_encoded
-from coord.workers.jobs.options import JobOptions
+from coord.workers.jobs.calls.options import JobOptions
+from coord.workers.jobs.fields.encoded import split_encoded
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 
 

@@ -11,9 +11,9 @@ from coord.errors import Misuse
 from coord.workers.app.arguments import Signature
 from coord.workers.app.schemas import json_text, schema_of
 from coord.workers.app.shapes import ANY, shape_of, type_of
-from coord.workers.jobs.encoded import ENCRYPTED
-from coord.workers.jobs.functions import Parameters
-from coord.workers.jobs.options import JobOptions, options_from_data
+from coord.workers.jobs.calls.options import JobOptions, options_from_data
+from coord.workers.jobs.fields.encoded import ENCRYPTED
+from coord.workers.jobs.fleet.functions import Parameters
 
 SHAPE_BYTES_MAX = 2_000
 _IN_CODE = "in code"  # in place of a unique key that only the application can compute

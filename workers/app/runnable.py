@@ -46,10 +46,10 @@ from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.codec import StorageMisconfigured, StorageUnavailable, Undecodable
 from coord.workers.codecs.failures import decode_failure_args
 from coord.workers.errors import BadArguments
-from coord.workers.jobs.functions import Parameters
-from coord.workers.jobs.headers import MODULE
+from coord.workers.jobs.calls.options import JobOptions, options_like
+from coord.workers.jobs.fields.headers import MODULE
+from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import JOURNAL_FORMAT, Job, JobId, own_args
-from coord.workers.jobs.options import JobOptions, options_like
 
 if TYPE_CHECKING:
     from coord.workers.jobs.store import JobStore

@@ -20,7 +20,7 @@ import msgspec
 
 from coord.workers.app.arguments import Signature, to_plain
 from coord.workers.app.pydantic_types import validator_of
-from coord.workers.jobs.secret_patterns import hide_url_secrets, is_quantity, mentions_secret
+from coord.workers.jobs.fields.secret_patterns import hide_url_secrets, is_quantity, mentions_secret
 
 Schema = dict[str, Any]
 UNCHECKED = "x-unchecked"

@@ -19,9 +19,9 @@ from coord.workers.app.function import JobType
 from coord.workers.app.hooks import Hooks, seeing_calls
 from coord.workers.codecs.chain import Codecs
 from coord.workers.gates.conditions import Arrived
-from coord.workers.jobs.headers import tags_apart
-from coord.workers.jobs.options import JobOptions, options_like
-from coord.workers.jobs.templates import named_early, without
+from coord.workers.jobs.calls.options import JobOptions, options_like
+from coord.workers.jobs.fields.headers import tags_apart
+from coord.workers.jobs.fields.templates import named_early, without
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.spec import CheckedCall, DeclaredCall, JobTemplate, Pipeline, Stage
 

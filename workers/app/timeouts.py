@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING
 
 from coord.errors import CoordError
 from coord.workers.codecs.chain import Codecs
+from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.tracebacks import headline
 
 if TYPE_CHECKING:
     from coord.workers.jobs.store import JobStore

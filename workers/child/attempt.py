@@ -60,10 +60,11 @@ from coord.workers.child_protocol import (
 from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.errors import BadArguments, SoftLimitExceeded, WorkerStopping
 from coord.workers.facade.app import App
+from coord.workers.jobs.calls.checks import TIME_MS_MAX
+from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.checkpoints import encode_position
-from coord.workers.jobs.checks import TIME_MS_MAX
-from coord.workers.jobs.functions import Parameters
-from coord.workers.jobs.headers import trace_id_of
+from coord.workers.jobs.fields.headers import trace_id_of
+from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import (
     NOT_INLINE,
     RESULT_BYTES_MAX,
@@ -72,8 +73,7 @@ from coord.workers.jobs.job import (
     encode_job,
     is_json,
 )
-from coord.workers.jobs.new_job import WhenTaken
-from coord.workers.jobs.spawns import spawn_bytes
+from coord.workers.jobs.operations.spawns import spawn_bytes
 from coord.workers.pipelines.result_pages import Page, paginate
 from coord.workers.pipelines.spawns import joined
 

@@ -15,8 +15,8 @@ from coord.recipes.blobs import BlobStore
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.codecs.codec import Codec, Undecodable
 from coord.workers.codecs.compression import Compression
-from coord.workers.jobs.bad_arguments import not_kept
-from coord.workers.jobs.encoded import (
+from coord.workers.jobs.fields.bad_arguments import not_kept
+from coord.workers.jobs.fields.encoded import (
     ENCODED,
     ENCRYPTED,
     MARK,

@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.codecs.codec import Codec, Decode, Undecodable
-from coord.workers.jobs.checks import check_whole
-from coord.workers.jobs.encoded import ENCRYPTED
+from coord.workers.jobs.calls.checks import check_whole
+from coord.workers.jobs.fields.encoded import ENCRYPTED
 
 _KEY_BYTES = 32
 _NONCE_BYTES = 12

@@ -6,7 +6,7 @@ from contextlib import suppress
 from coord.errors import ErrorCode, Misuse
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.codec import Undecodable
-from coord.workers.jobs.encoded import is_encoded
+from coord.workers.jobs.fields.encoded import is_encoded
 from coord.workers.jobs.run_info import plain_params
 
 

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from coord.workers.codecs.chain import Codecs, unblocking
-from coord.workers.jobs.encoded import described
+from coord.workers.jobs.fields.encoded import described
 
 if TYPE_CHECKING:
-    from coord.workers.jobs.signals import Seal
+    from coord.workers.jobs.operations.signals import Seal
 
 _EXTENSION = 1
 _EXTENSION_HEADS = frozenset(b"\xc7\xc8\xc9\xd4\xd5\xd6\xd7\xd8")

@@ -7,7 +7,7 @@ from starlette.requests import Request
 
 from coord.workers.console.bearer import bearer_token
 from coord.workers.console.console import console_of
-from coord.workers.jobs.receipts import Receipts
+from coord.workers.jobs.operations.receipts import Receipts
 
 IdempotencyKey = Annotated[
     str,

@@ -8,7 +8,7 @@ import msgspec
 from coord.aliases import alias_of, unit_of
 from coord.workers.console.openapi import any_value
 from coord.workers.console.operation import Body
-from coord.workers.jobs.options import OPTIONS, JobOptions
+from coord.workers.jobs.calls.options import OPTIONS, JobOptions
 from coord.workers.schedules.settings import SETTING_TYPES
 
 _DURATION = 'In seconds, or a text such as "500ms" or "2h".'

@@ -9,8 +9,8 @@ from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import SortOrder, SortTarget, TxnOp
 from coord.workers.jobs.job import decode_ending
-from coord.workers.jobs.lookup import range_replies
-from coord.workers.jobs.queues import QueueView, waited_ms
+from coord.workers.jobs.queries.lookup import range_replies
+from coord.workers.jobs.queries.queues import QueueView, waited_ms
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 

@@ -21,7 +21,7 @@ from attrs import define, field
 from coord.diagnostics.members import leader_text
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.recipes.parts.interfaces import Following, next_batch
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.reader import read_members
@@ -34,7 +34,7 @@ ANSWER_S = 2.0  # timeout of that request
 LINGER_S = 5.0  # for so long a topic is watched without a listener
 LISTENERS_MAX = 10_000
 LOG_IN = (ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED)
-TOPICS: dict[str, Callable[[KeyLayout], bytes]] = {
+TOPICS: dict[str, Callable[[Places], bytes]] = {
     "all": lambda places: places.space,
     "jobs": lambda places: places.queues,
     "schedules": lambda places: places.schedules,

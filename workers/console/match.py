@@ -8,8 +8,8 @@ import msgspec
 
 from coord.protocol.model import KeyValue
 from coord.workers.app.json_form import as_json
-from coord.workers.jobs.error_kinds import kind_of
-from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.lifecycle.error_kinds import kind_of
+from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.states import State
 
 

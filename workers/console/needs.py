@@ -24,7 +24,7 @@ from coord.workers.console.offers import (
     shut_offer,
 )
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.findings import findings

@@ -6,8 +6,8 @@ from typing import Any
 import msgspec
 
 from coord.workers.gates.gate import Gate
-from coord.workers.jobs.encoded import described_args
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.fields.encoded import described_args
+from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.run_info import due_text
 from coord.workers.jobs.states import State
 from coord.workers.overview.lost_dues import LostDue

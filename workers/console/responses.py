@@ -25,7 +25,7 @@ from coord.workers.errors import (
     UnknownPipeline,
     UnknownSchedule,
 )
-from coord.workers.jobs.secret_patterns import hide_url_secrets
+from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 
 BODY_BYTES_MAX = 2_000_000
 IDLE_S = 15.0  # proxies usually end a response after 60 s without data

@@ -11,13 +11,13 @@ from coord.auth.rights import Rights, span_of
 from coord.client import ops
 from coord.workers.console.console import Console
 from coord.workers.interfaces import permissions_of
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.jobs.keys import Places
+from coord.workers.schedules.keys import SchedulePlaces
 
 Allowed = dict[str, bool | list[str]]
 """For each action: whether it is allowed, or for which queues or schedules."""
 
-_QUEUE_ACTIONS: dict[str, Callable[[KeyLayout, str], Iterable[bytes]]] = {
+_QUEUE_ACTIONS: dict[str, Callable[[Places, str], Iterable[bytes]]] = {
     "jobs/cancel": lambda at, queue: (*_job_keys(at, queue), at.cancels + f"{queue}:".encode()),
     "jobs/retry": lambda at, queue: (*_job_keys(at, queue), at.queue(queue).dead, at.groups),
     "jobs/delete": lambda at, queue: (*_job_keys(at, queue), at.queue(queue).dead, at.groups),
@@ -25,11 +25,11 @@ _QUEUE_ACTIONS: dict[str, Callable[[KeyLayout, str], Iterable[bytes]]] = {
     "queues/pause": lambda at, queue: (at.queue(queue).shut, at.queue(queue).pauser),
     "queues/resume": lambda at, queue: (at.queue(queue).shut, at.queue(queue).pauser),
 }
-_ACTIONS: dict[str, Callable[[KeyLayout], Iterable[bytes]]] = {
+_ACTIONS: dict[str, Callable[[Places], Iterable[bytes]]] = {
     "limits": lambda at: (at.limits, at.queues),
     "schedules": lambda at: (at.schedules,),
-    "schedules/run": lambda at: (ScheduleKeys(at).states, at.queues, at.uniques),
-    "schedules/cancel": lambda at: (ScheduleKeys(at).backfills, at.queues, at.pipelines),
+    "schedules/run": lambda at: (SchedulePlaces(at).states, at.queues, at.uniques),
+    "schedules/cancel": lambda at: (SchedulePlaces(at).backfills, at.queues, at.pipelines),
     "gates": lambda at: (at.gates, at.queues),
     "problems": lambda at: (at.acknowledgements,),
     "jobs/signal": lambda at: (at.signals,),
@@ -53,7 +53,9 @@ async def find_rights(console: Console) -> Allowed:
     rights = Rights(permissions := await permissions_of(console.jobs.client))
     allowed: Allowed = {action: _may_write(rights, keys(at)) for action, keys in _ACTIONS.items()}
     if not allowed["schedules"]:
-        allowed["schedules"] = sorted({*_schedules(rights, permissions, ScheduleKeys(at))}) or False
+        allowed["schedules"] = (
+            sorted({*_schedules(rights, permissions, SchedulePlaces(at))}) or False
+        )
     allowed["schedules/run"] = allowed["schedules/run"] or allowed["schedules"]  # by the steward
     if _may_write(rights, (at.queues, at.due, at.cancels, at.uniques, at.groups)):
         return allowed | dict.fromkeys(_QUEUE_ACTIONS, True)
@@ -64,7 +66,7 @@ async def find_rights(console: Console) -> Allowed:
 
 
 def _schedules(
-    rights: Rights, permissions: Iterable[Permission], at: ScheduleKeys
+    rights: Rights, permissions: Iterable[Permission], at: SchedulePlaces
 ) -> Iterator[str]:
     """Yield the single schedules that may be edited; "NAME*" for all that begin with NAME."""
     for each in permissions:
@@ -81,6 +83,6 @@ def _may_write(rights: Rights, prefixes: Iterable[bytes]) -> bool:
     return all(rights.may_write(*span_of(each, ops.prefix_end(each))) for each in prefixes)
 
 
-def _job_keys(at: KeyLayout, queue: str) -> tuple[bytes, ...]:
+def _job_keys(at: Places, queue: str) -> tuple[bytes, ...]:
     place = at.queue(queue)
     return place.ready, place.later, place.parked, place.done

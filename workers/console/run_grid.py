@@ -14,9 +14,9 @@ from coord.workers.pipelines.run import (
     decode_run,
 )
 from coord.workers.pipelines.spec import Stage
-from coord.workers.schedules.manual_runs import timeline_of
-from coord.workers.schedules.runs import RunRecord, read_firings, read_runs
+from coord.workers.schedules.changes.manual_runs import timeline_of
 from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.starting.runs import RunRecord, read_firings, read_runs
 from coord.workers.timetable.days import Day
 
 DUES_CHECKED = 48  # the first of each day, for whether they had a run

@@ -15,8 +15,8 @@ from coord.workers.console.coordination.changes import versions_of
 from coord.workers.flows.records import Kind, Record, Status, decode_record, short_name
 from coord.workers.flows.store import FlowView
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.durable import RECORDS, FlowKeys
-from coord.workers.jobs.encoded import described
+from coord.workers.jobs.fields.encoded import described
+from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
 from coord.workers.jobs.site import Site
 
 # Each version takes a request. A slow attempt writes two, because it is also recorded as running.

@@ -12,10 +12,10 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.events.subscription import Subscription, read_subscriptions
-from coord.workers.jobs.enqueue import limited, placing
-from coord.workers.jobs.events import EventType, LifecycleEvent
-from coord.workers.jobs.new_job import NewJob
-from coord.workers.jobs.transitions import Move
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent
+from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.operations.enqueue import limited, placing
 from coord.workers.steward.chore import LONG_AGO, EarliestDueWatch, Tenure, make_moves
 
 PAGE_EVENTS = 512
@@ -31,26 +31,26 @@ class EventChore:
     def __init__(self, timer: Timer) -> None:
         self._timer = timer
 
-    async def run(self, term: Tenure) -> None:
+    async def run(self, tenure: Tenure) -> None:
         """Dispatch events until cancelled."""
-        earliest = EarliestDueWatch(term.client, term.places.events, lambda _: LONG_AGO)
-        await earliest.run(lambda: self._work(term, earliest))
+        earliest = EarliestDueWatch(tenure.client, tenure.places.events, lambda _: LONG_AGO)
+        await earliest.run(lambda: self._work(tenure, earliest))
 
-    async def _work(self, term: Tenure, earliest: EarliestDueWatch) -> None:
+    async def _work(self, tenure: Tenure, earliest: EarliestDueWatch) -> None:
         while True:
             earliest.clear()
-            page = await term.client.get(term.places.events, prefix=True, limit=PAGE_EVENTS)
+            page = await tenure.client.get(tenure.places.events, prefix=True, limit=PAGE_EVENTS)
             if page.kvs:
-                await self._dispatch(term, page.kvs)
+                await self._dispatch(tenure, page.kvs)
             else:
                 await earliest.sleep(None, self._timer)
 
-    async def _dispatch(self, term: Tenure, events: Sequence[KeyValue]) -> None:
-        places, now_unix_ms = term.places, self._timer.now_unix_ms()
+    async def _dispatch(self, tenure: Tenure, events: Sequence[KeyValue]) -> None:
+        places, now_unix_ms = tenure.places, self._timer.now_unix_ms()
         # Read after the events, so that it has every subscription for which one was logged.
-        subscriptions = await read_subscriptions(term.client, places)
+        subscriptions = await read_subscriptions(tenure.client, places)
         queues = sorted({each.queue for each in subscriptions.values()})
-        limits = await read_keys(term.client, [places.queue(queue).limit for queue in queues])
+        limits = await read_keys(tenure.client, [places.queue(queue).limit for queue in queues])
         has_limit = dict(zip(queues, limits, strict=True))
         moves = []
         for kv in events:
@@ -61,7 +61,7 @@ class EventChore:
                 compare += move.compare
                 steps += move.ops
             moves.append(Move(tuple(compare), tuple(steps)))
-        await make_moves(term, moves)
+        await make_moves(tenure, moves)
 
 
 def _deliveries(

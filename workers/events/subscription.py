@@ -15,11 +15,11 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import DeleteReply, TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.jobs.events import EventType, LifecycleEvent
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.new_job import NewJob
-from coord.workers.jobs.unknown_fields import decode_as
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent
 
 
 class Subscription(msgspec.Struct, frozen=True):
@@ -75,7 +75,7 @@ def event_types(patterns: Iterable[object]) -> tuple[str, ...]:
     return tuple(sorted(found))
 
 
-def subscribe_ops(places: KeyLayout, subscription: Subscription) -> list[TxnOp]:
+def subscribe_ops(places: Places, subscription: Subscription) -> list[TxnOp]:
     """Return the operations that store a subscription in place of its handler's earlier one."""
     value = msgspec.json.encode(subscription)
     return [
@@ -84,13 +84,13 @@ def subscribe_ops(places: KeyLayout, subscription: Subscription) -> list[TxnOp]:
     ]
 
 
-async def unsubscribe(client: KeyStore, places: KeyLayout, handler: str) -> bool:
+async def unsubscribe(client: KeyStore, places: Places, handler: str) -> bool:
     """Delete the subscription of a handler; return whether it had one."""
     reply = await client.txn(success=[ops.delete(key) for key in _keys(places, handler).values()])
     return any(isinstance(each, DeleteReply) and each.deleted for each in reply.replies)
 
 
-async def read_subscriptions(client: KeyStore, places: KeyLayout) -> dict[str, Subscription]:
+async def read_subscriptions(client: KeyStore, places: Places) -> dict[str, Subscription]:
     """Return all subscriptions by handler.
 
     Raises:
@@ -110,5 +110,5 @@ def decode_subscription(kv: KeyValue) -> Subscription | None:
     return decode_as(kv.value, Subscription)
 
 
-def _keys(places: KeyLayout, handler: str) -> dict[EventType, bytes]:
+def _keys(places: Places, handler: str) -> dict[EventType, bytes]:
     return {each: places.subscribers(each) + handler.encode() for each in EventType}

@@ -12,7 +12,7 @@ import msgspec
 
 from coord.errors import ErrorCode, Misuse
 from coord.version import VERSION
-from coord.workers.jobs.events import LifecycleEvent
+from coord.workers.jobs.lifecycle.events import LifecycleEvent
 
 _SECRET_PREFIX = "whsec_"
 

@@ -29,10 +29,10 @@ from typing import (
 )
 from weakref import WeakKeyDictionary
 
-from coord.client.connection import Connection
-from coord.client.credentials import Access
+from coord.client.config.connection import Connection
+from coord.client.config.credentials import Access
+from coord.client.config.settings import REQUIRED, ReadFrom, connection_value, endpoints_from
 from coord.client.ops import Text, key_bytes
-from coord.client.settings import REQUIRED, ReadFrom, connection_value, endpoints_from
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.app.context import body_here
@@ -52,9 +52,9 @@ from coord.workers.facade.body_guard import GuardedStore
 from coord.workers.facade.connections import Connect, Connections
 from coord.workers.facade.project import calling_file, calling_modules, claim_space
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
-from coord.workers.jobs.names import check_name
-from coord.workers.jobs.queue_patterns import check_queue_or_pattern
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.keys import SPACE_DEFAULT, Places
+from coord.workers.jobs.queries.queue_patterns import check_queue_or_pattern
 
 if TYPE_CHECKING:
     from coord.workers.jobs.store import JobStore
@@ -128,7 +128,7 @@ class AppBase(HidesPlumbing):
         _check_connection(endpoints, access)
         self._module = calling_modules()[0]
         self._name = self._module if name is None else check_name("application", name)
-        self.places = KeyLayout(key_bytes(space))
+        self.places = Places(key_bytes(space))
         self.timer = timer or WallTimer()
         self._hooks = checked_hooks(hooks)
         given = tuple(codecs)
@@ -175,7 +175,7 @@ class AppBase(HidesPlumbing):
         """
         _check_connection(endpoints, access)
         named = _kept(self._endpoints if endpoints is None else endpoints)
-        places = self.places if space is None else KeyLayout(key_bytes(space))
+        places = self.places if space is None else Places(key_bytes(space))
         merged: Access = {**self._access, **access}
         if (named, places, merged) != (_kept(self._endpoints), self.places, self._access):
             self._own_connections.move_to(places)

@@ -25,16 +25,16 @@ from typing import (
 
 from attrs import frozen
 
-from coord.client.portal import Portal
-from coord.client.shield import outlasting
+from coord.client.concurrency.portal import Portal
+from coord.client.concurrency.shield import outlasting
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.context import body_here
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 
 if TYPE_CHECKING:
-    from coord.workers.jobs.signals import Seal
+    from coord.workers.jobs.operations.signals import Seal
     from coord.workers.jobs.store import JobStore
 
 R = TypeVar("R")
@@ -53,7 +53,7 @@ class Connections:
     """The clients of one application in one process."""
 
     def __init__(
-        self, connect: Connect, places: KeyLayout, timer: Timer, seal: "Seal | None" = None
+        self, connect: Connect, places: Places, timer: Timer, seal: "Seal | None" = None
     ) -> None:
         self._seal = seal
         self._connect = connect
@@ -128,7 +128,7 @@ class Connections:
             portal.run(self.leave())
             portal.stop()
 
-    def move_to(self, places: KeyLayout) -> None:
+    def move_to(self, places: Places) -> None:
         """Close the client of the application's own thread, so that the next one is a new one.
 
         Raises:

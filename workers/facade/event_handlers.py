@@ -12,9 +12,9 @@ from coord.workers.app.call import new_job
 from coord.workers.app.function import JobType, RunIn
 from coord.workers.events.subscription import Subscription, event_types
 from coord.workers.facade.registry import Registry
-from coord.workers.jobs.events import LifecycleEvent
-from coord.workers.jobs.option_types import OptionChanges
-from coord.workers.jobs.options import STORED, resolve_options
+from coord.workers.jobs.calls.option_types import OptionChanges
+from coord.workers.jobs.calls.options import STORED, resolve_options
+from coord.workers.jobs.lifecycle.events import LifecycleEvent
 
 DELIVERY_ATTEMPTS = 25  # with the default backoff, more than two hours
 _OPTIONS = ("queue", "priority", "retry_for_ms", *STORED)

@@ -24,7 +24,7 @@ from typing import (
 from attrs import evolve
 
 from coord.aliases import Duration, to_seconds
-from coord.client.event_loop import refuse_to_stop_loop
+from coord.client.concurrency.event_loop import refuse_to_stop_loop
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call, Sending, hooked, new_jobs
 from coord.workers.app.context import DurableContext, body_here, refuse_in_body
@@ -39,8 +39,8 @@ from coord.workers.app.handle import (
 )
 from coord.workers.codecs.chain import unblocking
 from coord.workers.facade.base import AppBase
+from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.new_job import NewJob, WhenTaken
 
 if TYPE_CHECKING:
     from coord.workers.jobs.store import JobStore

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from coord.workers.jobs.keys import SPACE_DEFAULT
 
 if TYPE_CHECKING:
-    from coord.client.embedded import EmbeddedPlace
+    from coord.client.config.embedded import EmbeddedPlace
 
 _ROOT_MARKS = (".git", "pyproject.toml", "setup.py", "manage.py")
 
@@ -76,7 +76,7 @@ def claim_space(space: bytes, file: str) -> str:
     """
     if space != SPACE_DEFAULT:
         return ""
-    from coord.client.embedded import place_of  # only for programs that connect
+    from coord.client.config.embedded import place_of  # only for programs that connect
 
     place, project = place_of(os.environ), project_of(file)
     if owner_of(place) is None:

@@ -39,8 +39,8 @@ from coord.workers.app.runnable import Runnable, conducted
 from coord.workers.errors import UnknownFunction
 from coord.workers.facade.importing import import_all, imported
 from coord.workers.facade.producer import Producer
-from coord.workers.jobs.option_types import OptionChanges
-from coord.workers.jobs.options import JobOptions
+from coord.workers.jobs.calls.option_types import OptionChanges
+from coord.workers.jobs.calls.options import JobOptions
 
 if TYPE_CHECKING:
     from coord.workers.app.function import Declared

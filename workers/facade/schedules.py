@@ -13,7 +13,7 @@ from coord.workers.app.context import refuse_in_body
 from coord.workers.app.function import JobType
 from coord.workers.app.hooks import Hooks
 from coord.workers.facade.stores import Stores
-from coord.workers.jobs.headers import TRACE_HEADERS
+from coord.workers.jobs.fields.headers import TRACE_HEADERS
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
 from coord.workers.schedules.setting_types import ScheduleSettings
@@ -78,7 +78,7 @@ class Schedules(Stores):
         if collect(definition):
             return 0
         await manifests.reconciler.declare(definition)
-        return (await manifests.schedules.desk.read(name))[1]
+        return (await manifests.schedules.context.read(name))[1]
 
     def schedule(
         self,

@@ -14,7 +14,7 @@ from typing import (
     cast,
 )
 
-from coord.client.event_loop import refuse_to_stop_loop
+from coord.client.concurrency.event_loop import refuse_to_stop_loop
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.context import refuse_in_body
 from coord.workers.app.hooks import Hooks

@@ -21,5 +21,5 @@
     store              reading and mending a journal from outside
     plaintext          refuses unencrypted signals and answers for an encrypted job
 
-What the rest of the job framework must know about them is in `coord.workers.jobs.durable`.
+What the rest of the framework must know about them is in `coord.workers.jobs.lifecycle.durable`.
 """

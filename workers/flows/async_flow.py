@@ -48,9 +48,9 @@ from coord.workers.flows.replay.first import Winner
 from coord.workers.flows.scheduler import Scheduler
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
 from coord.workers.flows.tasks import Activity, task_here
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.new_job import NewJob
-from coord.workers.jobs.waits import Told
+from coord.workers.jobs.queries.waits import Told
 
 P = ParamSpec("P")
 R = TypeVar("R")

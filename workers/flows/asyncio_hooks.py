@@ -25,7 +25,7 @@ from coord.workers.flows.replay.effects import Alarm, Effects
 from coord.workers.flows.scheduler import Scheduler
 from coord.workers.flows.source import is_library
 from coord.workers.flows.tasks import FlowTask, task_here
-from coord.workers.jobs.checks import TIME_MS_MAX
+from coord.workers.jobs.calls.checks import TIME_MS_MAX
 
 _ON_BEHALF = frozenset(("asyncio", "contextlib", "async_timeout", "backoff", "tenacity", "anyio"))
 """Packages that start tasks and timers for their callers."""

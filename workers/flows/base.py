@@ -39,13 +39,13 @@ from coord.workers.flows.replay.first import NO_DEFAULT, Choices, OnSignal
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import Step, StepOptions
+from coord.workers.jobs.calls.checks import TIME_MS_MAX
+from coord.workers.jobs.calls.order import fan_out_order
 from coord.workers.jobs.checkpoints import encode_position
-from coord.workers.jobs.checks import TIME_MS_MAX
-from coord.workers.jobs.durable import check_signal_name
+from coord.workers.jobs.fields.names import DEFAULT_STREAM, check_name
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.names import DEFAULT_STREAM, check_name
-from coord.workers.jobs.order import fan_out_order
-from coord.workers.jobs.waits import Told
+from coord.workers.jobs.lifecycle.durable import check_signal_name
+from coord.workers.jobs.queries.waits import Told
 
 P = ParamSpec("P")
 Done = TypeVar("Done")  # None, or in an `async def` its awaitable

@@ -23,13 +23,13 @@ from coord.workers.flows.replay.signals import doubt_about, head_of, signal_faul
 from coord.workers.flows.steps import encode_value, message_of
 from coord.workers.flows.store import Choice, FlowStore, is_like
 from coord.workers.flows.values import Values
-from coord.workers.jobs.cancellation import WAITING
-from coord.workers.jobs.durable import RECORDS, FlowKeys, decode_act
-from coord.workers.jobs.functions import Parameters
+from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.listing import every_job
-from coord.workers.jobs.lookup import JobStatus, find_all
-from coord.workers.jobs.queues import queues
+from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys, decode_act
+from coord.workers.jobs.operations.cancellation import WAITING
+from coord.workers.jobs.queries.listing import every_job
+from coord.workers.jobs.queries.lookup import JobStatus, find_all
+from coord.workers.jobs.queries.queues import queues
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.worker_registry import knowing_workers

@@ -9,26 +9,26 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import Pages
 from coord.workers.flows.records import ENDINGS, UNDOING, Kind, Record, decode_record
-from coord.workers.jobs.business_keys import replaying
-from coord.workers.jobs.durable import RECORDS, FlowKeys
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId, JobOutcome, decode_job, encode_ending
+from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
+from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.queries.business_keys import replaying
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import Move
 from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_CHILDREN = 256
 _DEAD = encode_ending(JobOutcome(State.DEAD, "")).partition(b",")[0]
 
 
-async def retry_children(term: Tenure, parent: JobId) -> None:
+async def retry_children(tenure: Tenure, parent: JobId) -> None:
     """Return the dead children of a dead or stopped function to their queues, and theirs first.
 
     Raises:
         NotLeader: the term is over; a repeated call does the rest.
     """
-    client, places, keys = term.client, term.places, FlowKeys(term.places, parent)
-    if not (children := await _dead_children(term, keys)):
+    client, places, keys = tenure.client, tenure.places, FlowKeys(tenure.places, parent)
+    if not (children := await _dead_children(tenure, keys)):
         return
     prefix = keys.prefix + RECORDS.encode()
     stored, revision = await read_all(client, prefix, prefix=True)
@@ -50,17 +50,17 @@ async def retry_children(term: Tenure, parent: JobId) -> None:
         except NotReplayable:
             continue  # another job has its business key; likewise
         if job.is_durable:
-            await retry_children(term, child)
+            await retry_children(tenure, child)
         forgetting = () if key is None else (ops.delete(key),)
         guards = (*move.compare, keys.unchanged_since(revision))
-        await make_moves(term, [Move(guards, (*move.ops, *forgetting))])
+        await make_moves(tenure, [Move(guards, (*move.ops, *forgetting))])
 
 
 def _is_kept_wait(record: Record) -> bool:
     return record.kind in (Kind.RESULT, Kind.FIRST) and record.is_final and not record.is_fatal
 
 
-async def _dead_children(term: Tenure, keys: FlowKeys) -> list[JobId]:
-    pages = Pages(term.client, keys.children, limit=PAGE_CHILDREN, value_prefix=_DEAD)
+async def _dead_children(tenure: Tenure, keys: FlowKeys) -> list[JobId]:
+    pages = Pages(tenure.client, keys.children, limit=PAGE_CHILDREN, value_prefix=_DEAD)
     keys_found = [kv.key async for page in pages for kv in page.kvs]
     return [JobId.parse(key.rpartition(b"/")[2].decode()) for key in keys_found]

@@ -11,7 +11,7 @@ from datetime import datetime
 from coord import aliases
 from coord.aliases import Duration
 from coord.workers.flows.errors import misuse
-from coord.workers.jobs.checks import TIME_MS_MAX, UNIX_MS_MAX
+from coord.workers.jobs.calls.checks import TIME_MS_MAX, UNIX_MS_MAX
 
 TimeLimit = Duration | datetime | None
 Parts = Sequence[float | None]

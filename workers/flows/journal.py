@@ -13,8 +13,8 @@ from coord.workers.flows.records import (
     encode_record,
     line_of,
 )
-from coord.workers.jobs.durable import RECORDS
 from coord.workers.jobs.job import JournalLine
+from coord.workers.jobs.lifecycle.durable import RECORDS
 
 WRITE_CHANGES_MAX = 400  # a write is nested in a transaction, beside those of other jobs
 WRITE_BYTES_MAX = 256 * 1024  # the first record always fits

@@ -9,9 +9,9 @@ from enum import IntEnum
 import msgspec
 
 from coord.workers.flows.records import Record
-from coord.workers.jobs.durable import Mark
+from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.job import Attempt, JournalLine
-from coord.workers.jobs.stored_fields import NEWEST_LEVEL
+from coord.workers.jobs.lifecycle.durable import Mark
 
 APPEND_CHANGES_MAX = 200  # an Append takes no more items once it has reached one of these
 APPEND_BYTES_MAX = 64 * 1024

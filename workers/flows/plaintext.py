@@ -6,10 +6,10 @@ from coord.errors import ErrorCode, error_from
 from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.errors import misuse
-from coord.workers.jobs.encoded import ENCRYPTED, MARK
-from coord.workers.jobs.functions import Parameters
+from coord.workers.jobs.fields.encoded import ENCRYPTED, MARK
+from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import JobStatus, find
+from coord.workers.jobs.queries.lookup import JobStatus, find
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 

@@ -54,18 +54,26 @@ from coord.workers.flows.messages import (
 from coord.workers.flows.records import SUSPENDED
 from coord.workers.flows.running_steps import RunningSteps
 from coord.workers.flows.suspensions import indexing
-from coord.workers.jobs import attempts
-from coord.workers.jobs.durable import NOTES, RECORDS, FlowKeys, Mark, decode_act, marked, to_undo
+from coord.workers.jobs.admission.quota_guard import accepted_work
+from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
+from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
+from coord.workers.jobs.fields.tracebacks import failure_fields
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, encode_job
 from coord.workers.jobs.job import encode_ending as encode_whole
-from coord.workers.jobs.lookup import JobStatus, find_all
-from coord.workers.jobs.new_job import NewJob, WhenTaken
-from coord.workers.jobs.quota_guard import accepted_work
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.durable import (
+    NOTES,
+    RECORDS,
+    FlowKeys,
+    Mark,
+    decode_act,
+    marked,
+    to_undo,
+)
+from coord.workers.jobs.queries.lookup import JobStatus, find_all
 from coord.workers.jobs.run_info import inherit_run, note_steps, run_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.stored_fields import NEWEST_LEVEL
-from coord.workers.jobs.tracebacks import failure_fields
 
 UNDER_WAY_MAX = 2  # transactions; see the committer
 WRITES_MAX = 128  # in one transaction

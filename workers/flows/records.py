@@ -12,9 +12,9 @@ from typing import Annotated
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.fields.stored_fields import Since
+from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JournalLine
-from coord.workers.jobs.stored_fields import Since
-from coord.workers.jobs.tracebacks import short_headline
 
 RECORDS_MAX = 100_000  # per job; each replay reads them all
 JOURNAL_BYTES_MAX = 64 * 1024 * 1024
@@ -186,6 +186,11 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
 
 encode_record = msgspec.msgpack.Encoder().encode
 _decoder = msgspec.msgpack.Decoder(Record)
+
+
+def is_inserted(position: float) -> bool:
+    """Tell whether a release has inserted the call at this position between recorded ones."""
+    return position % 1 != 0
 
 
 def decode_record(value: bytes) -> Record | None:

@@ -15,13 +15,13 @@ from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.recipes.parts.paging import ask
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import first_of
-from coord.workers.jobs.durable import FlowKeys, job_under
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import find_all, range_replies
-from coord.workers.jobs.signals import forward_signals
+from coord.workers.jobs.lifecycle.durable import FlowKeys, job_under
+from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.operations.signals import forward_signals
+from coord.workers.jobs.queries.lookup import find_all, range_replies
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import Move
 from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_KEYS = 1_000
@@ -37,19 +37,19 @@ class RetentionChore:
     def __init__(self, timer: Timer) -> None:
         self._timer = timer
 
-    async def run(self, term: Tenure) -> None:
+    async def run(self, tenure: Tenure) -> None:
         """Forward signals and delete histories until cancelled."""
-        cleaner = _Cleaner(term, JobStore(term.client, term.places, self._timer))
+        cleaner = _Cleaner(tenure, JobStore(tenure.client, tenure.places, self._timer))
         await first_of(cleaner.follow_forwards(), cleaner.follow_histories())
 
 
 class _Cleaner:
     """The work of one term."""
 
-    def __init__(self, term: Tenure, store: JobStore) -> None:
-        self._term = term
-        self._client = term.client
-        self._places = term.places
+    def __init__(self, tenure: Tenure, store: JobStore) -> None:
+        self._tenure = tenure
+        self._client = tenure.client
+        self._places = tenure.places
         self._site = store.site
 
     async def follow_forwards(self) -> None:
@@ -64,7 +64,7 @@ class _Cleaner:
         job = _forwarder(entry)
         await forward_signals(self._site, job)
         unchanged = ops.modified(entry.key, "==", entry.mod_revision)
-        await make_moves(self._term, [Move((unchanged,), (ops.delete(entry.key),))])
+        await make_moves(self._tenure, [Move((unchanged,), (ops.delete(entry.key),))])
         await self._delete_expired([job])
 
     async def follow_histories(self) -> None:
@@ -98,7 +98,9 @@ class _Cleaner:
         for queue in dict.fromkeys(job.queue for job in jobs):
             keys = [FlowKeys(self._places, job) for job in jobs if job.queue == queue]
             for first in range(0, len(keys), JOBS_AT_ONCE):
-                await make_moves(self._term, await self._moves(keys[first : first + JOBS_AT_ONCE]))
+                await make_moves(
+                    self._tenure, await self._moves(keys[first : first + JOBS_AT_ONCE])
+                )
 
     async def _moves(self, candidates: list[FlowKeys]) -> list[Move]:
         reads: list[TxnOp] = [ops.get(keys.history, count_only=True) for keys in candidates]

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from coord.workers.flows.journal import putting
 from coord.workers.flows.messages import StepStarted, Write
 from coord.workers.flows.records import SHARED_CRASH_NOTE, Status
-from coord.workers.jobs.durable import RECORDS
+from coord.workers.jobs.lifecycle.durable import RECORDS
 
 SHOW_AFTER_S = 0.5
 STEPS_MAX = 100  # in one write

@@ -12,14 +12,14 @@ from coord.workers.codecs.sealing import unseal
 from coord.workers.flows.errors import misuse
 from coord.workers.flows.history import plain
 from coord.workers.flows.steps import BadValue, decode_value, encode_value
-from coord.workers.jobs.cancellation import WAITING
-from coord.workers.jobs.checks import check_whole
+from coord.workers.jobs.calls.checks import check_whole
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.durable import STATES, FlowKeys, check_signal_name
+from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.listing import every_job
-from coord.workers.jobs.lookup import JobStatus
-from coord.workers.jobs.names import check_name
+from coord.workers.jobs.lifecycle.durable import STATES, FlowKeys, check_signal_name
+from coord.workers.jobs.operations.cancellation import WAITING
+from coord.workers.jobs.queries.listing import every_job
+from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 

@@ -20,9 +20,9 @@ from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.errors import misuse
 from coord.workers.flows.identity import READ
 from coord.workers.flows.source import OURS, callers, calling_frame, qualified_name
-from coord.workers.jobs.checks import ATTEMPTS_MAX, TIME_MS_MAX, check_backoff, check_whole
+from coord.workers.jobs.calls.checks import ATTEMPTS_MAX, TIME_MS_MAX, check_backoff, check_whole
+from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import RESULT_BYTES_MAX, Backoff
-from coord.workers.jobs.names import check_name
 
 NAME_CHARS_MAX = 200
 ERROR_CHARS_MAX = 4_000

@@ -33,7 +33,6 @@ from coord.workers.flows.records import (
     encode_record,
     short_name,
 )
-from coord.workers.flows.redo import reopen, rewind_state
 from coord.workers.flows.search import FoundFlow, search
 from coord.workers.flows.steps import BadValue, decode_value, encode_value
 from coord.workers.flows.suspensions import SuspendedGroup, suspended_groups, suspended_jobs
@@ -41,9 +40,13 @@ from coord.workers.flows.values import Values
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.durable import (
+from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.job import JOURNAL_FORMAT, JobId, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.durable import (
     ACTS,
     RECORDS,
+    REDO_BYTES_MAX,
     STATES,
     FlowKeys,
     UserAction,
@@ -52,16 +55,14 @@ from coord.workers.jobs.durable import (
     mark_of,
     signal_name,
 )
-from coord.workers.jobs.errors import NotReplayable
-from coord.workers.jobs.job import JOURNAL_FORMAT, JobId
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.lookup import JobStatus, find_surely, range_replies
+from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.operations.wakeup import act, author, resuming
+from coord.workers.jobs.queries.business_keys import replaying
+from coord.workers.jobs.queries.lookup import JobStatus, find_surely, range_replies
 from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import Move
-from coord.workers.jobs.wakeup import act, author, resuming
 
 FORGOTTEN_AT_ONCE = 450  # records per transaction, each of which may rewind a state
 PAGE_KEYS = 5_000
@@ -154,7 +155,7 @@ class FlowStore:
     def __init__(
         self,
         client: JobClient,
-        places: KeyLayout | None = None,
+        places: Places | None = None,
         timer: Timer | None = None,
         codecs: Codecs | None = None,
     ) -> None:
@@ -502,3 +503,37 @@ def is_like(one: Record, other: Record) -> bool:
 
 def _next_order(view: FlowView) -> int:
     return 1 + max((record.order for record in view.records.values()), default=0)
+
+
+def rewind_state(keys: FlowKeys, records: Mapping[str, Record], gone: Sequence[str]) -> list[TxnOp]:
+    """Return the operations that set each state back to its last record that is not `gone`."""
+    states = {
+        name: name.rpartition("@state.")[2].rpartition("#")[0]
+        for name, record in records.items()
+        if record.kind is Kind.STATE
+    }
+    changed = dict.fromkeys([states.pop(name) for name in gone if name in states])
+    kept = {state: records[name].value for name, state in states.items()}
+    return [
+        ops.put(keys.state(state), kept[state]) if state in kept else ops.delete(keys.state(state))
+        for state in changed
+    ]
+
+
+async def reopen(site: Site, found: JobStatus) -> Move:
+    """Return the step that puts a finished function back into its queue, with its unique key.
+
+    Raises:
+        NotMendable: it cannot run again; the message says why.
+        NotReplayable: another job has its unique key now.
+    """
+    places, job_id = site.places, found.id
+    kv = only(await site.client.get(FlowKeys(places, job_id).history))
+    if kv is None or (job := decode_job(kv.value)) is None:
+        most = f"{REDO_BYTES_MAX >> 10} KiB"
+        raise NotMendable(f"job {job_id} is no longer kept, or its arguments were over {most}")
+    if job.is_staged:
+        raise NotMendable(f"job {job_id} belongs to a pipeline, which has used its result")
+    move = await replaying(site.client, places, job_id, kv, job)
+    is_as_read = ops.modified(found.kv.key, "==", found.kv.mod_revision)
+    return Move((*move.compare, is_as_read), move.ops)

@@ -13,12 +13,12 @@ from coord.client import ops
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.paging import Pages, read_each
 from coord.workers.flows.records import Record, decode_record, encode_record
-from coord.workers.jobs.durable import FlowKeys
-from coord.workers.jobs.error_groups import ErrorGroup
-from coord.workers.jobs.error_kinds import ErrorKind
 from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.names import check_name
+from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.jobs.lifecycle.error_kinds import ErrorKind
+from coord.workers.jobs.queries.error_groups import ErrorGroup
 from coord.workers.jobs.site import Site
 
 PAGE_JOBS = 500

@@ -18,12 +18,12 @@ from coord.recipes.parts.paging import Pages, read_keys
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import first_of
 from coord.workers.flows.suspensions import suspended_jobs
-from coord.workers.jobs.durable import FlowKeys, decode_awaited, job_under, signal_name
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.lookup import find_all
+from coord.workers.jobs.lifecycle.durable import FlowKeys, decode_awaited, job_under, signal_name
+from coord.workers.jobs.lifecycle.transitions import Move, wake
+from coord.workers.jobs.queries.lookup import find_all
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import Move, wake
 from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_KEYS = 1_000
@@ -40,9 +40,9 @@ class WakeChore:
     def __init__(self, timer: Timer) -> None:
         self._timer = timer
 
-    async def run(self, term: Tenure) -> None:
+    async def run(self, tenure: Tenure) -> None:
         """Wake functions until cancelled."""
-        waker = _Waker(term, JobStore(term.client, term.places, self._timer))
+        waker = _Waker(tenure, JobStore(tenure.client, tenure.places, self._timer))
         await first_of(
             waker.follow_signals(), waker.follow_jobs(), waker.follow_workers(), waker.work()
         )
@@ -51,17 +51,17 @@ class WakeChore:
 class _Waker:
     """The work of one term."""
 
-    def __init__(self, term: Tenure, store: JobStore) -> None:
-        self._term = term
+    def __init__(self, tenure: Tenure, store: JobStore) -> None:
+        self._tenure = tenure
         self._store = store
-        self._places = term.places
+        self._places = tenure.places
         self._signalled: dict[JobId, set[str]] = {}
         self._completed: dict[JobId, KeyValue] = {}
         """Functions whose jobs have ended, with the key that names these."""
         self._news = asyncio.Event()
 
     async def follow_signals(self) -> None:
-        client, prefix = self._term.client, self._places.signals
+        client, prefix = self._tenure.client, self._places.signals
         while True:
             with UntilCompacted():
                 revision = 0
@@ -84,7 +84,7 @@ class _Waker:
         waits: dict[bytes, asyncio.Task[None]] = {}
         try:
             async with (
-                Mirror(self._term.client, self._places.awaited) as awaited,
+                Mirror(self._tenure.client, self._places.awaited) as awaited,
                 asyncio.TaskGroup() as group,
             ):
                 changed = list(awaited.keys)
@@ -115,7 +115,7 @@ class _Waker:
 
     async def follow_workers(self) -> None:
         timer, known = self._store.site.timer, None
-        async with Mirror(self._term.client, self._places.workers) as workers:
+        async with Mirror(self._tenure.client, self._places.workers) as workers:
 
             def living() -> set[int]:
                 return {kv.create_revision for kv in workers.keys.values()}
@@ -135,12 +135,12 @@ class _Waker:
             async for page in suspended_jobs(self._store.site, queue):
                 if page:
                     has_any = True
-                    await make_moves(self._term, await self._replays(queue, list(page)))
+                    await make_moves(self._tenure, await self._replays(queue, list(page)))
         return has_any
 
     async def _replays(self, queue: str, jobs: list[JobId]) -> list[Move]:
         places, moves = self._places, list[Move]()
-        is_limited = bool((await self._term.client.get(places.queue(queue).limit)).kvs)
+        is_limited = bool((await self._tenure.client.get(places.queue(queue).limit)).kvs)
         for job, found in zip(jobs, await find_all(self._store.site, jobs), strict=True):
             if found is None or found.ending is not None:  # version 0.4.0 has ended it
                 asleep = places.queue(queue).later + job.item.encode()
@@ -159,7 +159,7 @@ class _Waker:
             jobs = list(dict.fromkeys((*signalled, *completed)))
             while jobs:  # until none has changed between reading and writing
                 moves = await self._moves(jobs, signalled, completed)
-                done = await make_moves(self._term, list(moves.values()))
+                done = await make_moves(self._tenure, list(moves.values()))
                 jobs = [job for job, is_done in zip(moves, done, strict=True) if not is_done]
 
     async def _moves(
@@ -168,7 +168,7 @@ class _Waker:
         places, queues = self._places, sorted({job.queue for job in jobs})
         keys = [places.queue(queue).limit for queue in queues]
         keys += [places.queue(job.queue).later + job.item.encode() for job in jobs]
-        found = iter(await read_keys(self._term.client, keys))
+        found = iter(await read_keys(self._tenure.client, keys))
         limited = {queue for queue in queues if next(found) is not None}
         moves: dict[JobId, Move] = {}
         for job_id, kv in zip(jobs, found, strict=True):

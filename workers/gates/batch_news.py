@@ -11,13 +11,13 @@ from contextlib import contextmanager
 from attrs import define
 
 from coord.client import ops
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
 from coord.protocol.model import Event, EventKind
 from coord.recipes.parts.interfaces import next_batch, only
 from coord.recipes.parts.paging import read_each
-from coord.workers.jobs.filling import filling_prefix
+from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.job import decode_job
-from coord.workers.jobs.order import order_limit
+from coord.workers.jobs.operations.filling import filling_prefix
 from coord.workers.steward.chore import Tenure
 
 
@@ -37,8 +37,8 @@ class Listener:
 class BatchNews:
     """Follows these changes in one space."""
 
-    def __init__(self, term: Tenure) -> None:
-        self._term = term
+    def __init__(self, tenure: Tenure) -> None:
+        self._tenure = tenure
         self._listeners: dict[str, list[Listener]] = {}
 
     @contextmanager
@@ -61,9 +61,9 @@ class BatchNews:
         await first_of(self._follow_marks(revision + 1), self._follow_deaths(revision + 1))
 
     async def _follow_marks(self, start: int) -> None:
-        marks = filling_prefix(self._term.places)
+        marks = filling_prefix(self._tenure.places)
         queues: dict[bytes, str] = {}
-        async with self._term.client.watch(marks, prefix=True, start_revision=start) as watch:
+        async with self._tenure.client.watch(marks, prefix=True, start_revision=start) as watch:
             while True:
                 for event in (await next_batch(watch)).events:
                     key, value = event.kv.key, event.kv.value
@@ -74,8 +74,8 @@ class BatchNews:
                         self._wake([queues.pop(key)] if key in queues else self._listeners)
 
     async def _follow_deaths(self, start: int) -> None:
-        errors = self._term.places.errors
-        async with self._term.client.watch(errors, prefix=True, start_revision=start) as watch:
+        errors = self._tenure.places.errors
+        async with self._tenure.client.watch(errors, prefix=True, start_revision=start) as watch:
             while True:
                 events = [it for it in (await next_batch(watch)).events if b"/dead/" in it.kv.key]
                 if events and any(it.has_jobs for some in self._listeners.values() for it in some):
@@ -84,22 +84,22 @@ class BatchNews:
 
     async def _blocked_by(self, deaths: list[Event]) -> list[str]:
         """Return the order keys of the jobs with these entries in the index of errors."""
-        places, reads = self._term.places, []
+        places, reads = self._tenure.places, []
         for event in deaths:
             queue, *_, item = event.kv.key.removeprefix(places.errors).split(b"/")
             key = places.queue(queue.decode(errors="replace")).dead + item
             is_gone = event.kind is EventKind.DELETE  # replayed or deleted: only the history has it
             reads.append(ops.get(key, revision=event.kv.mod_revision - 1 if is_gone else 0))
-        replies = await read_each(self._term.client, reads)
+        replies = await read_each(self._tenure.client, reads)
         jobs = (decode_job(kv.value) for reply in replies for kv in reply.kvs)
         return sorted({order_limit(job) for job in jobs if job} - {""})
 
     async def _queues_in_line(self, limit: str) -> list[str]:
         """Return the queues with jobs that wait for an order key, or that it has admitted."""
         queues: list[str] = []
-        for prefix in (self._term.places.waiting(limit), self._term.places.admitted(limit)):
+        for prefix in (self._tenure.places.waiting(limit), self._tenure.places.admitted(limit)):
             start, end = prefix, ops.prefix_end(prefix)
-            while kv := only(await self._term.client.get(start, range_end=end, limit=1)):
+            while kv := only(await self._tenure.client.get(start, range_end=end, limit=1)):
                 queue = kv.key.removeprefix(prefix).partition(b":")[0]
                 queues.append(queue.decode(errors="replace"))
                 start = max(ops.prefix_end(prefix + queue + b":"), ops.key_after(kv.key))

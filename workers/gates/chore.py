@@ -11,7 +11,8 @@ import msgspec
 from attrs import define, field, frozen
 
 from coord.client import ops
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
+from coord.old_names.renamed import add_old_names
 from coord.process.lazy_log import LazyLog
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, Put, TxnOp
@@ -25,20 +26,20 @@ from coord.workers.gates.condition_reads import is_job_of
 from coord.workers.gates.conditions import Arrived, duration_text, timeout_ms
 from coord.workers.gates.counts import fold_for_ever, has_succeeded
 from coord.workers.gates.evaluation import GateReading, read_gate, watched
-from coord.workers.gates.gate import Gate, GateEvent, GateKeys, GateState, decode, encode
+from coord.workers.gates.gate import Gate, GateEvent, GatePlaces, GateState, decode, encode
 from coord.workers.gates.released import (
     has_members,
     is_held_back,
     nothing_arrived,
     pass_released,
 )
-from coord.workers.jobs.events import EventType, LifecycleEvent, emit
-from coord.workers.jobs.filling import MARK_MS, RENEW_MS, CallKeys, read_filling
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import find
+from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent, emit
+from coord.workers.jobs.lifecycle.transitions import unchanged_since
+from coord.workers.jobs.operations.filling import MARK_MS, RENEW_MS, CallKeys, read_filling
+from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import unchanged_since
 from coord.workers.steward.chore import Tenure
 
 HISTORY_MAX = 100  # events stored per gate
@@ -58,15 +59,15 @@ class GateChore:
     def __init__(self, timer: Timer) -> None:
         self._timer = timer
 
-    async def run(self, term: Tenure) -> None:
+    async def run(self, tenure: Tenure) -> None:
         """Open and close gates until cancelled."""
-        places = GateKeys(term.places)
-        async with Mirror(term.client, places.now) as gates:
-            keepers = _Keepers(term, self._timer, gates, places)
+        places = GatePlaces(tenure.places)
+        async with Mirror(tenure.client, places.now) as gates:
+            keepers = _Keepers(tenure, self._timer, gates, places)
             try:
                 for kv in list(gates.keys.values()):
                     keepers.take(kv)
-                await first_of(self._follow(gates, keepers), fold_for_ever(term))
+                await first_of(self._follow(gates, keepers), fold_for_ever(tenure))
             finally:
                 await keepers.close()
 
@@ -89,14 +90,14 @@ class GateChore:
 class _Keepers:
     """The running keepers, by gate."""
 
-    def __init__(self, term: Tenure, timer: Timer, gates: Mirror, places: GateKeys) -> None:
-        self._term = term
+    def __init__(self, tenure: Tenure, timer: Timer, gates: Mirror, places: GatePlaces) -> None:
+        self._tenure = tenure
         self._timer = timer
         self._gates = gates
         self._places = places
         self._wakeups: dict[str, asyncio.Event] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._batch_news = BatchNews(term)
+        self._batch_news = BatchNews(tenure)
 
     @property
     def tasks(self) -> tuple[asyncio.Task[None], ...]:
@@ -123,7 +124,7 @@ class _Keepers:
             log.error("invalid gate in the store", gate=name)
             return
         news = self._wakeups[name] = asyncio.Event()
-        keeper = Keeper(self._term, self._timer, self._gates, gate, kv.mod_revision, news)
+        keeper = Keeper(self._tenure, self._timer, self._gates, gate, kv.mod_revision, news)
         self._tasks[name] = asyncio.create_task(self._keep(keeper), name=f"gate {name}")
         if gate.rearm == "empty" and _BATCH_NEWS not in self._tasks:
             following = self._batch_news.run(self._gates.revision)
@@ -169,7 +170,7 @@ class Keeper:
     """Keeps one gate up to date as it is defined; a redefined gate gets a new keeper.
 
     Attributes:
-        term: the current term of the steward.
+        tenure: the current term of the steward.
         timer: the clock for conditions with times.
         gates: a mirror of all gates.
         gate: the definition of this gate.
@@ -181,7 +182,7 @@ class Keeper:
         listener: what `batch_news` knows of it.
     """
 
-    term: Tenure
+    tenure: Tenure
     timer: Timer
     gates: Mirror
     gate: Gate
@@ -197,8 +198,8 @@ class Keeper:
         return Listener(self.news)
 
     @property
-    def _places(self) -> GateKeys:
-        return GateKeys(self.term.places)
+    def _places(self) -> GatePlaces:
+        return GatePlaces(self.tenure.places)
 
     async def run(self) -> None:
         """Keep the gate up to date until cancelled.
@@ -212,13 +213,13 @@ class Keeper:
         if awaited := self.gate.awaited:
             follows.append(self._follow_awaited(awaited, revision))
         if awaited or self.gate.rearm == "empty":
-            follows.append(pass_released(self.term, self.gate.queue))
+            follows.append(pass_released(self.tenure, self.gate.queue))
         await first_of(self._maintain(), *follows)
 
     async def _follow_awaited(self, awaited: list[Arrived], revision: int) -> None:
         """Look again when a job of an awaited function comes, or one that runs first moves."""
-        prefix = self.term.places.queue(self.gate.queue).prefix
-        async with self.term.client.watch(
+        prefix = self.tenure.places.queue(self.gate.queue).prefix
+        async with self.tenure.client.watch(
             prefix, prefix=True, start_revision=revision + 1
         ) as watch:
             while True:
@@ -233,7 +234,7 @@ class Keeper:
                         self.news.set()
 
     async def _follow(self, key: bytes, is_prefix: bool, revision: int) -> None:
-        watching = self.term.client.watch(key, prefix=is_prefix, start_revision=revision + 1)
+        watching = self.tenure.client.watch(key, prefix=is_prefix, start_revision=revision + 1)
         async with watching as watch:
             while True:
                 await next_batch(watch)
@@ -278,7 +279,7 @@ class Keeper:
     async def _update(self, kv: KeyValue, state: GateState, now_unix_ms: int) -> GateReading:
         """Read the condition, and open or close the gate if that is due."""
         reading = await read_gate(
-            self.term.client, self._places, self.gate, now_unix_ms, state, absent=self.absent
+            self.tenure.client, self._places, self.gate, now_unix_ms, state, absent=self.absent
         )
         if self.gate.rearm == "empty":
             await self._update_batch(kv, state, reading, now_unix_ms)
@@ -305,8 +306,10 @@ class Keeper:
         if state.first or (reading.arrived and reading.verdict.holds and not state.is_prepared):
             await self._prepare_batch(kv, state, reading, now_unix_ms)
             return
-        term = self.term
-        filling = await read_filling(term.client, term.places, self.gate.queue, reading.revision)
+        tenure = self.tenure
+        filling = await read_filling(
+            tenure.client, tenure.places, self.gate.queue, reading.revision
+        )
         is_due = state.is_split or (reading.verdict.holds and not state.is_open_to_all)
         await self._hold_back_calls(now_unix_ms, is_waiting=is_due and filling.has_calls)
         if filling.is_busy or (filling.has_calls and state.is_open_to_all):
@@ -318,7 +321,7 @@ class Keeper:
             await self._change(kv, after, reading, uses_signals=not state.is_split)
         elif state.is_split and not filling.has_calls:
             whole = encode(msgspec.structs.replace(state, is_split=False))
-            await term.client.txn(self._guards(kv), [ops.put(kv.key, whole)])
+            await tenure.client.txn(self._guards(kv), [ops.put(kv.key, whole)])
 
     async def _prepare_batch(
         self, kv: KeyValue, state: GateState, reading: GateReading, now_unix_ms: int
@@ -333,28 +336,28 @@ class Keeper:
 
     async def _hold_back_calls(self, now_unix_ms: int, *, is_waiting: bool) -> None:
         """Let no call begin while the gate waits for some, which could overlap without end."""
-        client, key = self.term.client, CallKeys(self.term.places, self.gate.queue).turn
+        client, key = self.tenure.client, CallKeys(self.tenure.places, self.gate.queue).turn
         if is_waiting and now_unix_ms >= self.turn.renew_unix_ms:
             lease = await client.grant(MARK_MS)
-            await client.txn([self.term.guard()], [ops.put(key, lease=lease.lease)])
+            await client.txn([self.tenure.guard()], [ops.put(key, lease=lease.lease)])
             self.turn.renew_unix_ms = now_unix_ms + RENEW_MS
         elif self.turn.renew_unix_ms and not is_waiting:
-            await client.txn([self.term.guard()], [ops.delete(key)])
+            await client.txn([self.tenure.guard()], [ops.delete(key)])
             self.turn.renew_unix_ms = 0
 
     async def _after_arrival(
         self, state: GateState, reading: GateReading, now_unix_ms: int
     ) -> GateState | None:
         """Let awaited jobs pass alone, and open once they have succeeded; None for no change."""
-        client = self.term.client
-        site = Site(client, self.term.places, self.timer, ExpiryLeases(client, self.timer))
+        client = self.tenure.client
+        site = Site(client, self.tenure.places, self.timer, ExpiryLeases(client, self.timer))
         first = state.first or reading.arrived
         self.first.update(JobId.parse(job).item.encode() for job in first)
         found = [await find(site, JobId.parse(job)) for job in first]
         states = {job.state for job in found if job is not None}
         gone = [name for name, job in zip(first, found, strict=True) if job is None]
         for name in list(gone) if state.first else ():
-            if await has_succeeded(client, self.term.places, JobId.parse(name)):
+            if await has_succeeded(client, self.tenure.places, JobId.parse(name)):
                 gone.remove(name)
                 states.add(State.DONE)
         if gone:
@@ -407,19 +410,19 @@ class Keeper:
     async def _has_members(self, state: GateState) -> bool:
         if not (state.is_open and state.batch_revision):
             return False
-        return await has_members(self.term.client, self.term.places, self.gate, state)
+        return await has_members(self.tenure.client, self.tenure.places, self.gate, state)
 
     async def _is_needed(self, state: GateState, reading: GateReading) -> bool:
         """Tell whether a batch gate has jobs to release."""
         if not reading.ready or (state.is_open_to_all and reading.ready > reading.parked):
             return reading.ready > 0
         return await is_held_back(
-            self.term.client, self.term.places, self.gate, state, reading.revision
+            self.tenure.client, self.tenure.places, self.gate, state, reading.revision
         )
 
     def _guards(self, kv: KeyValue) -> list[Compare]:
         spec = ops.modified(self._places.spec(self.gate.name), "==", self.set_revision)
-        return [self.term.guard(), spec, ops.modified(kv.key, "==", kv.mod_revision)]
+        return [self.tenure.guard(), spec, ops.modified(kv.key, "==", kv.mod_revision)]
 
     async def _change(
         self, kv: KeyValue, after: GateState, reading: GateReading, *, uses_signals: bool = True
@@ -444,9 +447,9 @@ class Keeper:
         elif gate.rearm == "empty" and not after.batch_revision and _was_open(kv):
             guards += nothing_arrived(places.space, gate.queue, reading.revision)
             steps.append(ops.delete(places.signals(gate.name), prefix=True))
-        steps += await forgetting(self.term.client, places, gate.name)
+        steps += await forgetting(self.tenure.client, places, gate.name)
         # A refusal needs no handling: either a watch reports the change, or the term is over.
-        await self.term.client.txn(guards, steps)
+        await self.tenure.client.txn(guards, steps)
 
 
 def _was_open(kv: KeyValue) -> bool:
@@ -457,7 +460,7 @@ def _was_open(kv: KeyValue) -> bool:
 # --- operations that the keepers share with GateStore ---------------------------------------------
 
 
-def changing(places: GateKeys, gate: Gate, after: GateState, user: str = "") -> list[TxnOp]:
+def changing(places: GatePlaces, gate: Gate, after: GateState, user: str = "") -> list[TxnOp]:
     """Return the operations that change the state of a gate and its queue, and record the event."""
     what = "opened" if after.is_open else "released first" if after.first else after.word
     what = "prepared" if after.is_prepared else what
@@ -474,12 +477,12 @@ def changing(places: GateKeys, gate: Gate, after: GateState, user: str = "") -> 
     return steps
 
 
-def noting(places: GateKeys, name: str, note: GateEvent) -> Put:
+def noting(places: GatePlaces, name: str, note: GateEvent) -> Put:
     """Return the operation that adds an event to a gate's history."""
     return ops.put(places.history(name), encode(note), sequence=True)
 
 
-async def forgetting(client: KeyStore, places: GateKeys, name: str) -> list[TxnOp]:
+async def forgetting(client: KeyStore, places: GatePlaces, name: str) -> list[TxnOp]:
     """Return the operations that delete old events from a gate's history, if it is too long."""
     prefix = places.history(name)
     count = (await client.get(prefix, prefix=True, count_only=True)).count
@@ -487,3 +490,6 @@ async def forgetting(client: KeyStore, places: GateKeys, name: str) -> list[TxnO
         return []
     old = await client.get(prefix, prefix=True, limit=count - HISTORY_MAX)
     return [ops.delete(kv.key) for kv in old.kvs[:HISTORY_MAX]]
+
+
+add_old_names(__name__)

@@ -39,10 +39,10 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.gates.run_reads import RuleVersions, RunHistory
 from coord.workers.gates.run_states import due_of, run_state
-from coord.workers.jobs.filling import filling_read
 from coord.workers.jobs.job import PRIORITY_MAX, Job, JobId, decode_job, enqueued_revision
-from coord.workers.jobs.keys import KeyLayout, is_pipeline_id
-from coord.workers.jobs.lookup import held_keys, held_reads, range_replies
+from coord.workers.jobs.keys import Places, is_pipeline_id
+from coord.workers.jobs.operations.filling import filling_read
+from coord.workers.jobs.queries.lookup import held_keys, held_reads, range_replies
 from coord.workers.jobs.run_info import RunInfo
 
 _UNFINISHED = ("ready", "parked", "running", "delayed, asleep or awaiting a retry")
@@ -74,7 +74,7 @@ class Observation:
 
 async def observe(
     client: KeyStore,
-    places: KeyLayout,
+    places: Places,
     leaves: Iterable[StoreLeaf],
     now_unix_ms: int,
     beside: Sequence[Range] = (),
@@ -109,9 +109,7 @@ async def observe(
             return reader.observation(states), reply.replies[: len(beside)]
 
 
-async def check_pipelines_exist(
-    client: KeyStore, places: KeyLayout, leaves: Iterable[Leaf]
-) -> None:
+async def check_pipelines_exist(client: KeyStore, places: Places, leaves: Iterable[Leaf]) -> None:
     """Refuse leaves that wait for the id of a pipeline that does not exist.
 
     Raises:
@@ -128,12 +126,12 @@ async def check_pipelines_exist(
 # --- the keys of each leaf ------------------------------------------------------------------------
 
 
-def queue_place(places: KeyLayout, queue: str, place: str) -> bytes:
+def queue_place(places: Places, queue: str, place: str) -> bytes:
     """Return the prefix of one place in a queue."""
     return places.queue(queue).prefix + place.encode() + b"/"
 
 
-def counted_prefixes(places: KeyLayout, leaf: QueueSize | Waited | Drained) -> tuple[bytes, ...]:
+def counted_prefixes(places: Places, leaf: QueueSize | Waited | Drained) -> tuple[bytes, ...]:
     """Return the prefixes of the jobs that count for a leaf."""
     at = places.queue(leaf.queue)
     match leaf:
@@ -147,7 +145,7 @@ def counted_prefixes(places: KeyLayout, leaf: QueueSize | Waited | Drained) -> t
             return at.ready, at.parked
 
 
-def job_keys(places: KeyLayout, job: JobId) -> list[bytes]:
+def job_keys(places: Places, job: JobId) -> list[bytes]:
     """Return the three keys where a job may wait, and the two where its ending may be."""
     at, item = places.queue(job.queue), job.item.encode()
     return [place + item for place in (at.ready, at.later, at.parked, at.done, at.dead)]
@@ -158,7 +156,7 @@ def run_prefix(name: str) -> bytes:
     return msgspec.json.encode({"name": name}).removesuffix(b"}") + b","
 
 
-def _reads(places: KeyLayout, leaf: StoreLeaf) -> list[Range]:
+def _reads(places: Places, leaf: StoreLeaf) -> list[Range]:
     match leaf:
         case QueueSize() | Drained():
             counted = counted_prefixes(places, leaf)
@@ -216,7 +214,7 @@ class _Reader:
     def __init__(
         self,
         client: KeyStore,
-        places: KeyLayout,
+        places: Places,
         revision: int,
         now_unix_ms: int,
         run: RunInfo | None,

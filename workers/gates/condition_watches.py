@@ -13,7 +13,7 @@ from itertools import groupby
 from attrs import frozen
 
 from coord.client import ops
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
 from coord.protocol.model import Event, EventKind
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.workers.gates.condition_reads import (
@@ -32,10 +32,10 @@ from coord.workers.gates.conditions import (
     StoreLeaf,
     Waited,
 )
-from coord.workers.jobs.filling import filling_prefix
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.keys import KeyLayout, is_pipeline_id
-from coord.workers.jobs.lookup import range_replies
+from coord.workers.jobs.keys import Places, is_pipeline_id
+from coord.workers.jobs.operations.filling import filling_prefix
+from coord.workers.jobs.queries.lookup import range_replies
 
 
 @frozen
@@ -60,7 +60,7 @@ class Trigger:
         return is_wanted and self.key in (b"", event.kv.key)
 
 
-def triggers(places: KeyLayout, leaf: StoreLeaf, *, ceasing: bool = False) -> list[Trigger]:
+def triggers(places: Places, leaf: StoreLeaf, *, ceasing: bool = False) -> list[Trigger]:
     """Return the changes that may make a leaf hold; with `ceasing`, also those that may end it."""
     match leaf:
         case QueueSize():

@@ -21,10 +21,10 @@ from coord.recipes.gates.condition_tree import DEPTH_MAX as DEPTH_MAX
 from coord.recipes.gates.condition_tree import Combination, shape_error
 from coord.recipes.gates.condition_tree import leaves as leaves
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.checks import TIME_MS_MAX, UNIX_MS_MAX
+from coord.workers.jobs.calls.checks import TIME_MS_MAX, UNIX_MS_MAX
+from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.names import check_name
-from coord.workers.jobs.relative_time import parse_relative, relative_text
+from coord.workers.timetable.relative_time import parse_relative, relative_text
 
 PARTS_MAX = 100  # leaves per condition
 _UNIX_SECONDS = range(10**9, 10**10)  # the years 2001 to 2286; as milliseconds, early 1970

@@ -12,8 +12,8 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
 from coord.recipes.parts.paging import Pages, ask
 from coord.workers.jobs.job import JobId, decode_ending
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.lookup import range_replies
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.states import State
 from coord.workers.steward.chore import Tenure
 
@@ -21,14 +21,14 @@ ENTRIES_KEPT = 1_000  # of each queue; they tell which jobs have succeeded, and 
 PAGE_KEYS = 2_000
 
 
-def counting(places: KeyLayout, queues: Iterable[str]) -> list[TxnOp]:
+def counting(places: Places, queues: Iterable[str]) -> list[TxnOp]:
     """Return the operations from which on the successes of some queues are counted."""
     keys = map(places.success_total, queues)
     return [ops.txn([ops.missing(key)], [ops.put(key, "0")]) for key in keys]
 
 
 async def read_totals(
-    client: KeyStore, places: KeyLayout, queues: Iterable[str], revision: int
+    client: KeyStore, places: Places, queues: Iterable[str], revision: int
 ) -> dict[str, int]:
     """Return how many successes of each queue were counted at a revision."""
     reads = {
@@ -48,7 +48,7 @@ async def read_totals(
 
 
 async def ended_since(
-    client: KeyStore, places: KeyLayout, queue: str, since_unix_ms: int, revision: int
+    client: KeyStore, places: Places, queue: str, since_unix_ms: int, revision: int
 ) -> tuple[int, int]:
     """Tell from what is stored at a revision which jobs of a queue have ended after a time.
 
@@ -72,7 +72,7 @@ async def ended_since(
     return len(done), before_deaths
 
 
-async def has_succeeded(client: KeyStore, places: KeyLayout, job: JobId) -> bool:
+async def has_succeeded(client: KeyStore, places: Places, job: JobId) -> bool:
     """Tell whether a job is among the recent successes of a queue that is counted."""
     prefix = places.successes(job.queue)
     return bool(
@@ -80,37 +80,37 @@ async def has_succeeded(client: KeyStore, places: KeyLayout, job: JobId) -> bool
     )
 
 
-async def fold_for_ever(term: Tenure) -> None:
+async def fold_for_ever(tenure: Tenure) -> None:
     """Fold the old entries of all queues whenever there are many new ones, until cancelled.
 
     Raises:
         Refused: COMPACTED; start again.
     """
-    client, totals = term.client, term.places.success_total()
+    client, totals = tenure.client, tenure.places.success_total()
     while True:
         found, revision = await read_all(client, totals, prefix=True)
         for key in found:
-            while await _fold(term, key.removeprefix(totals).decode()):
+            while await _fold(tenure, key.removeprefix(totals).decode()):
                 pass
-        entries, count = term.places.successes(), 0
+        entries, count = tenure.places.successes(), 0
         watching = client.watch(entries, prefix=True, start_revision=revision + 1, no_delete=True)
         async with watching as watch:
             while count < ENTRIES_KEPT:
                 count += len((await next_batch(watch)).events)
 
 
-async def _fold(term: Tenure, queue: str) -> bool:
+async def _fold(tenure: Tenure, queue: str) -> bool:
     """Fold a page of the entries beyond ENTRIES_KEPT; return whether that was done."""
-    key, prefix = term.places.success_total(queue), term.places.successes(queue)
+    key, prefix = tenure.places.success_total(queue), tenure.places.successes(queue)
     reads = [ops.get(key), ops.get(prefix, prefix=True, count_only=True)]
-    folded, entries = range_replies(await term.client.txn(success=reads))
+    folded, entries = range_replies(await tenure.client.txn(success=reads))
     surplus = min(entries.count - ENTRIES_KEPT, PAGE_KEYS)
     if surplus <= 0 or (total := only(folded)) is None:
         return False
-    old = (await term.client.get(prefix, prefix=True, limit=surplus)).kvs
+    old = (await tenure.client.get(prefix, prefix=True, limit=surplus)).kvs
     steps: list[TxnOp] = [
         ops.put(key, str(int(total.value) + len(old))),
         ops.delete(prefix, range_end=ops.key_after(old[-1].key)),
     ]
-    guards = [term.guard(), ops.modified(key, "==", total.mod_revision)]
-    return (await term.client.txn(guards, steps)).succeeded
+    guards = [tenure.guard(), ops.modified(key, "==", total.mod_revision)]
+    return (await tenure.client.txn(guards, steps)).succeeded

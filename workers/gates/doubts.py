@@ -21,17 +21,17 @@ from coord.workers.gates.conditions import (
     holds_if,
     leaves,
 )
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.queue_patterns import best_match
+from coord.workers.jobs.admission.quota_usage import read_quotas
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queries.queue_patterns import best_match
 from coord.workers.jobs.quota import Quota, quotas_over
-from coord.workers.jobs.quota_usage import read_quotas
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.worker_registry import knowing_workers
 
 
 async def doubts(
     client: KeyStore,
-    places: KeyLayout,
+    places: Places,
     condition: Condition,
     known: Collection[str] = (),
     schedule: str = "",
@@ -54,7 +54,7 @@ async def doubts(
 
 
 async def _unknown_names(
-    client: KeyStore, places: KeyLayout, condition: Condition, known: Collection[str]
+    client: KeyStore, places: Places, condition: Condition, known: Collection[str]
 ) -> list[str]:
     kinds = QueueSize | Waited | Drained | NoneDead | Arrived
     about_queues = [leaf for leaf in leaves(condition) if isinstance(leaf, kinds)]
@@ -79,7 +79,7 @@ async def _unknown_names(
     return found
 
 
-async def _has_jobs(client: KeyStore, places: KeyLayout, queue: str) -> bool:
+async def _has_jobs(client: KeyStore, places: Places, queue: str) -> bool:
     at = places.queue(queue)
     prefixes = (at.ready, at.parked, at.later, at.held, at.done, at.dead)
     return not (await client.txn([ops.missing(each, prefix=True) for each in prefixes])).succeeded
@@ -90,7 +90,7 @@ def _similar(name: str, known: Collection[str]) -> str:
     return f"; similar names: {', '.join(near)}" if near else ""
 
 
-async def _beyond_quotas(client: KeyStore, places: KeyLayout, condition: Condition) -> list[str]:
+async def _beyond_quotas(client: KeyStore, places: Places, condition: Condition) -> list[str]:
     sizes = [
         leaf
         for leaf in leaves(condition)

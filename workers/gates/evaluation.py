@@ -8,6 +8,7 @@ from contextlib import aclosing
 
 import msgspec
 from attrs import frozen
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.protocol.requests import Compare
@@ -42,15 +43,23 @@ from coord.workers.gates.conditions import (
     time_text,
     timeout_ms,
 )
+from coord.workers.gates.counts import read_totals
 from coord.workers.gates.doubts import doubts
-from coord.workers.gates.gate import Gate, GateKeys, GateState
-from coord.workers.gates.gate_windows import count_for_gate, read_window
+from coord.workers.gates.gate import Gate, GatePlaces, GateState
 from coord.workers.gates.released import held_back
-from coord.workers.gates.windows import counted_keys, counted_leaves
-from coord.workers.jobs.filling import CallKeys, read_filling
+from coord.workers.gates.windows import (
+    Counted,
+    Mark,
+    StoredMark,
+    count,
+    counted_keys,
+    counted_leaves,
+    read_mark,
+)
 from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move
+from coord.workers.jobs.operations.filling import CallKeys, read_filling
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.jobs.transitions import NO_MOVE, Move
 
 EXPLAINED_JOBS_MAX = 1_000  # waiting jobs that are read only to show an exact count
 STILL_FILLING = "it waits for the remaining jobs of a stage or of enqueue_many"
@@ -87,7 +96,7 @@ class GateReading:
 
 async def read_gate(
     client: KeyStore,
-    places: GateKeys,
+    places: GatePlaces,
     gate: Gate,
     now_unix_ms: int,
     gate_state: GateState | None = None,
@@ -122,7 +131,7 @@ def _as_evaluated(gate: Gate) -> Gate:
 
 async def _read_gate(
     client: KeyStore,
-    places: GateKeys,
+    places: GatePlaces,
     gate: Gate,
     now_unix_ms: int,
     gate_state: GateState | None,
@@ -232,7 +241,7 @@ class _NextBatch:
         return [time for time in times if time > now_unix_ms]
 
 
-def watched(places: GateKeys, gate: Gate) -> dict[bytes, bool]:
+def watched(places: GatePlaces, gate: Gate) -> dict[bytes, bool]:
     """Return the keys whose changes may change the state of a gate, and whether each is a prefix.
 
     The signals of the gate are not included, nor what `batch_news` follows.
@@ -327,7 +336,7 @@ class GateExplanation(msgspec.Struct, frozen=True):
 
 
 async def explain(
-    client: KeyStore, places: GateKeys, gate: Gate, state: GateState, now_unix_ms: int
+    client: KeyStore, places: GatePlaces, gate: Gate, state: GateState, now_unix_ms: int
 ) -> GateExplanation:
     """Return an explanation of a gate from its condition and its queue."""
     reading = await read_gate(
@@ -361,3 +370,47 @@ async def explain(
         reading.parked,
         () if is_settled else tuple(warnings),
     )
+
+
+async def read_window(
+    client: KeyStore, places: GatePlaces, gate: Gate, state: GateState | None, *, is_steward: bool
+) -> StoredMark | None:
+    """Return the mark of a gate; None if it counts what is stored instead."""
+    counted = counted_leaves(gate.condition)
+    if state is None or gate.rearm == "never" or not (counted or gate.awaited):
+        return None
+
+    async def began() -> tuple[int, int]:
+        # An open gate that has no mark yet must not close for lack of what has opened it.
+        is_over = state.openings and not (state.is_open and gate.rearm == "unmet")
+        return state.since_unix_ms if is_over else 0, state.openings
+
+    key, space = places.mark(gate.name), places.space
+    while True:
+        found = await read_mark(client, space, key, counted, began, is_steward=is_steward)
+        if found is None or found.mark.number >= state.openings:
+            return found
+        # It was opened by hand, for the rest of a split call, or by an older steward.
+        revision = (await client.txn()).revision
+        totals = await read_totals(client, space, found.mark.done, revision)
+        mark = Mark(revision, totals, state.openings, replace(found.mark, before=None))
+        if not is_steward:
+            return StoredMark(key, mark, found.revision)
+        await client.txn([found.unchanged], [found.moved(mark)])
+
+
+async def count_for_gate(
+    client: KeyStore,
+    places: GatePlaces,
+    gate: Gate,
+    state: GateState,
+    at: StoredMark,
+    revision: int,
+) -> tuple[Counted, Move]:
+    """Return the counted leaves of a gate at a revision, and the step that counts from there."""
+    # A gate that is open while its condition holds still counts what has opened it.
+    is_holding = state.is_open and gate.rearm == "unmet"
+    mark = at.mark.before if is_holding and at.mark.before else at.mark
+    found = await count(client, places.space, counted_leaves(gate.condition), mark, revision)
+    moved = Mark(revision, dict(found.totals), state.openings + 1, replace(at.mark, before=None))
+    return found, Move((at.unchanged,), (at.moved(moved),))

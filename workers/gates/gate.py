@@ -32,11 +32,11 @@ from coord.workers.gates.conditions import (
     refuse_seconds,
     timeout_ms,
 )
-from coord.workers.jobs.checks import TIME_MS_MAX, check_types, check_whole
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.names import check_name
-from coord.workers.jobs.stored_fields import Since
-from coord.workers.jobs.unknown_fields import Rewritten, decode_as
+from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_types, check_whole
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fields.stored_fields import Since
+from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
+from coord.workers.jobs.keys import Places
 
 ALLOWED = (*(each for each in get_args(StoreLeaf) if each is not RunDone), Signal, Time)
 NOTE_CHARS_MAX = 1000
@@ -175,10 +175,10 @@ def check_gate(gate: Gate) -> None:
 
 
 @frozen
-class GateKeys:
+class GatePlaces:
     """The keys of all gates of a space."""
 
-    space: KeyLayout
+    space: Places
 
     @property
     def now(self) -> bytes:

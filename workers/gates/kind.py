@@ -16,7 +16,7 @@ from coord.workers.gates.doubts import doubts
 from coord.workers.gates.gate import (
     Gate,
     GateEvent,
-    GateKeys,
+    GatePlaces,
     GateState,
     check_gate,
     decode,
@@ -24,10 +24,10 @@ from coord.workers.gates.gate import (
 )
 from coord.workers.gates.windows import counted_leaves, success_queues
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.filling import CallKeys
-from coord.workers.jobs.format_level import FormatLevel
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import Move
+from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.operations.filling import CallKeys
 from coord.workers.reconcile.kind import Kind
 from coord.workers.reconcile.merge import Fields
 
@@ -41,10 +41,10 @@ class GateKind(Kind[Gate]):
     stored_as = Gate
 
     def __init__(
-        self, client: KeyStore, places: KeyLayout, timer: Timer, keep: bool | None = None
+        self, client: KeyStore, places: Places, timer: Timer, keep: bool | None = None
     ) -> None:
         self._client = client
-        self._places = GateKeys(places)
+        self._places = GatePlaces(places)
         self._timer = timer
         self._keep = keep
 

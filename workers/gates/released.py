@@ -13,19 +13,19 @@ from contextlib import aclosing
 from attrs import frozen
 
 from coord.client import ops
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.paging import Pages, read_keys
-from coord.workers.gates.gate import Gate, GateKeys, GateState, decode
-from coord.workers.jobs import attempts
-from coord.workers.jobs.functions import RELEASED
+from coord.workers.gates.gate import Gate, GatePlaces, GateState, decode
+from coord.workers.jobs.calls.order import dead_heads, order_limit
+from coord.workers.jobs.fleet.functions import RELEASED
 from coord.workers.jobs.job import PRIORITY_MAX, Job, JobId, decode_job, enqueued_revision
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.lookup import range_replies
-from coord.workers.jobs.order import dead_heads, order_limit
-from coord.workers.jobs.transitions import IN_READY, Move, in_line_since, unchanged_since
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.transitions import IN_READY, Move, in_line_since, unchanged_since
+from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_JOBS = 256
@@ -98,7 +98,7 @@ class Access:
         return self.enqueued_before > 0 and all(each.covers(kv, job) for each in self.releases)
 
 
-async def read_access(client: KeyStore, places: KeyLayout, queue: str) -> Access:
+async def read_access(client: KeyStore, places: Places, queue: str) -> Access:
     """Return which jobs of a queue may start; it holds until a key under `shut` changes."""
     shut = places.queue(queue).shut
     reply = await client.get(shut, prefix=True)
@@ -109,11 +109,11 @@ async def read_access(client: KeyStore, places: KeyLayout, queue: str) -> Access
     return Access(reply.revision, since, tuple(releases))
 
 
-async def read_release(client: KeyStore, places: KeyLayout, reason: bytes) -> Release:
+async def read_release(client: KeyStore, places: Places, reason: bytes) -> Release:
     """Return which jobs pass what closes a queue, named as under `shut`."""
     if not reason.startswith(_GATE):
         return Release()
-    gates, name = GateKeys(places), reason.removeprefix(_GATE).decode(errors="replace")
+    gates, name = GatePlaces(places), reason.removeprefix(_GATE).decode(errors="replace")
     spec, kept = await read_keys(client, [gates.spec(name), gates.state(name)])
     gate = decode(spec.value, Gate) if spec else None
     state = decode(kept.value, GateState) if kept else None
@@ -124,7 +124,7 @@ async def read_release(client: KeyStore, places: KeyLayout, reason: bytes) -> Re
 
 
 def held_back(
-    client: KeyStore, places: KeyLayout, gate: Gate, state: GateState, revision: int = 0
+    client: KeyStore, places: Places, gate: Gate, state: GateState, revision: int = 0
 ) -> _Pages:
     """Yield page by page the waiting jobs that need a batch gate to be open, and how many do not.
 
@@ -137,13 +137,13 @@ def held_back(
 
 
 async def is_held_back(
-    client: KeyStore, places: KeyLayout, gate: Gate, state: GateState, revision: int
+    client: KeyStore, places: Places, gate: Gate, state: GateState, revision: int
 ) -> bool:
     """Tell whether `held_back` has any job."""
     return await _has_any(held_back(client, places, gate, state, revision))
 
 
-async def has_members(client: KeyStore, places: KeyLayout, gate: Gate, state: GateState) -> bool:
+async def has_members(client: KeyStore, places: Places, gate: Gate, state: GateState) -> bool:
     """Tell whether a member of a batch has yet to be claimed, and is not behind a dead job."""
     at, release = places.queue(gate.queue), Release.of(gate, state)
 
@@ -158,7 +158,7 @@ async def has_members(client: KeyStore, places: KeyLayout, gate: Gate, state: Ga
 
 async def _unblocked(
     client: KeyStore,
-    places: KeyLayout,
+    places: Places,
     spans: Sequence[_Span],
     is_wanted: Callable[[KeyValue, Job], bool],
     revision: int,
@@ -185,28 +185,28 @@ async def _has_any(pages: _Pages) -> bool:
     return False
 
 
-def nothing_arrived(places: KeyLayout, queue: str, revision: int) -> list[Compare]:
+def nothing_arrived(places: Places, queue: str, revision: int) -> list[Compare]:
     """Return the conditions that no job has got in line in a queue after a revision."""
     at = places.queue(queue)
     return [unchanged_since(place, revision) for place in (at.ready, at.parked)]
 
 
-async def pass_released(term: Tenure, queue: str) -> None:
+async def pass_released(tenure: Tenure, queue: str) -> None:
     """Write an entry for each released job that is ready in a closed queue, until cancelled."""
-    client, shut = term.client, term.places.queue(queue).shut
+    client, shut = tenure.client, tenure.places.queue(queue).shut
     while True:
-        access = await read_access(client, term.places, queue)
+        access = await read_access(client, tenure.places, queue)
         async with client.watch(shut, prefix=True, start_revision=access.revision + 1) as watch:
-            passing = [_pass(term, queue, access)] if access.releases else []
+            passing = [_pass(tenure, queue, access)] if access.releases else []
             await first_of(next_batch(watch), *passing)
 
 
-async def _pass(term: Tenure, queue: str, access: Access) -> None:
-    client, ready = term.client, term.places.queue(queue).ready
+async def _pass(tenure: Tenure, queue: str, access: Access) -> None:
+    client, ready = tenure.client, tenure.places.queue(queue).ready
     spans, revision = await _spans(client, [ready], access.enqueued_before)
     for start, end in spans:
         async for page in Pages(client, start, end, limit=PAGE_JOBS):
-            await _write_entries(term, queue, access, page.kvs)
+            await _write_entries(tenure, queue, access, page.kvs)
     after = revision + 1
     async with client.watch(ready, prefix=True, start_revision=after, no_delete=True) as watch:
         while True:
@@ -216,11 +216,13 @@ async def _pass(term: Tenure, queue: str, access: Access) -> None:
                 for key, kv in arrived.items()
                 if enqueued_revision(key.removeprefix(ready)) < access.enqueued_before
             )
-            await _write_entries(term, queue, access, older)
+            await _write_entries(tenure, queue, access, older)
 
 
-async def _write_entries(term: Tenure, queue: str, access: Access, kvs: Iterable[KeyValue]) -> None:
-    at = term.places.queue(queue)
+async def _write_entries(
+    tenure: Tenure, queue: str, access: Access, kvs: Iterable[KeyValue]
+) -> None:
+    at = tenure.places.queue(queue)
     left = at.left(RELEASED.kind)
     entries = (
         ops.txn([ops.exists(kv.key)], [ops.put(left + kv.key.removeprefix(at.ready), IN_READY)])
@@ -231,7 +233,7 @@ async def _write_entries(term: Tenure, queue: str, access: Access, kvs: Iterable
     announced = at.wanted + RELEASED.kind.encode()
     announcing: TxnOp = ops.txn([ops.missing(announced)], [ops.put(announced)])
     while some := tuple(itertools.islice(entries, PAGE_JOBS)):
-        await make_moves(term, [Move((), (*some, announcing))])
+        await make_moves(tenure, [Move((), (*some, announcing))])
 
 
 async def _spans(

@@ -16,12 +16,12 @@ from coord.protocol.requests import SortOrder
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages, ask, read_keys
 from coord.workers.gates.awaited_dues import DAY_MS_MAX, DUES_MAX, awaited_dues
-from coord.workers.jobs.checks import UNIX_MS_MAX
-from coord.workers.jobs.intervals import PAGE_RUNS, Fired, decode_fired, last_runs, read_fired
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.jobs.fields.unknown_fields import decode_as
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
-from coord.workers.jobs.unknown_fields import decode_as
 from coord.workers.steward.bulk_reads import read_neighbours
+from coord.workers.timetable.intervals import PAGE_RUNS, Fired, decode_fired, last_runs, read_fired
 from coord.workers.timetable.rules import Rule
 from coord.workers.timetable.timeline import RuleVersion, Timeline
 
@@ -82,7 +82,7 @@ class AwaitedRun:
 class RuleVersions:
     """The rules that schedules have had. Their edits may be large, so each is read only once."""
 
-    def __init__(self, client: KeyStore, places: KeyLayout) -> None:
+    def __init__(self, client: KeyStore, places: Places) -> None:
         self._client = client
         self._places = places
         self._known: dict[str, tuple[int, list[RuleVersion]]] = {}
@@ -112,7 +112,7 @@ class RunHistory:
     """Reads the runs of one schedule, for one moment."""
 
     def __init__(
-        self, client: KeyStore, places: KeyLayout, schedule: str, rules: RuleVersions
+        self, client: KeyStore, places: Places, schedule: str, rules: RuleVersions
     ) -> None:
         self._schedule = schedule
         self._client = client
@@ -244,13 +244,11 @@ def _start(run: Fired) -> int:
     return run.firing.previous_unix_ms or 0
 
 
-async def read_schedule_as(
-    client: KeyStore, places: KeyLayout, name: str, kind: type[T]
-) -> T | None:
+async def read_schedule_as(client: KeyStore, places: Places, name: str, kind: type[T]) -> T | None:
     """Return those fields of a schedule that `kind` has; None if it is missing or unreadable."""
     kv = only(await client.get(_spec_key(places, name)))
     return None if kv is None else decode_as(kv.value, kind)
 
 
-def _spec_key(places: KeyLayout, name: str) -> bytes:
+def _spec_key(places: Places, name: str) -> bytes:
     return places.schedules + b"spec/" + name.encode()

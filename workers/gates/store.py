@@ -32,7 +32,7 @@ from coord.workers.gates.evaluation import STILL_FILLING, GateExplanation, expla
 from coord.workers.gates.gate import (
     Gate,
     GateEvent,
-    GateKeys,
+    GatePlaces,
     GateState,
     check_gate,
     decode,
@@ -41,12 +41,12 @@ from coord.workers.gates.kind import GateKind
 from coord.workers.gates.released import is_held_back
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.activity import ActivityLog, is_person, recorded
-from coord.workers.jobs.filling import read_filling
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.names import check_name
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import unchanged_since
+from coord.workers.jobs.operations.filling import read_filling
+from coord.workers.jobs.queries.waits import time_limit
 from coord.workers.jobs.site import TRIES_MAX
-from coord.workers.jobs.transitions import unchanged_since
-from coord.workers.jobs.waits import time_limit
 from coord.workers.reconcile.kind import Definition
 from coord.workers.reconcile.reconciler import Reconciler, collect
 
@@ -70,12 +70,12 @@ class GateStore:
     """The gates of one space, accessed through one client."""
 
     def __init__(
-        self, client: KeyStore, places: KeyLayout | None = None, timer: Timer | None = None
+        self, client: KeyStore, places: Places | None = None, timer: Timer | None = None
     ) -> None:
         self._client = client
-        self._places = GateKeys(places or KeyLayout())
+        self._places = GatePlaces(places or Places())
         self._timer = timer or WallTimer()
-        self.activity: ActivityLog = ActivityLog(client, places or KeyLayout(), self._timer)
+        self.activity: ActivityLog = ActivityLog(client, places or Places(), self._timer)
         self._kind = partial(GateKind, client, self._places.space, self._timer)
         self._reconciler = Reconciler(client, self._places.space, self.activity)
 

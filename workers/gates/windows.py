@@ -21,10 +21,10 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import ask
 from coord.workers.gates.conditions import Condition, Leaf, LeafState, NoneDead, QueueSize, leaves
 from coord.workers.gates.counts import counting, ended_since, read_totals
-from coord.workers.jobs.format_level import FormatLevel
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import unchanged_since
-from coord.workers.jobs.unknown_fields import decode_as
+from coord.workers.jobs.fields.unknown_fields import decode_as
+from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import unchanged_since
 
 DEAD_COUNTED = 100  # for a NoneDead, whose explanation names their number
 
@@ -65,7 +65,7 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
     revisions: tuple[int, int] = (0, 0)
 
 
-def opening_key(places: KeyLayout, schedule: str, due_unix_ms: int, stage: str = "") -> bytes:
+def opening_key(places: Places, schedule: str, due_unix_ms: int, stage: str = "") -> bytes:
     """Return the key of an `Opening`; without a stage, the prefix for a due time."""
     return places.openings(schedule) + b"due/%016x/" % max(due_unix_ms, 0) + stage.encode()
 
@@ -86,7 +86,7 @@ def success_queues(counted: Iterable[CountedLeaf]) -> list[str]:
     return sorted({it.queue for it in counted if isinstance(it, QueueSize) and it.place == "done"})
 
 
-def counted_keys(places: KeyLayout, leaf: CountedLeaf) -> bytes:
+def counted_keys(places: Places, leaf: CountedLeaf) -> bytes:
     """Return the prefix under which each change may change a counted leaf."""
     is_done = isinstance(leaf, QueueSize) and leaf.place == "done"
     return places.successes(leaf.queue) if is_done else places.queue(leaf.queue).dead
@@ -112,7 +112,7 @@ class StoredMark:
 
 async def read_mark(
     client: KeyStore,
-    places: KeyLayout,
+    places: Places,
     key: bytes,
     counted: Sequence[CountedLeaf],
     began: Callable[[], Awaitable[tuple[int, int]]],
@@ -151,7 +151,7 @@ async def read_mark(
 
 async def _completed(
     client: KeyStore,
-    places: KeyLayout,
+    places: Places,
     stored: Mark | None,
     counted: Sequence[CountedLeaf],
     began: tuple[int, int],
@@ -187,7 +187,7 @@ class Counted:
 
 async def count(
     client: KeyStore,
-    places: KeyLayout,
+    places: Places,
     counted: Sequence[CountedLeaf],
     mark: Mark,
     revision: int,

@@ -1,15 +1,19 @@
 """Jobs in the store: the base of the job framework. Read the first three rows first.
 
-job, options                    a job as stored, and the table of its options
-keys                            the layout of all keys
-states, transitions             the states of a job, and each change as a transaction (no I/O)
-store                           `JobStore`, the front of the next three rows
-enqueue, debounce, spawns       creating jobs
-lookup, listing, search, waits  reading jobs, and waiting for their end
-cancellation, wakeup, purge     changing and removing jobs
-quota, quota_usage, quota_guard how much a queue may hold, and how a producer keeps to that
-receipts                        what makes a repeated request harmless
-isolation                       the keys and groups that belong to one queue
-bulk_transitions                the most frequent transitions, for many jobs in one operation
-format_level, functions         what the living workers support, for rolling upgrades
+job, states           a job as stored, and the table of its states
+keys                  the layout of all keys
+store, site           `JobStore`, and the client, keys and clock that all its parts share
+fields/               the values in a job's fields, such as names, headers and tracebacks (no I/O)
+calls/                a job before it is enqueued: its options and their checks (no I/O)
+lifecycle/            each change of a job's state as a transaction
+queries/              finding, listing and awaiting jobs
+operations/           enqueuing, changing and removing jobs
+admission/            how a producer keeps to quotas and limits
+fleet/                what the living workers support, and what holds them back
+run_info              the run of a schedule or pipeline that a job belongs to
+logs, checkpoints     what a running job leaves for others and for its next attempt
+quota, queue_names    how much a queue may hold; the names of the queues
+activity              the log of the changes that people make
+role_fallback         leaves out the optional parts of a transaction that a role may not write
+errors, concurrently  the exceptions; processing many jobs at a time
 """

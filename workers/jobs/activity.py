@@ -27,9 +27,9 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.fields.stored_fields import Since
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.jobs.stored_fields import Since
 
 KEPT_MS = 30 * 86_400_000
 NAMES_MAX = 20
@@ -89,7 +89,7 @@ def is_person(by: str) -> bool:
 class ActivityLog:
     """The log of one space."""
 
-    def __init__(self, client: KeyStore, places: KeyLayout, timer: Timer) -> None:
+    def __init__(self, client: KeyStore, places: Places, timer: Timer) -> None:
         self._client, self._places, self._timer = client, places, timer
         self._leases = ExpiryLeases(cast("LeaseMaker", client), timer)
 

@@ -3,9 +3,9 @@
 from typing import Self
 
 from coord.errors import CoordError, NotDone, Refused
+from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.quota import Quota
-from coord.workers.jobs.tracebacks import headline
 
 
 class UnknownJob(Refused):

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
-from coord.workers.jobs.bad_arguments import not_kept
-from coord.workers.jobs.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
+from coord.workers.jobs.fields.bad_arguments import not_kept
+from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
+from coord.workers.jobs.fields.stored_fields import Since
+from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.states import State
-from coord.workers.jobs.stored_fields import Since
-from coord.workers.jobs.unknown_fields import Decoder, Rewritten
 
 PRIORITY_MAX = 9
 PRIORITY_DEFAULT = 4

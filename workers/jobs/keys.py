@@ -92,8 +92,8 @@ from typing import Any
 
 from attrs import Factory, field, frozen
 
+from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS, ORDER_LIMITS
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.names import DEBOUNCE_LIMITS, ORDER_LIMITS
 
 SPACE_DEFAULT = b"coord/"
 
@@ -175,11 +175,11 @@ class QueueKeys:
 
 @lru_cache(maxsize=1024)  # used in every step of every job
 def _queue_places(space: bytes, name: str) -> QueueKeys:
-    return QueueKeys(KeyLayout(space).queues + name.encode() + b"/")
+    return QueueKeys(Places(space).queues + name.encode() + b"/")
 
 
 @frozen
-class KeyLayout:
+class Places:
     """The keys and prefixes of one space."""
 
     space: bytes = SPACE_DEFAULT
@@ -603,7 +603,7 @@ class KeyLayout:
         return self.space + b"gate/"
 
 
-Places = KeyLayout  # its former name
+KeyLayout = Places  # its other released name
 
 
 def is_pipeline_id(text: str) -> bool:

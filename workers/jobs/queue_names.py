@@ -9,8 +9,8 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.key_counts import count_by_folder
 from coord.workers.interfaces import permissions_of
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.names import is_name
+from coord.workers.jobs.fields.names import is_name
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 
 
@@ -18,13 +18,13 @@ class _Serving(msgspec.Struct):
     queues: tuple[str, ...] = ()
 
 
-async def stored_queues(client: KeyStore, places: KeyLayout) -> list[str]:
+async def stored_queues(client: KeyStore, places: Places) -> list[str]:
     """Return the names of all queues that have any data, in order."""
     folders = await count_by_folder(client, places.queues)
     return sorted({queue_of_key(places, folder) for folder in folders})
 
 
-async def served_queues(client: KeyStore, places: KeyLayout) -> set[str]:
+async def served_queues(client: KeyStore, places: Places) -> set[str]:
     """Return the queues that living workers serve, even empty ones; none if not permitted."""
     names: set[str] = set()
     with if_permitted():
@@ -35,12 +35,12 @@ async def served_queues(client: KeyStore, places: KeyLayout) -> set[str]:
     return set(filter(is_name, names))
 
 
-def queue_of_key(places: KeyLayout, key: bytes) -> str:
+def queue_of_key(places: Places, key: bytes) -> str:
     """Return the name of the queue that a key or folder belongs to."""
     return key.removeprefix(places.queues).partition(b"/")[0].decode()
 
 
-async def permitted_queues(client: KeyStore, places: KeyLayout) -> list[str]:
+async def permitted_queues(client: KeyStore, places: Places) -> list[str]:
     """Return the queues that the user's roles name as readable, in order."""
     keys = {each.key for each in await permissions_of(client) if each.access is not Access.WRITE}
     names = {key.removeprefix(places.queues)[:-1].decode(errors="replace") for key in keys}

@@ -8,8 +8,8 @@ from attrs import frozen
 
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.checks import check_whole
-from coord.workers.jobs.names import check_name
+from coord.workers.jobs.calls.checks import check_whole
+from coord.workers.jobs.fields.names import check_name
 
 SPACE = "space"
 QUEUE_PREFIX = "queue."

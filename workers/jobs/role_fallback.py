@@ -15,14 +15,14 @@ import msgspec
 from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import Compare, DeleteRange, Put, Txn, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.jobs.events import EventType, LifecycleEvent
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent
 
 
 async def send(
     client: KeyStore,
-    places: KeyLayout,
+    places: Places,
     compare: Sequence[Compare],
     steps: Sequence[TxnOp],
     otherwise: Sequence[TxnOp] = (),
@@ -58,9 +58,7 @@ def if_permitted() -> _IfPermitted:
     return _IfPermitted()
 
 
-async def _reduced(
-    client: KeyStore, places: KeyLayout, steps: tuple[TxnOp, ...]
-) -> tuple[TxnOp, ...]:
+async def _reduced(client: KeyStore, places: Places, steps: tuple[TxnOp, ...]) -> tuple[TxnOp, ...]:
     """Return steps that need one permission less, or the same if all are needed."""
     if (fewer := await _reduced_events(client, places, steps)) != steps:
         return fewer
@@ -76,7 +74,7 @@ async def _reduced(
 
 
 async def _reduced_events(
-    client: KeyStore, places: KeyLayout, steps: tuple[TxnOp, ...]
+    client: KeyStore, places: Places, steps: tuple[TxnOp, ...]
 ) -> tuple[TxnOp, ...]:
     def is_event(step: TxnOp) -> bool:
         return _tests(step, places.subscriptions)
@@ -105,7 +103,7 @@ def _under_queue(put: TxnOp) -> Put:
     )
 
 
-def _leaves_line(step: TxnOp, places: KeyLayout) -> bool:
+def _leaves_line(step: TxnOp, places: Places) -> bool:
     return (
         isinstance(step, DeleteRange)
         and _writes(step, places.order_limits)

@@ -13,14 +13,14 @@ import msgspec
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import TxnOp
-from coord.workers.jobs.headers import RUN, SCHEDULE_RULE
+from coord.workers.jobs.fields.headers import RUN, SCHEDULE_RULE
+from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.fields.tracebacks import short_headline
+from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
+from coord.workers.jobs.fields.zones import in_zone
 from coord.workers.jobs.job import Job, JobId, JobOutcome
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
-from coord.workers.jobs.tracebacks import short_headline
-from coord.workers.jobs.unknown_fields import Decoder, Rewritten
-from coord.workers.jobs.zones import in_zone
 
 PARAMS_BYTES_MAX = 4 * 1024  # every job of the run has a copy
 ERROR_CHARS_MAX = 200
@@ -177,7 +177,7 @@ def is_shared_by_runs(job: Job) -> bool:
 
 
 def record_outcome(
-    places: KeyLayout,
+    places: Places,
     run: RunInfo | None,
     started: str,
     outcome: RunOutcome | None,
@@ -207,7 +207,7 @@ def record_outcome(
     return [ops.txn([ops.exists(firing)], [step])]
 
 
-def note_steps(places: KeyLayout, run: RunInfo | None, *, has_steps: bool) -> list[TxnOp]:
+def note_steps(places: Places, run: RunInfo | None, *, has_steps: bool) -> list[TxnOp]:
     """Return the operations that note whether a run has recorded steps; the first note stays.
 
     It outlasts the journals, for as long as the schedule remembers the run.
@@ -221,7 +221,7 @@ def note_steps(places: KeyLayout, run: RunInfo | None, *, has_steps: bool) -> li
 
 
 def record_job_outcome(
-    places: KeyLayout, job_id: JobId, job: Job, ending: JobOutcome | None
+    places: Places, job_id: JobId, job: Job, ending: JobOutcome | None
 ) -> list[TxnOp]:
     """Do the same for a job that ends or is retried, if a schedule has enqueued it."""
     if SCHEDULE_RULE not in job.headers:

@@ -14,28 +14,18 @@ from coord.aliases import Duration, to_ms, to_seconds, warns_of_bare_ms
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs import (
-    cancellation,
-    enqueue,
-    listing,
-    lookup,
-    moves,
-    purge,
-    queues,
-    signals,
-    waits,
-    wakeup,
-)
 from coord.workers.jobs.activity import ActivityLog, recorded
+from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId, JobOutcome
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.listing import Page
-from coord.workers.jobs.lookup import JobStatus
-from coord.workers.jobs.new_job import NewJob, WhenTaken
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.operations import cancellation, enqueue, moves, purge, signals, wakeup
+from coord.workers.jobs.queries import listing, lookup, queues, waits
+from coord.workers.jobs.queries.listing import Page
+from coord.workers.jobs.queries.lookup import JobStatus
+from coord.workers.jobs.queries.queues import QueueView
+from coord.workers.jobs.queries.waits import SharedWaits, Told, collect
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State, parse_state
-from coord.workers.jobs.waits import SharedWaits, Told, collect
 
 LIST_JOBS = 100
 ALONE_MAX = 16  # up to so many waits per queue have a watch each
@@ -48,14 +38,14 @@ class JobStore:
     def __init__(
         self,
         client: JobClient,
-        places: KeyLayout | None = None,
+        places: Places | None = None,
         timer: Timer | None = None,
         *,
         seal: signals.Seal | None = None,
     ) -> None:
         self._seal = seal
         timer = timer or WallTimer()
-        self.site: Site = Site(client, places or KeyLayout(), timer, ExpiryLeases(client, timer))
+        self.site: Site = Site(client, places or Places(), timer, ExpiryLeases(client, timer))
         self._waits: Callable[[str], SharedWaits] = cache(partial(SharedWaits, self.site))
         self._newest: tuple[JobId | None, int] = None, 0
         self.activity: ActivityLog = ActivityLog(client, self.site.places, timer)
@@ -66,7 +56,7 @@ class JobStore:
         return self.site.client
 
     @property
-    def places(self) -> KeyLayout:
+    def places(self) -> Places:
         """The keys of the space."""
         return self.site.places
 

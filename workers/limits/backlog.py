@@ -8,9 +8,9 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
+from coord.workers.jobs.calls.order import order_limit_in, width_of
+from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
 from coord.workers.jobs.job import enqueued_revision
-from coord.workers.jobs.names import BUILT_IN_LIMITS
-from coord.workers.jobs.order import order_limit_in, width_of
 from coord.workers.limits.lanes import STEPS_MAX, Lanes
 from coord.workers.limits.tickets import Ticket, number_of, queue_in
 

@@ -23,7 +23,7 @@ import structlog
 from attrs import define, field
 
 from coord.client import ops
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
@@ -32,12 +32,11 @@ from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
 from coord.workers.gates.released import Access
-from coord.workers.jobs.bulk_transitions import ROWS_MAX, Bulk, admit_many, can_admit_many
-from coord.workers.jobs.debounce import is_debounced, release_key
-from coord.workers.jobs.direct_admission import inviting
+from coord.workers.jobs.admission.direct_admission import inviting
 from coord.workers.jobs.job import Job, JobId, decode_job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import (
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.bulk_transitions import ROWS_MAX, Bulk, admit_many, can_admit_many
+from coord.workers.jobs.lifecycle.transitions import (
     Move,
     admit_if,
     into_line,
@@ -45,6 +44,7 @@ from coord.workers.jobs.transitions import (
     park,
     queue_limit,
 )
+from coord.workers.jobs.operations.debounce import is_debounced, release_key
 from coord.workers.limits.lanes import LaneKey
 from coord.workers.limits.ledger import settling
 from coord.workers.limits.mirror import LimitMirror
@@ -88,48 +88,48 @@ class AdmissionChore:
 
     def __init__(self, timer: Timer) -> None:
         self._timer = timer
-        self._last_term: Tenure | None = None
+        self._last_tenure: Tenure | None = None
 
-    async def run(self, term: Tenure) -> None:
+    async def run(self, tenure: Tenure) -> None:
         """Admit jobs until cancelled."""
         while True:
-            is_restart, self._last_term = term is self._last_term, term
-            fence, revision = await _fence(term, is_restart=is_restart)
-            mirror = LimitMirror(term.client, term.places, revision)
+            is_restart, self._last_tenure = tenure is self._last_tenure, tenure
+            fence, revision = await _fence(tenure, is_restart=is_restart)
+            mirror = LimitMirror(tenure.client, tenure.places, revision)
             with UntilCompacted():
-                await _Admission(term, self._timer, mirror, fence).run()
+                await _Admission(tenure, self._timer, mirror, fence).run()
 
 
-async def _fence(term: Tenure, *, is_restart: bool) -> tuple[Compare, int]:
+async def _fence(tenure: Tenure, *, is_restart: bool) -> tuple[Compare, int]:
     """Return a condition for all admissions, and a revision after which there are no others.
 
     The guard of the term does not stop steps that were on their way when the chore failed. If they
     took effect after the counts were read again, a limit would be exceeded.
     """
-    key, is_fenced = term.places.admission, not is_restart
+    key, is_fenced = tenure.places.admission, not is_restart
     while True:
-        reply = await term.client.get(key)
+        reply = await tenure.client.get(key)
         kv = only(reply)
         fence = ops.modified(key, "<", (kv.mod_revision if kv else 0) + 1)
         if is_fenced:
             return fence, reply.revision
-        (is_fenced,) = await make_moves(term, [Move((fence,), (ops.put(key),))])
+        (is_fenced,) = await make_moves(tenure, [Move((fence,), (ops.put(key),))])
 
 
 class _Admission:
     """The chore, for as long as its copy of the limits can be kept up to date."""
 
-    def __init__(self, term: Tenure, timer: Timer, mirror: LimitMirror, fence: Compare) -> None:
-        self._term = term
+    def __init__(self, tenure: Tenure, timer: Timer, mirror: LimitMirror, fence: Compare) -> None:
+        self._tenure = tenure
         self._timer = timer
         self._mirror = mirror
         self._fence = fence
-        self._permits = Permits(term.places, mirror.lanes, mirror.usage)
+        self._permits = Permits(tenure.places, mirror.lanes, mirror.usage)
         self._limits = WorkQueue(timer)
         self._queues = WorkQueue(timer)
         self._changed = asyncio.Event()
-        self._access = QueueAccess(term, mirror, lambda: self._limits.call([_LANES]))
-        self._revoker = Revoker(term, timer, mirror, self._access, fence)
+        self._access = QueueAccess(tenure, mirror, lambda: self._limits.call([_LANES]))
+        self._revoker = Revoker(tenure, timer, mirror, self._access, fence)
         self._is_check_due = self._has_invited = False
 
     async def run(self) -> None:
@@ -143,13 +143,13 @@ class _Admission:
 
     async def _delete_old_permits(self) -> None:
         """Delete those of an earlier term or start; their conditions no longer hold."""
-        permits = self._term.places.permits
-        if (await self._term.client.get(permits, prefix=True, count_only=True)).count:
+        permits = self._tenure.places.permits
+        if (await self._tenure.client.get(permits, prefix=True, count_only=True)).count:
             await self._write([ops.delete(permits, prefix=True)])
 
     async def _write(self, steps: list[TxnOp]) -> None:
         if steps:
-            await make_moves(self._term, [Move((self._fence,), tuple(steps))])
+            await make_moves(self._tenure, [Move((self._fence,), tuple(steps))])
 
     def _attend(self, names: list[str]) -> None:
         """Schedule a round if one is needed, and a look at limits with a new rule or bucket."""
@@ -189,11 +189,11 @@ class _Admission:
     async def _invite(self) -> None:
         """Let producers admit jobs during this term; they must find every bucket in a ledger."""
         mirror, now_unix_ms = self._mirror, self._timer.now_unix_ms()
-        steps = [_storing(self._term, mirror, it, now_unix_ms) for it in mirror.without_ledger]
-        await make_moves(self._term, [Move((self._fence,), each) for each in steps if each])
-        guard = self._term.guard()
-        office = only(await self._term.client.get(guard.key))
-        await self._write([inviting(self._term.places, guard, office.lease if office else 0)])
+        steps = [_storing(self._tenure, mirror, it, now_unix_ms) for it in mirror.without_ledger]
+        await make_moves(self._tenure, [Move((self._fence,), each) for each in steps if each])
+        guard = self._tenure.guard()
+        office = only(await self._tenure.client.get(guard.key))
+        await self._write([inviting(self._tenure.places, guard, office.lease if office else 0)])
         self._has_invited = True
 
     def _check_later(self) -> None:
@@ -225,11 +225,11 @@ class _Admission:
         for name in names:
             del blocked[name]
         idle = [name for name in names if not any(usage.admitted([name]))]
-        blocked.update(dict.fromkeys(await remove_orphans(self._term, self._timer, idle)))
+        blocked.update(dict.fromkeys(await remove_orphans(self._tenure, self._timer, idle)))
 
     async def _follow(self) -> None:
-        async with self._term.client.watch(
-            self._term.places.limits, prefix=True, start_revision=self._mirror.revision + 1
+        async with self._tenure.client.watch(
+            self._tenure.places.limits, prefix=True, start_revision=self._mirror.revision + 1
         ) as watch:
             while True:
                 self._attend(self._mirror.see((await next_batch(watch)).events))
@@ -238,7 +238,7 @@ class _Admission:
     async def _park(self) -> None:
         while True:
             for queue in await self._queues.next(1):
-                await park_ready(self._term, queue)
+                await park_ready(self._tenure, queue)
 
     async def _admit(self) -> None:
         while True:
@@ -248,7 +248,7 @@ class _Admission:
             self._changed.clear()
             await self._write(self._permits.revocations())
             freed = await self._prepare(with_check=_CHECK in names)
-            round_ = _Round(self._term, self._mirror, self._fence, self._timer, self._access)
+            round_ = _Round(self._tenure, self._mirror, self._fence, self._timer, self._access)
             with self._mirror.backlog.choosing():
                 is_current = await round_.run(list(dict.fromkeys((*names, *freed))))
             if names != [_CHECK] and not self._mirror.lanes.is_empty:
@@ -287,13 +287,13 @@ class _Round:
 
     def __init__(
         self,
-        term: Tenure,
+        tenure: Tenure,
         mirror: LimitMirror,
         fence: Compare,
         timer: Timer,
         access: QueueAccess,
     ) -> None:
-        self._term, self._mirror = term, mirror
+        self._tenure, self._mirror = tenure, mirror
         self._access, self._backlog = access, mirror.backlog
         self._queues: dict[bytes, _Queue] = {}
         self._metered: dict[Ticket, tuple[str, ...]] = {}
@@ -326,13 +326,13 @@ class _Round:
         jobs, repairs = await self._read(chosen)
         self._now_unix_ms = self._timer.now_unix_ms()
         self._rooms.clear()  # rules may have changed during the read
-        places, moves = self._term.places, self._admissions(chosen, jobs, repairs)
+        places, moves = self._tenure.places, self._admissions(chosen, jobs, repairs)
         self._schedule_refills()
         # Tokens are stored first, so that no crash lets the next steward spend them again.
         # Their steps are not merged: after a failure, they would be sent later than counted.
         buckets = self._buckets(refilled)
         make = make_moves_after if buckets else make_likely_moves
-        done = await make(self._term, [*buckets, *repairs], list(moves.values()))
+        done = await make(self._tenure, [*buckets, *repairs], list(moves.values()))
         refused = [*_not_done(moves, done), *await self._admit_in_bulk(jobs)]
         released = []
         for ticket in refused:
@@ -340,7 +340,7 @@ class _Round:
             self._undo(ticket, job.limits)
             if is_debounced(job):  # calls that keep joining it must not keep it from starting
                 released.append(release_key(places, job_of(ticket), job))
-        done = await make_moves(self._term, released)
+        done = await make_moves(self._tenure, released)
         self.served = {(ticket[0], limits): None for ticket, limits in chosen.items()}
         gone = [ticket for ticket in chosen if ticket not in jobs]
         self.missed = {(ticket[0], chosen[ticket]): None for ticket in (*gone, *refused)}
@@ -373,7 +373,7 @@ class _Round:
                 self._backlog.add(ticket, job.limits)
             elif queue.limit and queue.limit not in job.limits:
                 self._backlog.put_back(ticket, chosen[ticket])
-                repairs.append(_under_queue_limit(self._term.places, job_of(ticket), kv, job))
+                repairs.append(_under_queue_limit(self._tenure.places, job_of(ticket), kv, job))
             elif self._occupy(ticket, chosen[ticket], job, terms.with_costs):
                 if is_gated or terms.has_rate or terms.with_costs or ticket in single:
                     moves[ticket] = self._admission(ticket, jobs, queue, terms)
@@ -387,7 +387,7 @@ class _Round:
         access, limit = self._access.of(name), queue_limit(name)
         unchanged = self._unchanged((limit,))
         if access.is_open:  # or the job would drop out of a new batch
-            unchanged += (is_open(self._term.places.queue(name)),)
+            unchanged += (is_open(self._tenure.places.queue(name)),)
         queue = _Queue(name, access, limit if self._usage.has_rule(limit) else "", unchanged)
         self._queues[ticket[ITEM_CHARS:]] = queue
         return queue
@@ -395,7 +395,7 @@ class _Round:
     def _admission(self, ticket: Ticket, jobs: _Parked, queue: _Queue, terms: Terms) -> Move:
         """Return the step that admits one job."""
         (kv, job), guards = jobs[ticket], (*queue.unchanged, *terms.unchanged)
-        places, is_gated = self._term.places, not queue.access.is_open
+        places, is_gated = self._tenure.places, not queue.access.is_open
         admit = partial(admit_if, places, job_of(ticket), kv, job, guards, gated=is_gated)
         if terms.has_rate or ticket in self._costs:
             with suppress(Misuse):  # a job of the maximum size has no room for the mark
@@ -409,18 +409,18 @@ class _Round:
         queues = self._queues.values()
         bulks = [each for queue in queues for each in self._bulks(queue, jobs)]
         tickets = itertools.chain.from_iterable(queue.in_bulk for queue in queues)
-        left = _not_done(tickets, await make_bulk_moves(self._term, bulks))
+        left = _not_done(tickets, await make_bulk_moves(self._tenure, bulks))
         alone = []
         for ticket in left:
             queue = self._queues[ticket[ITEM_CHARS:]]
             alone.append(self._admission(ticket, jobs, queue, queue.in_bulk[ticket]))
-        return _not_done(left, await make_moves(self._term, alone))
+        return _not_done(left, await make_moves(self._tenure, alone))
 
     def _bulks(
         self, queue: _Queue, jobs: _Parked
     ) -> Iterator[tuple[tuple[Compare, ...], Bulk, int]]:
         """Yield the conditions, operations and sizes for the jobs of one queue."""
-        places, waiting = self._term.places, iter(queue.in_bulk.items())
+        places, waiting = self._tenure.places, iter(queue.in_bulk.items())
         while True:
             guards = dict.fromkeys(queue.unchanged)
             limits: list[tuple[str, ...]] = []
@@ -438,7 +438,7 @@ class _Round:
 
     def delegated(self, limits: tuple[str, ...]) -> tuple[Compare, ...]:
         """Return the conditions on which workers may admit jobs under these limits."""
-        return (self._term.guard(), *self._unchanged(limits))
+        return (self._tenure.guard(), *self._unchanged(limits))
 
     def refills(self) -> dict[str, int]:
         """Return when to look at the limits of this round again, in Unix milliseconds."""
@@ -467,10 +467,10 @@ class _Round:
 
     async def _read(self, chosen: Mapping[Ticket, tuple[str, ...]]) -> tuple[_Parked, list[Move]]:
         """Return the jobs that are still parked, and moves that delete entries without a job."""
-        places = self._term.places
+        places = self._tenure.places
         parked = cache(lambda queue: places.queue(queue.decode()).parked)
         keys = [parked(ticket[ITEM_CHARS:]) + ticket[:ITEM_CHARS] for ticket in chosen]
-        found = await read_neighbours(self._term.client, keys)
+        found = await read_neighbours(self._tenure.client, keys)
         jobs: dict[Ticket, tuple[KeyValue, Job]] = {}
         orphans: list[Move] = []
         for ticket, key, kv in zip(chosen, keys, found, strict=True):
@@ -543,7 +543,7 @@ class _Round:
 
     def _buckets(self, refilled: list[str]) -> list[Move]:
         """Spend the tokens of this round; return moves that store buckets or delete full ones."""
-        term, mirror, moves = self._term, self._mirror, []
+        tenure, mirror, moves = self._tenure, self._mirror, []
         usage, now_unix_ms = self._usage, self._now_unix_ms
         metered: dict[str, list[Ticket]] = {}
         for ticket, limits in self._metered.items():
@@ -554,9 +554,9 @@ class _Round:
         unsaved = [name for name in unused if name not in full and self._is_unsaved(name)]
         for name in (*filter(self._looked_at.__contains__, self._used), *unsaved):
             spent = self._used.get(name, 0), metered.get(name, ())
-            if steps := _storing(term, mirror, name, now_unix_ms, *spent):
+            if steps := _storing(tenure, mirror, name, now_unix_ms, *spent):
                 moves.append(Move(self._unchanged((name,)), steps))
-        deleting = (settling(term.places, name, mirror.revision, None) for name in full)
+        deleting = (settling(tenure.places, name, mirror.revision, None) for name in full)
         return moves + [Move((self._fence,), steps) for steps in deleting]
 
     def _is_unsaved(self, name: str) -> bool:
@@ -568,7 +568,7 @@ class _Round:
 
 
 def _storing(
-    term: Tenure,
+    tenure: Tenure,
     mirror: LimitMirror,
     name: str,
     now_unix_ms: int,
@@ -579,7 +579,7 @@ def _storing(
     if (left := mirror.usage.spend(name, count, now_unix_ms, metered)) is None:
         return ()
     lacking = mirror.usage.lacking(name, now_unix_ms)
-    return settling(term.places, name, mirror.revision, left, lacking)
+    return settling(tenure.places, name, mirror.revision, left, lacking)
 
 
 def _unfit_for_bulk(jobs: _Parked) -> set[Ticket]:
@@ -605,13 +605,13 @@ def _not_done(tickets: Iterable[Ticket], done: Iterable[bool]) -> list[Ticket]:
     return [ticket for ticket, is_done in zip(tickets, done, strict=True) if not is_done]
 
 
-def _under_queue_limit(places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job) -> Move:
+def _under_queue_limit(places: Places, job_id: JobId, kv: KeyValue, job: Job) -> Move:
     """Return the step that lets a parked job wait for the new limit of its queue, too."""
     steps = into_line(places, job_id, job, queue_limited=True)
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), tuple(steps))
 
 
-async def park_ready(term: Tenure, queue: str) -> None:
+async def park_ready(tenure: Tenure, queue: str) -> None:
     """Park all ready jobs of `queue` that are not under the queue's limit yet.
 
     No effect if the queue has no limit, or no longer has one.
@@ -619,17 +619,17 @@ async def park_ready(term: Tenure, queue: str) -> None:
     Raises:
         NotLeader: the term is over.
     """
-    at = term.places.queue(queue)
-    if not (await term.client.get(at.limit)).kvs:
+    at = tenure.places.queue(queue)
+    if not (await tenure.client.get(at.limit)).kvs:
         return
-    async for page in Pages(term.client, at.ready, limit=PAGE_JOBS):
+    async for page in Pages(tenure.client, at.ready, limit=PAGE_JOBS):
         moves: list[Move] = []
         for kv in page.kvs:
             job = decode_job(kv.value)
             if job is not None and queue_limit(queue) not in job.limits:
                 job_id = JobId(queue, kv.key.removeprefix(at.ready).decode())
-                moves.append(park(term.places, job_id, kv, job))
-        await make_moves(term, moves)
+                moves.append(park(tenure.places, job_id, kv, job))
+        await make_moves(tenure, moves)
 
 
 class WorkQueue:

@@ -20,8 +20,8 @@ from coord.recipes.mirror import Mirror
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import Job, JobId, decode_job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import admit_if, queue_limit, still_unlimited
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import admit_if, queue_limit, still_unlimited
 from coord.workers.limits.permits import Permit, decode_permit
 from coord.workers.limits.tickets import job_of, ticket_of
 from coord.workers.steward.bulk_reads import read_neighbours
@@ -100,7 +100,7 @@ class Handover:
         permits: a copy of the keys under `places.permits` that is kept up to date.
     """
 
-    def __init__(self, client: JobClient, places: KeyLayout, timer: Timer, permits: Mirror) -> None:
+    def __init__(self, client: JobClient, places: Places, timer: Timer, permits: Mirror) -> None:
         self._client = client
         self._places = places
         self._timer = timer

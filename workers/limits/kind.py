@@ -10,10 +10,10 @@ from coord.client import ops
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.format_level import FormatLevel
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.names import check_name
-from coord.workers.jobs.transitions import Move
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.limits.rule import (
     Limit,
     SignedLimit,
@@ -37,7 +37,7 @@ class LimitKind(Kind[Limit]):
     name: ClassVar[str] = "limit"
     stored_as: ClassVar[type[Limit]] = SignedLimit
     client: KeyStore
-    places: KeyLayout
+    places: Places
 
     def definition(self, name: str, rule: Limit) -> Definition[Limit]:
         """Return the declaration of a rule; raise Misuse if it or its name is invalid."""

@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, CompareResult, CompareTarget, TxnOp
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.limits.bucket import Bucket, decode_bucket, encode_bucket
 
 BALANCE = b""  # the name of the first key
@@ -38,7 +38,7 @@ def units_after(entries: Iterable[KeyValue], revision: int) -> int:
 
 
 def settling(
-    places: KeyLayout, limit: str, revision: int, left: Bucket | None, lacking: int = 0
+    places: Places, limit: str, revision: int, left: Bucket | None, lacking: int = 0
 ) -> tuple[TxnOp, ...]:
     """Return the operations that store a bucket.
 

@@ -12,9 +12,9 @@ from functools import lru_cache, partial
 from coord.client import ops
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.direct_admission import SEE_LEDGER
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import read_admission
+from coord.workers.jobs.admission.direct_admission import SEE_LEDGER
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import read_admission
 from coord.workers.limits.backlog import Backlog
 from coord.workers.limits.bucket import decode_bucket
 from coord.workers.limits.ledger import BALANCE, bucket_in
@@ -38,7 +38,7 @@ class LimitMirror:
         without_ledger: the limits whose bucket has no balance in a ledger, with its revision.
     """
 
-    def __init__(self, client: JobClient, places: KeyLayout, revision: int) -> None:
+    def __init__(self, client: JobClient, places: Places, revision: int) -> None:
         """Prepare; `see` must get all events after `revision`, once `read_heads` has returned."""
         self.backlog = Backlog()
         self.lanes = self.backlog.lanes

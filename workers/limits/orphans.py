@@ -12,18 +12,18 @@ from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.timer import Timer
+from coord.workers.jobs.calls.order import job_in_line
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import range_replies
-from coord.workers.jobs.order import job_in_line
+from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import Move
 from coord.workers.steward.chore import Tenure, make_moves
 
 LINES_MAX = 200  # per call
 
 
-async def remove_orphans(term: Tenure, timer: Timer, limits: Sequence[str]) -> list[str]:
+async def remove_orphans(tenure: Tenure, timer: Timer, limits: Sequence[str]) -> list[str]:
     """Delete the first entry of each of these lines if it stands for no job; return those lines.
 
     Raises:
@@ -31,33 +31,33 @@ async def remove_orphans(term: Tenure, timer: Timer, limits: Sequence[str]) -> l
     """
     if not limits:
         return []
-    reads = [ops.get(term.places.line(limit), prefix=True, limit=1) for limit in limits]
-    found = zip(limits, map(only, (await term.client.txn(success=reads)).replies), strict=True)
+    reads = [ops.get(tenure.places.line(limit), prefix=True, limit=1) for limit in limits]
+    found = zip(limits, map(only, (await tenure.client.txn(success=reads)).replies), strict=True)
     firsts = {limit: kv for limit, kv in found if kv is not None}
     jobs: dict[str, JobId] = {}
     for limit, kv in firsts.items():
         with suppress(Misuse):  # what is no entry is deleted too
             jobs[limit] = job_in_line(kv)
-    store = JobStore(term.client, term.places, timer)
-    there = await _waiting(term, list(jobs.values()))
+    store = JobStore(tenure.client, tenure.places, timer)
+    there = await _waiting(tenure, list(jobs.values()))
     orphans = {
         limit: kv
         for limit, kv in firsts.items()
         if limit not in jobs or not (jobs[limit] in there or await _is_there(store, jobs[limit]))
     }
-    await make_moves(term, list(map(_deleting, orphans.values())))
+    await make_moves(tenure, list(map(_deleting, orphans.values())))
     return list(orphans)
 
 
-async def _waiting(term: Tenure, jobs: Sequence[JobId]) -> set[JobId]:
+async def _waiting(tenure: Tenure, jobs: Sequence[JobId]) -> set[JobId]:
     """Return those jobs that are in one of the usual places; one read finds almost all."""
     keys = [
         (job, place + job.item.encode())
         for job in jobs
-        for at in [term.places.queue(job.queue)]
+        for at in [tenure.places.queue(job.queue)]
         for place in (at.parked, at.later, at.dead)
     ]
-    reply = await term.client.txn(success=[ops.get(key, count_only=True) for _, key in keys])
+    reply = await tenure.client.txn(success=[ops.get(key, count_only=True) for _, key in keys])
     return {job for (job, _), each in zip(keys, range_replies(reply), strict=True) if each.count}
 
 

@@ -3,10 +3,10 @@
 from coord.client import ops
 from coord.protocol.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 
 
-async def pause_limit(client: JobClient, places: KeyLayout, limit: str, for_ms: int) -> None:
+async def pause_limit(client: JobClient, places: Places, limit: str, for_ms: int) -> None:
     """Pause a limit for so long from now; of several pauses, the one that ends last counts."""
     ttl_ms = min(max(for_ms, LEASE_TTL_MS_MIN), LEASE_TTL_MS_MAX)
     lease = (await client.grant(ttl_ms=ttl_ms)).lease

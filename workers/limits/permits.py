@@ -12,7 +12,7 @@ import msgspec
 from coord.client import ops
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.limits.lanes import LaneKey, Lanes
 from coord.workers.limits.usage import Usage
 
@@ -45,7 +45,7 @@ def decode_permit(value: bytes) -> Permit | None:
 class Permits:
     """Decides which lanes have a permit."""
 
-    def __init__(self, places: KeyLayout, lanes: Lanes, usage: Usage) -> None:
+    def __init__(self, places: Places, lanes: Lanes, usage: Usage) -> None:
         self._places = places
         self._lanes = lanes
         self._usage = usage

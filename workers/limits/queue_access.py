@@ -24,9 +24,9 @@ _CLOSED = Access(0, 0)
 class QueueAccess:
     """The queues of the jobs under limits; `close` must be called at the end."""
 
-    def __init__(self, term: Tenure, mirror: LimitMirror, wake: Callable[[], None]) -> None:
+    def __init__(self, tenure: Tenure, mirror: LimitMirror, wake: Callable[[], None]) -> None:
         """Prepare; `wake` is called whenever `refresh` has something to do."""
-        self._term = term
+        self._tenure = tenure
         self._backlog, self._usage = mirror.backlog, mirror.usage
         self._wake = wake
         self._known: dict[str, Access] = {}
@@ -55,7 +55,9 @@ class QueueAccess:
         while queues := list(itertools.islice(self._changed, READS_MAX)):
             for queue in queues:
                 del self._changed[queue]
-            reading = (read_access(self._term.client, self._term.places, each) for each in queues)
+            reading = (
+                read_access(self._tenure.client, self._tenure.places, each) for each in queues
+            )
             for queue, access in zip(queues, await asyncio.gather(*reading), strict=True):
                 self._learn(queue, access)
                 closed += [] if access.is_open else [queue]
@@ -82,7 +84,7 @@ class QueueAccess:
             if queue in watches and watches[queue].done():
                 watches.pop(queue).result()
         if queue not in self._shut:
-            shut = self._term.places.queue(queue).shut
+            shut = self._tenure.places.queue(queue).shut
             changing = self._first_event(shut, ops.prefix_end(shut), access.revision)
             self._shut[queue] = self._noting(queue, asyncio.create_task(changing))
         self._known[queue] = access
@@ -99,16 +101,16 @@ class QueueAccess:
 
     async def _ask_for_room(self, queue: str, revision: int) -> None:
         """A waiting claim leaves no key, so workers have to be asked."""
-        client, at = self._term.client, self._term.places.queue(queue)
-        await client.txn([self._term.guard()], [ops.put(at.stalled)])
+        client, at = self._tenure.client, self._tenure.places.queue(queue)
+        await client.txn([self._tenure.guard()], [ops.put(at.stalled)])
         await self._first_event(at.held, ops.prefix_end(at.idle), revision, no_delete=True)
-        await client.txn([self._term.guard()], [ops.delete(at.stalled), ops.delete(at.room)])
+        await client.txn([self._tenure.guard()], [ops.delete(at.stalled), ops.delete(at.room)])
 
     async def _first_event(
         self, start: bytes, end: bytes, revision: int, *, no_delete: bool = False
     ) -> None:
         with UntilCompacted():
-            async with self._term.client.watch(
+            async with self._tenure.client.watch(
                 start, range_end=end, start_revision=revision + 1, no_delete=no_delete
             ) as watch:
                 await next_batch(watch)

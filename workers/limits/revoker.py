@@ -19,7 +19,7 @@ from coord.protocol.requests import Compare
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.job import Job, JobId, decode_job
-from coord.workers.jobs.transitions import Move, revoke
+from coord.workers.jobs.lifecycle.transitions import Move, revoke
 from coord.workers.limits.mirror import LimitMirror
 from coord.workers.limits.queue_access import QueueAccess
 from coord.workers.limits.tickets import Ticket, job_of, queue_in
@@ -52,10 +52,10 @@ class Revoker:
     """Takes admissions back; its calls must not overlap with a round of admissions."""
 
     def __init__(
-        self, term: Tenure, timer: Timer, mirror: LimitMirror, queues: QueueAccess, fence: Compare
+        self, tenure: Tenure, timer: Timer, mirror: LimitMirror, queues: QueueAccess, fence: Compare
     ) -> None:
         self._timer = timer
-        self._term = term
+        self._tenure = tenure
         self._lanes, self._usage = mirror.lanes, mirror.usage
         self._queues = queues
         self._fence = fence
@@ -122,8 +122,8 @@ class Revoker:
         return False
 
     async def _check_queue(self, queue: str, since_ms: dict[Ticket, int]) -> list[str]:
-        at = self._term.places.queue(queue)
-        ready = await self._term.client.get(at.ready, prefix=True, count_only=True)
+        at = self._tenure.places.queue(queue)
+        ready = await self._tenure.client.get(at.ready, prefix=True, count_only=True)
         rivals = self._rivals(queue, self._contended[queue]) if ready.count else {}
         found = await self._ready(list(rivals))
         barred = dict.fromkeys(filter(self._must_not_start, found))
@@ -172,8 +172,8 @@ class Revoker:
 
     async def _ready(self, tickets: Sequence[Ticket]) -> list[_Ready]:
         ids = [job_of(ticket) for ticket in tickets]
-        keys = [self._term.places.queue(each.queue).ready + each.item.encode() for each in ids]
-        found = zip(tickets, ids, await read_keys(self._term.client, keys), strict=True)
+        keys = [self._tenure.places.queue(each.queue).ready + each.item.encode() for each in ids]
+        found = zip(tickets, ids, await read_keys(self._tenure.client, keys), strict=True)
         return [
             _Ready(ticket, job_id, kv, job)
             for ticket, job_id, kv in found
@@ -190,13 +190,13 @@ class Revoker:
         moves: dict[_Ready, Move] = {}
         for each in jobs:
             try:
-                move = revoke(self._term.places, each.id, each.kv, each.job, each.job.limits)
+                move = revoke(self._tenure.places, each.id, each.kv, each.job, each.job.limits)
             except Misuse as error:  # the count of its attempts makes it too large
                 log.error("a job stays admitted", job=str(each.id), error=str(error))
             else:
                 moves[each] = Move((self._fence, *move.compare), move.ops)
         freed: dict[str, None] = {}
-        done = await make_moves(self._term, list(moves.values()))
+        done = await make_moves(self._tenure, list(moves.values()))
         for each, is_done in zip(moves, done, strict=True):
             self._unclaimed_since_ms.pop(each.ticket, None)
             if not is_done:  # it was claimed, or has changed

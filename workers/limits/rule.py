@@ -18,15 +18,20 @@ from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.checks import check_whole
+from coord.workers.jobs.admission.limit_units import BURST_MS as BURST_MS
+from coord.workers.jobs.admission.limit_units import NUMBER_MAX as NUMBER_MAX
+from coord.workers.jobs.admission.limit_units import burst_of, units_of
+from coord.workers.jobs.calls.checks import check_whole
+from coord.workers.jobs.calls.order import width_of
+from coord.workers.jobs.fields.limit_names import (
+    HEAD_BYTES_MAX,
+    PATTERN_DOTS_MAX,
+    limit_name,
+    rule_names,
+)
+from coord.workers.jobs.fields.limit_names import QUEUE as QUEUE
+from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.limit_names import HEAD_BYTES_MAX, PATTERN_DOTS_MAX, limit_name, rule_names
-from coord.workers.jobs.limit_names import QUEUE as QUEUE
-from coord.workers.jobs.limit_units import BURST_MS as BURST_MS
-from coord.workers.jobs.limit_units import NUMBER_MAX as NUMBER_MAX
-from coord.workers.jobs.limit_units import burst_of, units_of
-from coord.workers.jobs.names import BUILT_IN_LIMITS
-from coord.workers.jobs.order import width_of
 
 COST_CHARS_MAX = 200
 _WILDCARD = re.compile(r"\*(\.|\Z)")  # any other * is plain text

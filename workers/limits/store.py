@@ -18,14 +18,14 @@ from coord.recipes.parts.paging import Pages, read_each, read_keys
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
+from coord.workers.jobs.admission.direct_admission import SEE_LEDGER
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.direct_admission import SEE_LEDGER
+from coord.workers.jobs.fields.limit_names import QUEUE, rule_names
+from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.limit_names import QUEUE, rule_names
-from coord.workers.jobs.names import BUILT_IN_LIMITS
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import read_admission
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.jobs.transitions import read_admission
 from coord.workers.limits.bucket import Bucket, charged, decode_bucket
 from coord.workers.limits.fifo import Line, order
 from coord.workers.limits.kind import LimitKind
@@ -105,7 +105,7 @@ class LimitView:
 
 
 async def read_rules(
-    client: JobClient, places: KeyLayout, limits: Sequence[str]
+    client: JobClient, places: Places, limits: Sequence[str]
 ) -> dict[str, Limit | None]:
     """Return the rule that applies to each limit; it costs far less than `read_limits`."""
     names = list(dict.fromkeys(name for limit in limits for name in rule_names(limit)))
@@ -115,7 +115,7 @@ async def read_rules(
 
 
 async def read_limits(
-    client: JobClient, places: KeyLayout, windows: Mapping[str, int], now_unix_ms: int
+    client: JobClient, places: Places, windows: Mapping[str, int], now_unix_ms: int
 ) -> dict[str, LimitView]:
     """Return the current state of limits.
 
@@ -164,7 +164,7 @@ async def read_limits(
 
 
 async def _with_ledgers(
-    client: JobClient, places: KeyLayout, views: dict[str, LimitView], now_unix_ms: int
+    client: JobClient, places: Places, views: dict[str, LimitView], now_unix_ms: int
 ) -> dict[str, LimitView]:
     """Take the buckets that producers have drawn on from their ledgers, a moment later."""
     drawn = [view for view in views.values() if view.bucket is _IN_LEDGER]
@@ -185,7 +185,7 @@ async def _with_ledgers(
 
 
 async def _with_units(
-    client: JobClient, places: KeyLayout, views: dict[str, LimitView]
+    client: JobClient, places: Places, views: dict[str, LimitView]
 ) -> dict[str, LimitView]:
     """Add how much the admitted jobs of limits cost, a moment after they were counted."""
 
@@ -200,7 +200,7 @@ async def _with_units(
     return views | {each.name: each for each in await with_each(costly, with_units)}
 
 
-async def limit_names(client: JobClient, places: KeyLayout) -> list[str]:
+async def limit_names(client: JobClient, places: Places) -> list[str]:
     """Return the names of all limits that have a rule or jobs, in order.
 
     Those of debounce and order keys are left out: there may be one for each job.
@@ -208,7 +208,7 @@ async def limit_names(client: JobClient, places: KeyLayout) -> list[str]:
     return list(dict.fromkeys(name_of(places, each) for each in await _folders(client, places, 1)))
 
 
-async def count_limits(client: JobClient, places: KeyLayout, now_unix_ms: int) -> list[LimitView]:
+async def count_limits(client: JobClient, places: Places, now_unix_ms: int) -> list[LimitView]:
     """Return all limits with their counts, but without the entries of waiting jobs."""
     counts = await _folders(client, places, 2)
     names = dict.fromkeys(name_of(places, folder) for folder in counts)
@@ -230,7 +230,7 @@ async def count_limits(client: JobClient, places: KeyLayout, now_unix_ms: int) -
     return list((await _with_units(client, places, views)).values())
 
 
-async def _folders(client: JobClient, places: KeyLayout, depth: int) -> dict[bytes, int]:
+async def _folders(client: JobClient, places: Places, depth: int) -> dict[bytes, int]:
     skipped = sorted(places.limits + name.encode() for name in BUILT_IN_LIMITS)
     counts: dict[bytes, int] = {}
     for start, end in zip((b"", *map(ops.prefix_end, skipped)), (*skipped, b""), strict=True):
@@ -238,7 +238,7 @@ async def _folders(client: JobClient, places: KeyLayout, depth: int) -> dict[byt
     return counts
 
 
-def name_of(places: KeyLayout, key: bytes) -> str:
+def name_of(places: Places, key: bytes) -> str:
     """Return the name of the limit a key belongs to."""
     return key[len(places.limits) :].partition(b"/")[0].decode(errors="replace")
 
@@ -335,10 +335,10 @@ class LimitStore:
     """The limits of one space, accessed through one client."""
 
     def __init__(
-        self, client: JobClient, places: KeyLayout | None = None, timer: Timer | None = None
+        self, client: JobClient, places: Places | None = None, timer: Timer | None = None
     ) -> None:
         self._client = client
-        self._places = places or KeyLayout()
+        self._places = places or Places()
         self._timer = timer or WallTimer()
         self._kind = LimitKind(client, self._places)
         self.activity: ActivityLog = ActivityLog(client, self._places, self._timer)

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from attrs import frozen
 
 from coord.protocol.requests import Compare
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import rule_unchanged
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import rule_unchanged
 from coord.workers.limits.usage import Usage
 
 
@@ -28,7 +28,7 @@ class Terms:
     with_costs: tuple[str, ...]
 
 
-def terms_of(places: KeyLayout, usage: Usage, limits: tuple[str, ...]) -> Terms:
+def terms_of(places: Places, usage: Usage, limits: tuple[str, ...]) -> Terms:
     """Return the terms for these limits under the current rules."""
     rules = (rule for limit in limits for rule in usage.revisions(limit))
     return Terms(

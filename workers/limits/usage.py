@@ -10,10 +10,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache, partial
 
 from coord.protocol.model import KeyValue
-from coord.workers.jobs.direct_admission import SUMMED_MAX
+from coord.workers.jobs.admission.direct_admission import SUMMED_MAX
+from coord.workers.jobs.fields.limit_names import rule_names
+from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.limit_names import rule_names
-from coord.workers.jobs.names import BUILT_IN_LIMITS
 from coord.workers.limits.bucket import (
     Bucket,
     charged,

@@ -20,7 +20,7 @@ from coord.client import ops
 from coord.recipes.lock import Lock
 from coord.recipes.mirror import read_all
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.worker_registry import knowing_workers, living_workers
 
@@ -41,7 +41,7 @@ class Release:
     """One release of a source in one space. A role that may not use its keys is never held up."""
 
     client: JobClient
-    places: KeyLayout
+    places: Places
     source: str
     digest: str
 

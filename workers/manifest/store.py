@@ -6,7 +6,7 @@ from typing import Any
 from coord.workers.app.catalog import Catalog
 from coord.workers.gates.kind import GateKind
 from coord.workers.gates.store import GateStore
-from coord.workers.jobs.quota_usage import read_quotas
+from coord.workers.jobs.admission.quota_usage import read_quotas
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.kind import LimitKind
 from coord.workers.limits.store import LimitStore
@@ -14,9 +14,9 @@ from coord.workers.quotas.kind import QuotaKind
 from coord.workers.reconcile.kind import Definition, Kind
 from coord.workers.reconcile.plan import Change
 from coord.workers.reconcile.reconciler import Reconciler, source_name
-from coord.workers.schedules.edits import EditContext
-from coord.workers.schedules.keys import ScheduleKeys
-from coord.workers.schedules.kind import ScheduleKind
+from coord.workers.schedules.changes.edits import EditContext
+from coord.workers.schedules.changes.kind import ScheduleKind
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.store import ScheduleStore
 
 
@@ -30,7 +30,7 @@ class ManifestStore:
         self.limits = LimitKind(client, places)
         self.quotas = QuotaKind(client, places)
         self.gates = GateKind(client, places, timer)
-        self.schedules = ScheduleKind(EditContext(client, ScheduleKeys(places), timer), catalog)
+        self.schedules = ScheduleKind(EditContext(client, SchedulePlaces(places), timer), catalog)
 
     @property
     def kinds(self) -> tuple[Kind[Any], ...]:

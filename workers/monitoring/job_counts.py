@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from attrs import field, frozen
 
 from coord.diagnostics.finding import Finding, Severity
-from coord.workers.jobs.queues import QueueView, waited_ms
+from coord.workers.jobs.queries.queues import QueueView, waited_ms
 from coord.workers.jobs.quota import QuotaView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore

@@ -15,14 +15,14 @@ from typing import Any, TypeVar
 import structlog
 from prometheus_client.core import Metric as Family
 
-from coord.client.loop_caller import LoopCaller
+from coord.client.concurrency.loop_caller import LoopCaller
 from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.monitoring.health import Check, check_pages, health_page
 from coord.monitoring.metrics import metrics_page, read_metrics
 from coord.monitoring.server import HttpServer, Page, version_page
 from coord.version import VERSION
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.monitoring.job_counts import JobNumbers, count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS, OF_WORKER
@@ -148,7 +148,7 @@ class _Numbers:
         self._kept: JobNumbers | None = None
         self._until_s = self._stale_s = 0.0
 
-    def read(self, places: KeyLayout) -> JobNumbers | None:
+    def read(self, places: Places) -> JobNumbers | None:
         """Return the numbers of a space; None, with a warning in the log, if they are unknown."""
         with self._one_at_a_time:
             if time.monotonic() >= self._until_s:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
-from coord.client.portal import Portal
+from coord.client.concurrency.portal import Portal
 from coord.errors import ErrorCode, Misuse
 from coord.process.foreign_names import foreign
 

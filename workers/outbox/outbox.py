@@ -9,17 +9,17 @@ from typing import Any, Generic, TypeVar
 
 from attrs import evolve, field, frozen
 
-from coord.client.tasks import unless
+from coord.client.concurrency.tasks import unless
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers.app.call import Call, Sending
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
 from coord.workers.facade.app import App
-from coord.workers.jobs.checks import check_job
-from coord.workers.jobs.isolation import shared_name
+from coord.workers.jobs.calls.checks import check_job
+from coord.workers.jobs.calls.isolation import shared_name
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.new_job import NewJob
-from coord.workers.jobs.order import order_limit
-from coord.workers.jobs.queue_patterns import best_match
+from coord.workers.jobs.queries.queue_patterns import best_match
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.connection import TIMEOUT_S
 from coord.workers.outbox.databases import (

@@ -18,11 +18,11 @@ from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
+from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import DuplicateJob, QuotaExceeded
-from coord.workers.jobs.headers import ROW_ID
+from coord.workers.jobs.fields.headers import ROW_ID
 from coord.workers.jobs.job import DAY_MS, JobId
-from coord.workers.jobs.new_job import NewJob, WhenTaken
-from coord.workers.jobs.receipts import Receipt, jobs_at
+from coord.workers.jobs.operations.receipts import Receipt, jobs_at
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.rows import Row
 

@@ -16,8 +16,8 @@ from attrs import frozen
 from coord.aliases import Duration, to_ms, to_seconds
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
 from coord.protocol.limits import MIB
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import DAY_MS, JobId
-from coord.workers.jobs.new_job import NewJob
 from coord.workers.outbox.connection import GRACE_S, IDLE_FACTOR, TIMEOUT_S, TimedConnection
 from coord.workers.outbox.databases import connector, database_name, execute, is_local_engine
 from coord.workers.outbox.outbox import Outbox, refusal

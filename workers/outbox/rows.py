@@ -12,9 +12,9 @@ from attrs import field, frozen
 
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
+from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.job import decode_job, encode_job
-from coord.workers.jobs.new_job import NewJob, WhenTaken
-from coord.workers.jobs.order import order_limit
 
 TABLE = "coord_outbox"
 BATCH_ROWS = 500  # with their receipts, they fit into one transaction of the cluster

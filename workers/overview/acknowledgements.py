@@ -9,8 +9,8 @@ from attrs import evolve
 
 from coord.diagnostics.finding import Finding, Severity
 from coord.recipes.mirror import read_all
+from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.site import Site
-from coord.workers.jobs.unknown_fields import decode_as
 
 
 class Acknowledgement(msgspec.Struct, frozen=True, omit_defaults=True):

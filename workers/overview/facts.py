@@ -13,18 +13,18 @@ from coord.diagnostics.finding import Finding
 from coord.diagnostics.members import Member, statuses_of
 from coord.errors import CoordError
 from coord.recipes.parts.paging import read_each
+from coord.workers.jobs.calls.order import line_key, order_limit
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.holds import read_holds
+from coord.workers.jobs.fields.tracebacks import headline
+from coord.workers.jobs.fleet.holds import read_holds
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.listing import every_job
-from coord.workers.jobs.lookup import JobStatus, status_from_key
-from coord.workers.jobs.order import line_key, order_limit
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.lifecycle.transitions import due_unix_ms
+from coord.workers.jobs.queries.listing import every_job
+from coord.workers.jobs.queries.lookup import JobStatus, status_from_key
+from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.quota import QuotaView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.tracebacks import headline
-from coord.workers.jobs.transitions import due_unix_ms
 from coord.workers.limits.store import LimitStore, LimitView, count_limits, read_limits
 from coord.workers.overview.acknowledgements import Acknowledgement, read_acknowledgements
 from coord.workers.overview.flow_findings import find_flow_findings

@@ -4,27 +4,28 @@ An error or a warning describes the present: it is gone as soon as its cause is.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from coord.diagnostics.cluster_findings import LAG_ENTRIES as LAG_ENTRIES
 from coord.diagnostics.cluster_findings import SLOW_TURN_MS as SLOW_TURN_MS
 from coord.diagnostics.cluster_findings import cluster_findings, off_text, version_findings
 from coord.diagnostics.finding import Finding, Severity, error, note, warning
+from coord.durations import span_text
 from coord.workers.app.context import WAITS_FOR
-from coord.workers.jobs.error_groups import ErrorGroup
-from coord.workers.jobs.lookup import JobStatus
-from coord.workers.jobs.queues import PAUSE, QueueView, waited_ms
+from coord.workers.gates.conditions import Time, Waited, leaves
+from coord.workers.jobs.queries.error_groups import ErrorGroup
+from coord.workers.jobs.queries.lookup import JobStatus
+from coord.workers.jobs.queries.queues import PAUSE, QueueView, waited_ms
 from coord.workers.jobs.quota import QUEUE_PREFIX
 from coord.workers.jobs.states import State
 from coord.workers.overview.acknowledgements import as_acknowledged
 from coord.workers.overview.facts import Facts, QueueFacts, free_slots, why_in_short
-from coord.workers.overview.gate_findings import gate_findings
 from coord.workers.overview.relays import relay_findings
 from coord.workers.overview.run_findings import run_findings
-from coord.workers.overview.text import span_text
+from coord.workers.overview.run_health import STALLED_MS, RunHealth
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.job_explanation import GATE
-from coord.workers.schedules.plan import is_settled_ahead
+from coord.workers.schedules.starting.plan import is_settled_ahead
 
 __all__ = ["Finding", "Severity", "findings", "is_healthy"]
 
@@ -265,3 +266,26 @@ def _limits(facts: Facts) -> Iterator[Finding]:
             yield warning(about, f"{passes}, and {waiting} wait for it").named("stuck")
         elif room == 0:
             yield note(about, f"is full; {_jobs(waiting)} waiting for it")
+
+
+def gate_findings(
+    health: RunHealth, queues: Iterable[QueueView], now_unix_ms: int
+) -> Iterator[Finding]:
+    """Yield the gates that are stuck, have stalled, or no longer check their condition."""
+    for name, why in health.gates:
+        yield warning(f"gate {name}", f"{why}; see coord gate show {name}").named("stuck")
+    for gate, state in health.open:
+        if state.by_hand and gate.rearm != "never":
+            since = span_text(now_unix_ms - state.since_unix_ms)
+            text = f"was opened by hand {since} ago, and lets every job pass until it is shut"
+            found = warning(f"gate {gate.name}", f"{text}; see coord gate show {gate.name}")
+            yield found.named("held_open", state.openings)
+    views = {each.name: each for each in queues}
+    for shut in health.shut:
+        gate, view = shut.gate, views.get(shut.gate.queue)
+        if view is None or any(isinstance(it, Time | Waited) for it in leaves(gate.condition)):
+            continue
+        held_ms = min(waited_ms(view, now_unix_ms), now_unix_ms - shut.state.since_unix_ms)
+        if held_ms > STALLED_MS and not shut.state.has_failed:
+            text = f"has held jobs back for {span_text(held_ms)}; see coord gate show {gate.name}"
+            yield warning(f"gate {gate.name}", text).named("stalled", shut.state.openings)

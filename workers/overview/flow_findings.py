@@ -16,11 +16,11 @@ from coord.workers.flows.records import (
 )
 from coord.workers.flows.store import FlowStore, FlowView
 from coord.workers.flows.suspensions import suspended_groups
-from coord.workers.jobs.durable import DEAD, RECORDS, FlowKeys, job_under, undo_advice
+from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import DAY_MS, JobId
+from coord.workers.jobs.lifecycle.durable import DEAD, RECORDS, FlowKeys, job_under, undo_advice
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.tracebacks import headline
 from coord.workers.overview.text import span_text
 
 JOBS_LOOKED_AT = 200  # named; the others are counted

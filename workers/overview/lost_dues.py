@@ -13,12 +13,12 @@ from coord.client import ops
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_each, read_keys
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.intervals import Fired, Interval, decode_fired, read_fired
 from coord.workers.jobs.run_info import RunOutcome, local_time
 from coord.workers.jobs.site import Site
-from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import decode
 from coord.workers.schedules.store import Listed
+from coord.workers.timetable.intervals import Fired, Interval, decode_fired, read_fired
 from coord.workers.timetable.times import next_due
 
 
@@ -45,7 +45,7 @@ class LostDue:
 
 async def read_lost_dues(site: Site, schedules: Sequence[Listed]) -> tuple[LostDue, ...]:
     """Return the lost due times of some schedules; one that cannot have any costs no read."""
-    places = ScheduleKeys(site.places)
+    places = SchedulePlaces(site.places)
     stored, _ = await read_all(site.client, places.missed_dues, prefix=True)
 
     def missed_unix_ms(listed: Listed) -> int:

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 
 from coord.diagnostics.finding import Finding, note
 from coord.workers.app.catalog import read_catalog
-from coord.workers.jobs.functions import KnownFunctions
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.fleet.functions import KnownFunctions
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.role_findings import RoleFacts, read_roles, role_findings
 
@@ -27,7 +27,7 @@ async def find_protection_findings(store: JobStore, *, has_outbox: bool) -> tupl
 
 
 def protection_findings(
-    published: Sequence[KnownFunctions], roles: RoleFacts, places: KeyLayout, *, has_outbox: bool
+    published: Sequence[KnownFunctions], roles: RoleFacts, places: Places, *, has_outbox: bool
 ) -> Iterator[Finding]:
     """Yield a note for each protection that is off for some function, if it matters."""
     # Workers name the last two only for applications that encrypt.

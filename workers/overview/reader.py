@@ -15,9 +15,9 @@ from coord.recipes.election import Election
 from coord.recipes.mirror import read_all
 from coord.recipes.progress import Progress
 from coord.workers.gates.released import read_access
-from coord.workers.jobs.error_groups import error_groups
-from coord.workers.jobs.functions import RELEASED
-from coord.workers.jobs.queues import QueueView, views
+from coord.workers.jobs.fleet.functions import RELEASED
+from coord.workers.jobs.queries.error_groups import error_groups
+from coord.workers.jobs.queries.queues import QueueView, views
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.unrun import find_unrunnable

@@ -18,7 +18,7 @@ import msgspec
 
 from coord.diagnostics.cluster_findings import own_statuses, tolerance_text
 from coord.version import VERSION
-from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.overview.facts import Facts, QueueFacts
 from coord.workers.overview.findings import Finding, is_healthy
 from coord.workers.overview.text import as_json, member_json

@@ -11,8 +11,8 @@ from coord.auth.rights import Rights, span_of
 from coord.client.auth import RoleInfo, UserInfo
 from coord.client.ops import prefix_end
 from coord.diagnostics.finding import Finding, error, note, warning
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.quota_usage import UNREADABLE_VARIABLE
+from coord.workers.jobs.admission.quota_usage import UNREADABLE_VARIABLE
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.role_renewal import Renewal, Standing, job_spaces, renewal
 
@@ -34,7 +34,7 @@ class RoleFacts:
     needs_log_ins: bool = False
     is_complete: bool = True
 
-    def enqueuers_of_some_queues(self, places: KeyLayout) -> dict[str, RoleRecipe]:
+    def enqueuers_of_some_queues(self, places: Places) -> dict[str, RoleRecipe]:
         """Return the recipes of the roles that may enqueue only into some queues of a space."""
         return {
             each.after.name: recipe
@@ -45,7 +45,7 @@ class RoleFacts:
         }
 
 
-async def read_roles(client: object, places: KeyLayout) -> RoleFacts:
+async def read_roles(client: object, places: Places) -> RoleFacts:
     """Return the users and roles; none for a client that has no users, such as the test kit's."""
     if not hasattr(client, "auth"):
         return RoleFacts()
@@ -58,12 +58,12 @@ async def read_roles(client: object, places: KeyLayout) -> RoleFacts:
     return RoleFacts([user], _renewals(own, places), needs_log_ins=True, is_complete=False)
 
 
-def _renewals(roles: Sequence[RoleInfo], places: KeyLayout) -> list[Renewal]:
+def _renewals(roles: Sequence[RoleInfo], places: Places) -> list[Renewal]:
     spaces = job_spaces(roles) | {places.space}
     return [renewal(role, spaces) for role in roles if role.name != ROOT]
 
 
-def role_findings(facts: RoleFacts, places: KeyLayout) -> Iterator[Finding]:
+def role_findings(facts: RoleFacts, places: Places) -> Iterator[Finding]:
     """Yield what is wrong with the roles of a cluster, and with the users of a space."""
     if not facts.is_complete:
         yield note("roles", "only those of this user were checked; root can check all")
@@ -85,9 +85,7 @@ def role_findings(facts: RoleFacts, places: KeyLayout) -> Iterator[Finding]:
             yield from _user(user, permissions, places)
 
 
-def _user(
-    user: UserInfo, permissions: Sequence[Permission], places: KeyLayout
-) -> Iterator[Finding]:
+def _user(user: UserInfo, permissions: Sequence[Permission], places: Places) -> Iterator[Finding]:
     """Yield what a user lacks who may change jobs; ready-made roles lack nothing of it."""
     written = (span_of(e.key, e.range_end) for e in permissions if e.access is not Access.READ)
     if not any(low < prefix_end(places.queues) and places.queues < high for low, high in written):

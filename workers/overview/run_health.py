@@ -22,14 +22,13 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.overview.lost_dues import LostDue, read_lost_dues
 from coord.workers.overview.values import SCHEDULES_MAX
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.plan import next_check_unix_ms
 from coord.workers.pipelines.run import Run, RunState, decode_run
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.reconcile.plan import Change
 from coord.workers.schedules.checks import decode_schedule
-from coord.workers.schedules.keys import ScheduleKeys
-from coord.workers.schedules.runs import has_reached, read_firings, read_runs
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import (
     Backfill,
     MissedDeadline,
@@ -37,8 +36,9 @@ from coord.workers.schedules.schedule import (
     ScheduleState,
     decode,
 )
+from coord.workers.schedules.starting.runs import has_reached, read_firings, read_runs
+from coord.workers.schedules.starting.stored_form import decode_backfill
 from coord.workers.schedules.store import Listed, ScheduleStore
-from coord.workers.schedules.stored_form import decode_backfill
 
 STALLED_MS = DAY_MS  # without a stage that begins or ends
 PIPELINES_MAX = 200  # per read
@@ -154,7 +154,7 @@ async def _by_name(site: Site, prefix: bytes) -> dict[str, bytes]:
 
 
 async def _schedules(site: Site, schedules: Sequence[Listed]) -> tuple[ScheduleHealth, ...]:
-    places = ScheduleKeys(site.places)
+    places = SchedulePlaces(site.places)
     late = await _by_name(site, places.missed_deadlines)
     backfills = await _by_name(site, places.backfills)
 
@@ -175,7 +175,7 @@ async def _schedules(site: Site, schedules: Sequence[Listed]) -> tuple[ScheduleH
 
 
 async def _unreadable(site: Site, schedules: Sequence[Listed]) -> tuple[str, ...]:
-    specs = ScheduleKeys(site.places).specs
+    specs = SchedulePlaces(site.places).specs
     if (await site.client.get(specs, prefix=True, count_only=True)).count == len(schedules):
         return ()
     stored = await _by_name(site, specs)
@@ -183,7 +183,7 @@ async def _unreadable(site: Site, schedules: Sequence[Listed]) -> tuple[str, ...
 
 
 async def _is_overdue(site: Site, schedule: Schedule, missed: MissedDeadline) -> bool:
-    deadline, places = missed.deadline, ScheduleKeys(site.places)
+    deadline, places = missed.deadline, SchedulePlaces(site.places)
     if deadline.kind not in schedule.deadlines:
         return False
     firings = await read_firings(site.client, places, schedule.name, deadline.runs_before)
@@ -195,7 +195,7 @@ async def _is_overdue(site: Site, schedule: Schedule, missed: MissedDeadline) ->
 
 
 async def _failed(site: Site) -> tuple[tuple[str, Run], ...]:
-    places = PipelineKeys(site.places)
+    places = PipelinePlaces(site.places)
     entries = await _by_name(site, places.failed)
     ids = sorted((entry.rpartition("/")[2] for entry in entries), reverse=True)
     ended = await read_keys(site.client, [places.end(each) for each in ids])

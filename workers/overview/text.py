@@ -10,8 +10,8 @@ from attrs import frozen
 
 from coord.diagnostics.members import Member, leader_text
 from coord.durations import span_text as span_text
-from coord.workers.jobs.error_groups import KINDS_MAX, ErrorGroup
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.queries.error_groups import KINDS_MAX, ErrorGroup
+from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.overview.values import (
     PROGRESS_MAX,

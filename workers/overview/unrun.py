@@ -8,8 +8,8 @@ from attrs import frozen
 from coord.client import ops
 from coord.old_names.renamed import add_old_names
 from coord.recipes.parts.paging import read_each
-from coord.workers.jobs.functions import BAD_ARGUMENTS, Wanted, wanted_by
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.fleet.functions import BAD_ARGUMENTS, Wanted, wanted_by
+from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.schedules.store import Listed

@@ -10,8 +10,8 @@ from attrs import evolve, frozen
 from coord.diagnostics.members import Member
 from coord.protocol.requests import MemberState
 from coord.recipes.progress import Progress
-from coord.workers.jobs.error_groups import ErrorGroup
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.queries.error_groups import ErrorGroup
+from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.overview.unrun import Unrun
 from coord.workers.pipelines.run import Run

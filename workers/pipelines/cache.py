@@ -8,9 +8,9 @@ from coord.protocol.model import Event, KeyValue
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
 from coord.workers.gates.conditions import SignalRecord, decode_given
-from coord.workers.jobs.functions import last_functions_key
-from coord.workers.jobs.transitions import unchanged_since
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.jobs.fleet.functions import last_functions_key
+from coord.workers.jobs.lifecycle.transitions import unchanged_since
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.option_changes import declared_options
 from coord.workers.pipelines.plan import (
     Facts,
@@ -33,7 +33,7 @@ class PipelineCache:
     or newer than the runs; `plan` explains why that does no harm.
     """
 
-    def __init__(self, client: KeyStore, places: PipelineKeys, runs: Mirror) -> None:
+    def __init__(self, client: KeyStore, places: PipelinePlaces, runs: Mirror) -> None:
         """Prepare; nothing is sent.
 
         Args:

@@ -6,15 +6,15 @@ A soft cancel spares the stages with when="always".
 from coord.client import ops
 from coord.errors import Misuse
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.workers.jobs.transitions import Move
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.plan import at_their_gates
 from coord.workers.pipelines.run import StageState, decode_pipeline, decode_run
 from coord.workers.pipelines.stops import cancel_steps
 
 
 async def replacing(
-    client: KeyStore, places: PipelineKeys, pipeline: str, reason: str, *, hard: bool
+    client: KeyStore, places: PipelinePlaces, pipeline: str, reason: str, *, hard: bool
 ) -> Move:
     """Return the step that cancels a pipeline for the next one of its schedule.
 

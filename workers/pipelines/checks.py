@@ -22,11 +22,11 @@ from coord.workers.gates.conditions import (
     timeout_ms,
 )
 from coord.workers.gates.conditions import check as check_condition
-from coord.workers.jobs.checks import TIME_MS_MAX, check_job, check_types, check_whole
+from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_job, check_types, check_whole
+from coord.workers.jobs.calls.order import skips_dead
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fields.templates import without
 from coord.workers.jobs.job import encode_job, rank
-from coord.workers.jobs.names import check_name
-from coord.workers.jobs.order import skips_dead
-from coord.workers.jobs.templates import without
 from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage, reachable
 
 STAGES_MAX = 1_000  # one transaction checks that none has an open job

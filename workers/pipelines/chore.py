@@ -8,8 +8,9 @@ import asyncio
 
 import structlog
 
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
 from coord.errors import CoordError
+from coord.old_names.renamed import add_old_names
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
@@ -17,7 +18,7 @@ from coord.recipes.parts.waits import until_set
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.cache import PipelineCache
 from coord.workers.pipelines.cleanup import forget_for_ever
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.stage_jobs import RetryChildren
 from coord.workers.pipelines.stepper import Stepper
 from coord.workers.steward.chore import Tenure
@@ -36,18 +37,20 @@ class PipelineChore:
         self._children = children
         self._timer = timer
 
-    async def run(self, term: Tenure) -> None:
+    async def run(self, tenure: Tenure) -> None:
         """Advance pipelines until cancelled."""
-        site = Site(term.client, term.places, self._timer, ExpiryLeases(term.client, self._timer))
-        places = PipelineKeys(term.places)
-        async with Mirror(term.client, places.live) as runs:
-            view = PipelineCache(term.client, places, runs)
+        site = Site(
+            tenure.client, tenure.places, self._timer, ExpiryLeases(tenure.client, self._timer)
+        )
+        places = PipelinePlaces(tenure.places)
+        async with Mirror(tenure.client, places.live) as runs:
+            view = PipelineCache(tenure.client, places, runs)
             await first_of(
                 view.follow_runs(),
                 view.follow_groups(runs.revision),
                 view.gates.follow(),
-                self._work(Stepper(term, site, view, self._children), view),
-                forget_for_ever(term, self._timer),
+                self._work(Stepper(tenure, site, view, self._children), view),
+                forget_for_ever(tenure, self._timer),
             )
 
     async def _work(self, stepper: Stepper, view: PipelineCache) -> None:
@@ -80,3 +83,6 @@ class PipelineChore:
         for answer in answers:
             if isinstance(answer, BaseException):
                 raise answer
+
+
+add_old_names(__name__)

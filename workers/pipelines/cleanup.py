@@ -18,14 +18,14 @@ from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.condition_reads import run_prefix
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.lookup import range_replies
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import Move, purge_dead
+from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.site import Site
-from coord.workers.jobs.transitions import Move, purge_dead
 from coord.workers.pipelines.journals import forget_stopped
-from coord.workers.pipelines.keys import KEYED_PAGES, PipelineKeys, group_of
+from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of
 from coord.workers.pipelines.run import decode_run
 from coord.workers.pipelines.run_steps import remembering_steps
 from coord.workers.pipelines.spec import Stage
@@ -38,55 +38,55 @@ SLICE_JOBS = 500  # of a stage that is cleared; each needs an operation
 log = LazyLog("pipelines")
 
 
-async def forget_for_ever(term: Tenure, timer: Timer) -> None:
+async def forget_for_ever(tenure: Tenure, timer: Timer) -> None:
     """Delete each pipeline when its time has come, until cancelled.
 
     Raises:
         NotLeader: the term is over.
     """
-    places = PipelineKeys(term.places)
+    places = PipelinePlaces(tenure.places)
     earliest = EarliestDueWatch(
-        term.client, places.forget, lambda kv: forget_unix_ms(places, kv.key)
+        tenure.client, places.forget, lambda kv: forget_unix_ms(places, kv.key)
     )
-    await earliest.run(lambda: _forget(term, places, earliest, timer))
+    await earliest.run(lambda: _forget(tenure, places, earliest, timer))
 
 
 async def _forget(
-    term: Tenure, places: PipelineKeys, earliest: EarliestDueWatch, timer: Timer
+    tenure: Tenure, places: PipelinePlaces, earliest: EarliestDueWatch, timer: Timer
 ) -> None:
-    site = Site(term.client, term.places, timer, ExpiryLeases(term.client, timer))
+    site = Site(tenure.client, tenure.places, timer, ExpiryLeases(tenure.client, timer))
     while True:
         earliest.clear()
-        head = await term.client.get(places.forget, prefix=True, limit=PAGE_ENTRIES)
+        head = await tenure.client.get(places.forget, prefix=True, limit=PAGE_ENTRIES)
         now_unix_ms = timer.now_unix_ms()
         times = [forget_unix_ms(places, kv.key) for kv in head.kvs]
         due = [kv for kv, time in zip(head.kvs, times, strict=True) if time <= now_unix_ms]
         for kv in due:
-            await _forget_one(term, site, places, kv)
+            await _forget_one(tenure, site, places, kv)
         if not due:
             await earliest.sleep(times[0] if times else None, timer)
 
 
-async def _forget_one(term: Tenure, site: Site, places: PipelineKeys, entry: KeyValue) -> None:
+async def _forget_one(tenure: Tenure, site: Site, places: PipelinePlaces, entry: KeyValue) -> None:
     pipeline = entry.key.rpartition(b"/")[2].decode(errors="replace")
-    ended = only(await term.client.get(places.end(pipeline)))
+    ended = only(await tenure.client.get(places.end(pipeline)))
     run = None if ended is None else decode_run(ended.value)
     # A retry deletes the entry, so a pipeline that runs again is not deleted under its jobs.
-    guards = [term.guard(), ops.modified(entry.key, "==", entry.mod_revision)]
+    guards = [tenure.guard(), ops.modified(entry.key, "==", entry.mod_revision)]
     steps = removal(places, pipeline, run.once if run else "", run.info if run else None)
     if run is not None:
-        steps += await tombstone(term.client, places, pipeline, run.name)
+        steps += await tombstone(tenure.client, places, pipeline, run.name)
         steps += await remembering_steps(site, pipeline, run)
-    done = (await term.client.txn(guards, steps)).succeeded
-    done = done and await clear(term.client, places, pipeline, guards)
-    done = done and (await term.client.txn(guards, [ops.delete(entry.key)])).succeeded
-    if not done and only(await term.client.get(entry.key)) is not None:
+    done = (await tenure.client.txn(guards, steps)).succeeded
+    done = done and await clear(tenure.client, places, pipeline, guards)
+    done = done and (await tenure.client.txn(guards, [ops.delete(entry.key)])).succeeded
+    if not done and only(await tenure.client.get(entry.key)) is not None:
         raise NotLeader
     log.info("forgot a pipeline", pipeline=pipeline)
 
 
 async def clear(
-    client: KeyStore, places: PipelineKeys, pipeline: str, guards: Sequence[Compare] = ()
+    client: KeyStore, places: PipelinePlaces, pipeline: str, guards: Sequence[Compare] = ()
 ) -> bool:
     """Delete the remaining job data of a deleted pipeline, in slices.
 
@@ -105,7 +105,7 @@ async def clear(
 
 
 async def clear_stage(
-    client: KeyStore, places: PipelineKeys, pipeline: str, stage: Stage, guards: Sequence[Compare]
+    client: KeyStore, places: PipelinePlaces, pipeline: str, stage: Stage, guards: Sequence[Compare]
 ) -> bool:
     """Delete a slice of a stage's results, failed jobs, and the jobs it added to other stages.
 
@@ -133,7 +133,7 @@ async def clear_stage(
     return False
 
 
-async def _purges(client: KeyStore, space: KeyLayout, jobs: list[JobId]) -> list[Move]:
+async def _purges(client: KeyStore, space: Places, jobs: list[JobId]) -> list[Move]:
     """Return steps that delete those jobs that are dead: a replay would join the stage again."""
     kvs = await read_keys(client, [space.queue(job.queue).dead + job.item.encode() for job in jobs])
     found = zip(jobs, kvs, strict=True)
@@ -141,7 +141,7 @@ async def _purges(client: KeyStore, space: KeyLayout, jobs: list[JobId]) -> list
 
 
 def removal(
-    places: PipelineKeys, pipeline: str, once: str, info: RunInfo | None = None
+    places: PipelinePlaces, pipeline: str, once: str, info: RunInfo | None = None
 ) -> list[TxnOp]:
     """Return the operations that delete an ended pipeline, except its job data and its entry."""
     steps: list[TxnOp] = [ops.delete(places.spec(pipeline)), ops.delete(places.end(pipeline))]
@@ -152,7 +152,7 @@ def removal(
 
 
 async def tombstone(
-    client: KeyStore, places: PipelineKeys, pipeline: str, name: str
+    client: KeyStore, places: PipelinePlaces, pipeline: str, name: str
 ) -> list[TxnOp]:
     """Return operations for `removal`, so that no older pipeline passes for the last one."""
     key, own = places.space.deleted_pipeline(name), pipeline.encode()
@@ -170,7 +170,7 @@ async def tombstone(
     return [ops.txn([ops.modified(key, "==", marked.mod_revision)], [ops.delete(key)])]
 
 
-def forget_unix_ms(places: PipelineKeys, key: bytes) -> int:
+def forget_unix_ms(places: PipelinePlaces, key: bytes) -> int:
     """Return the time in a key under forget/; 0 if it contains none."""
     digits = key.removeprefix(places.forget).partition(b"/")[0]
     try:

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from coord.errors import Refused
 from coord.workers.codecs.chain import Codecs
-from coord.workers.jobs.names import NAME_CHARS_MAX
+from coord.workers.jobs.fields.names import NAME_CHARS_MAX
 from coord.workers.pipelines.run import Run, StageState, encode
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.start import SPEC_BYTES_MAX, first_run

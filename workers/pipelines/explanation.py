@@ -22,14 +22,14 @@ from coord.workers.gates.conditions import (
     signal_names_of,
     time_text,
 )
-from coord.workers.jobs.encoded import described, described_args
+from coord.workers.jobs.calls.order import dead_heads, order_limit
+from coord.workers.jobs.fields.encoded import described, described_args
+from coord.workers.jobs.fields.names import ORDER_LIMITS
 from coord.workers.jobs.job import JobId, decode_ending, decode_job, own_args, plain_value
-from coord.workers.jobs.lookup import range_replies
-from coord.workers.jobs.names import ORDER_LIMITS
-from coord.workers.jobs.order import dead_heads, order_limit
+from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.keys import PipelineKeys, group_of
+from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.plan import Facts, verdict
 from coord.workers.pipelines.results import PAGE_FAILURES, Failure, endings, failure_of
 from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED_WELL, Run, StageRun, StageState
@@ -239,7 +239,7 @@ async def explain(
         *(count_stage(site, pipeline, name, brief=brief) for name in names)
     )
     counts = dict(zip(names, counted, strict=True))
-    facts = await _facts(site, PipelineKeys(site.places), pipeline, spec, counts, run)
+    facts = await _facts(site, PipelinePlaces(site.places), pipeline, spec, counts, run)
     is_open = any(each.open for each in counted)
     living = await knowing_workers(site.client, site.places) if is_open else []
     stages = []
@@ -304,7 +304,7 @@ async def _blocked(site: Site, pipeline: str, stage: str) -> tuple[str, ...]:
 
 async def _facts(
     site: Site,
-    places: PipelineKeys,
+    places: PipelinePlaces,
     pipeline: str,
     spec: Pipeline,
     counts: Mapping[str, Counts],

@@ -13,16 +13,16 @@ from coord.workers.errors import UnknownGate, UnknownPipeline
 from coord.workers.gates.conditions import time_text
 from coord.workers.gates.released import read_release
 from coord.workers.gates.store import GateStore
-from coord.workers.jobs.checks import UNIX_MS_MAX
-from coord.workers.jobs.durable import FlowKeys, suspension_in
+from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.jobs.calls.order import first_in_line, line_key, order_limit, width_of
+from coord.workers.jobs.fields.names import ORDER_LIMITS
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.lookup import JobStatus, find, find_moved
-from coord.workers.jobs.names import ORDER_LIMITS
-from coord.workers.jobs.order import first_in_line, line_key, order_limit, width_of
-from coord.workers.jobs.queues import view
+from coord.workers.jobs.lifecycle.durable import FlowKeys, suspension_in
+from coord.workers.jobs.operations.spawns import is_pending
+from coord.workers.jobs.queries.lookup import JobStatus, find, find_moved
+from coord.workers.jobs.queries.queues import view
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
-from coord.workers.jobs.spawns import is_pending
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.limits.store import LimitStatus, LimitStore
 from coord.workers.pipelines.explanation import PipelineExplanation

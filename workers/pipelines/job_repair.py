@@ -12,13 +12,13 @@ from coord.recipes.errors import Contended
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.errors import NotReplayable
 from coord.workers.jobs.job import JobId, JobOutcome, decode_ending, decode_job, encode_ending
-from coord.workers.jobs.lookup import JobStatus, find
+from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.queries.lookup import JobStatus, find
 from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import Move
 from coord.workers.pipelines.journals import forget_stopped
-from coord.workers.pipelines.keys import PipelineKeys, group_of, stage_of
+from coord.workers.pipelines.keys import PipelinePlaces, group_of, stage_of
 from coord.workers.pipelines.repair import carry_out
 from coord.workers.pipelines.results import failures
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
@@ -90,7 +90,7 @@ async def _stop_cause(site: Site, pipeline: str, run: Run, stage: str) -> str | 
     """Return why a pipeline stops the jobs of a stage, even if the steward has not yet noticed."""
     if run.state is RunState.STOPPING:
         return run.cause
-    places = PipelineKeys(site.places)
+    places = PipelinePlaces(site.places)
     reply = await site.client.txn(success=stop_reads(places, pipeline))
     replies = [each for each in reply.replies if isinstance(each, RangeReply)]
     stages, stops = read_stops(places, pipeline, replies)
@@ -172,7 +172,7 @@ async def _group_of(site: Site, job_id: JobId) -> str:
     """Return the group of a job; one that was deleted is looked for in the failed stages."""
     if (found := await find(site, job_id)) and (known := found.job or found.ending) and known.group:
         return known.group
-    places = PipelineKeys(site.places)
+    places = PipelinePlaces(site.places)
     for prefix in (places.live, places.ended):
         async for page in Pages(site.client, prefix, limit=PAGE_RUNS):
             groups = [
@@ -190,7 +190,7 @@ async def _group_of(site: Site, job_id: JobId) -> str:
 
 
 async def _run(site: Site, pipeline: str) -> tuple[KeyValue | None, Run | None]:
-    places = PipelineKeys(site.places)
+    places = PipelinePlaces(site.places)
     live, ended = await read_keys(site.client, [places.run(pipeline), places.end(pipeline)])
     kv = live or ended
     return kv, decode_run(kv.value) if kv else None

@@ -6,9 +6,9 @@ from coord.client import ops
 from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages, read_keys
-from coord.workers.jobs.durable import DEAD, FlowKeys, is_interrupted
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.durable import DEAD, FlowKeys, is_interrupted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import group_of
@@ -52,7 +52,7 @@ async def lost_journals(site: Site, pipeline: str, stage: str) -> list[JobId]:
 
 
 async def forget_stopped(
-    client: KeyStore, places: KeyLayout, keys: Sequence[bytes], guards: Sequence[Compare]
+    client: KeyStore, places: Places, keys: Sequence[bytes], guards: Sequence[Compare]
 ) -> bool:
     """Delete the journals of the stopped jobs among some keys of groups, before these keys go.
 
@@ -70,9 +70,7 @@ async def forget_stopped(
     return True
 
 
-async def awaiting_retry(
-    client: KeyStore, places: KeyLayout, jobs: Sequence[JobId]
-) -> list[FlowKeys]:
+async def awaiting_retry(client: KeyStore, places: Places, jobs: Sequence[JobId]) -> list[FlowKeys]:
     """Return the keys of those jobs that have ended without success, and have kept a journal."""
     flows = [FlowKeys(places, job) for job in jobs]
     marks = await read_keys(client, [each.prefix + DEAD.encode() for each in flows])

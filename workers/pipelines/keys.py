@@ -25,10 +25,10 @@ Its jobs are in the groups "pipeline.ID.STAGE", see `coord.workers.jobs.keys`.
 
 from attrs import frozen
 
-from coord.workers.jobs.filling import filling_prefix
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.fields.names import PIPELINE_GROUPS
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.keys import is_pipeline_id as is_pipeline_id
-from coord.workers.jobs.names import PIPELINE_GROUPS
+from coord.workers.jobs.operations.filling import filling_prefix
 from coord.workers.jobs.run_info import RunInfo
 
 INLINE_PAGE = "a0000"  # the page of the jobs in the spec itself
@@ -36,10 +36,10 @@ KEYED_PAGES = b"k"
 
 
 @frozen
-class PipelineKeys:
+class PipelinePlaces:
     """The keys of all pipelines of a space."""
 
-    space: KeyLayout
+    space: Places
 
     @property
     def specs(self) -> bytes:

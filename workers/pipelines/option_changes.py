@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
-from coord.workers.jobs.functions import decode_functions
+from coord.workers.jobs.calls.options import STORED, JobOptions, options_from_data
+from coord.workers.jobs.fields.templates import limit_names
+from coord.workers.jobs.fleet.functions import decode_functions
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.options import STORED, JobOptions, options_from_data
-from coord.workers.jobs.templates import limit_names
-from coord.workers.jobs.transitions import limits_of
+from coord.workers.jobs.lifecycle.transitions import limits_of
 from coord.workers.pipelines.run import OptionChange
 from coord.workers.pipelines.spec import JobTemplate, Stage
 

@@ -17,8 +17,8 @@ from coord.recipes.live import Live
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.progress import Progress
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.jobs.keys import Places
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.run import RUN_ENDED, Run, StageState, decode_run
 from coord.workers.pipelines.tally import Tallies, Tally
 
@@ -76,7 +76,7 @@ def roll_up(
 class _Followed:
     """The groups under a prefix and all progress reports, as mirrors; `change` waits for news."""
 
-    def __init__(self, client: KeyStore, places: KeyLayout, groups: bytes, prefix: bytes) -> None:
+    def __init__(self, client: KeyStore, places: Places, groups: bytes, prefix: bytes) -> None:
         self._progress = places.progress
         self._reports = Live(client, places.progress, self._take)
         self._groups = Live(client, groups, self._count)
@@ -128,7 +128,7 @@ class _Followed:
 class GroupProgress(_Followed):
     """A group's progress. Use as `async with GroupProgress(client, places, group) as it`."""
 
-    def __init__(self, client: KeyStore, places: KeyLayout, group: str) -> None:
+    def __init__(self, client: KeyStore, places: Places, group: str) -> None:
         own = places.groups + group.encode() + b"/"
         super().__init__(client, places, own, places.groups)
         self._group = group
@@ -143,8 +143,8 @@ class GroupProgress(_Followed):
 class PipelineProgress(_Followed):
     """A pipeline's progress. Use as `async with PipelineProgress(client, places, id) as it`."""
 
-    def __init__(self, client: KeyStore, places: KeyLayout, pipeline: str) -> None:
-        own = PipelineKeys(places)
+    def __init__(self, client: KeyStore, places: Places, pipeline: str) -> None:
+        own = PipelinePlaces(places)
         groups = own.groups(pipeline)
         super().__init__(client, places, groups, groups)
         self._keys = (own.run(pipeline), own.end(pipeline))

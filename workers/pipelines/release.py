@@ -19,11 +19,11 @@ from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.job import JobOutcome, is_json
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import enqueue, limits_of
 from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import enqueue, limits_of
-from coord.workers.pipelines.keys import INLINE_PAGE, KEYED_PAGES, PipelineKeys, group_of
+from coord.workers.pipelines.keys import INLINE_PAGE, KEYED_PAGES, PipelinePlaces, group_of
 from coord.workers.pipelines.option_changes import changed
 from coord.workers.pipelines.result_pages import items_of, pages_prefix
 from coord.workers.pipelines.results import (
@@ -69,7 +69,7 @@ class StagePages:
     """
 
     client: KeyStore
-    places: PipelineKeys
+    places: PipelinePlaces
     pipeline: str
     stage: Stage
     is_fed: bool
@@ -259,7 +259,7 @@ class Batch:
         stage: the progress of the stage afterwards.
         steps: the operations that enqueue the jobs.
         compare: the conditions for them.
-        queues: the queues assumed to have no limit; see `KeyLayout.queue(Q).limit`.
+        queues: the queues assumed to have no limit; see `Places.queue(Q).limit`.
         filled: all queues of these jobs.
     """
 
@@ -327,7 +327,7 @@ async def next_batch(
 class _Filling:
     """A transaction to which jobs are added."""
 
-    places: KeyLayout
+    places: Places
     group: str
     feeds: tuple[str, ...]
     now_unix_ms: int
@@ -387,6 +387,6 @@ def _values_bytes(steps: Sequence[TxnOp]) -> int:
     return sum(len(op.value) for op in steps if type(op) is Put)
 
 
-def limit_reads(places: KeyLayout, queues: tuple[str, ...]) -> list[TxnOp]:
+def limit_reads(places: Places, queues: tuple[str, ...]) -> list[TxnOp]:
     """Return the reads for a refused batch: which of its queues are under a limit."""
     return [ops.get(places.queue(queue).limit) for queue in queues]

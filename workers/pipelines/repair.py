@@ -4,17 +4,20 @@ import logging
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse
-from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.errors import NotEnded
 from coord.workers.interfaces import user_of
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move
 from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, record_outcome
 from coord.workers.jobs.site import Site
-from coord.workers.jobs.transitions import NO_MOVE, Move
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.pipelines.run import StageState
-from coord.workers.pipelines.unique_keys import stages_holding_keys
+
+PAGE_KEYS = 2_000
 
 log = logging.getLogger("coord.workers")
 
@@ -27,7 +30,7 @@ async def carry_out(
     Raises:
         NotEnded: without `overlap`, see `check_alone`.
     """
-    run, pipeline, move = retry.run, retry.pipeline, retry.reopening(PipelineKeys(site.places))
+    run, pipeline, move = retry.run, retry.pipeline, retry.reopening(PipelinePlaces(site.places))
     guards = [*move.compare, *beside.compare]
     steps = [*move.ops, *beside.ops, *record_outcome(site.places, run.info, pipeline, None)]
     if run.schedule and not run.may_overlap and not retry.is_live:
@@ -93,3 +96,19 @@ async def decision(site: Site, what: str, reason: str, by: str) -> str:
         )
     who = by or await user_of(site.client)
     return f"{what}{f' by {who}' if who else ''}: {reason.strip()}"
+
+
+async def stages_holding_keys(
+    client: KeyStore, places: Places, pipeline: str, stages: set[str], ended_revision: int
+) -> set[str]:
+    """Return those of `stages` that have an ended job whose unique key is still taken."""
+    lifetime = range(int(pipeline[:16], 16), ended_revision + 1)  # its id begins with a revision
+    found: set[str] = set()
+    pages = Pages(client, places.uniques, limit=PAGE_KEYS)
+    while found != stages and (page := await anext(pages, None)):
+        jobs = [kv.key.rpartition(b"/")[2] for kv in page.kvs if kv.create_revision in lifetime]
+        for stage in sorted(stages - found):
+            endings = places.group_ended(group_of(pipeline, stage))
+            if any(await read_keys(client, [endings + job for job in jobs])):
+                found.add(stage)
+    return found

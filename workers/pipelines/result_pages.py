@@ -19,8 +19,8 @@ from coord.protocol.requests import Txn
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.job import RESULT_BYTES_MAX, JobOutcome, is_json
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.pipelines.keys import PipelineKeys, stage_of
+from coord.workers.jobs.keys import Places
+from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 
 PAGE_BYTES = 256 * KIB  # the steward reads one for each batch of jobs
 LIST_BYTES_MAX = 32 * MIB  # a child sends it in one message, and one transaction detaches its pages
@@ -53,11 +53,11 @@ def paginate(items: Sequence[object]) -> tuple[Page, ...]:
     return (*pages, (len(items) - first, encode(items[first:])))
 
 
-def pages_prefix(places: KeyLayout, group: str, job: str, token: int) -> bytes:
+def pages_prefix(places: Places, group: str, job: str, token: int) -> bytes:
     """Return the prefix of the pages that a job of a stage has written under one claim."""
     family = stage_of(group)
     assert family is not None, "only jobs of pipelines have pages"
-    return PipelineKeys(places).results(*family) + f"{job}/{token:016x}/".encode()
+    return PipelinePlaces(places).results(*family) + f"{job}/{token:016x}/".encode()
 
 
 def drafting(prefix: bytes, number: int, value: bytes, claim: KeyValue, lease: int) -> Txn:

@@ -16,10 +16,10 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages, ask
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.failures import decode_failure
+from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, encode_ending
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
-from coord.workers.jobs.tracebacks import headline
 from coord.workers.pipelines.keys import group_of, stage_of
 from coord.workers.pipelines.result_pages import items_of, pages_prefix
 from coord.workers.pipelines.stops import STOPPED
@@ -60,7 +60,7 @@ class Failure(msgspec.Struct, frozen=True):
 
 async def endings(
     client: KeyStore,
-    places: KeyLayout,
+    places: Places,
     pipeline: str,
     stage: str,
     after: str = "",
@@ -93,7 +93,7 @@ async def endings(
 
 
 async def successes(
-    client: KeyStore, places: KeyLayout, pipeline: str, stage: str, after: str = ""
+    client: KeyStore, places: Places, pipeline: str, stage: str, after: str = ""
 ) -> AsyncIterator[tuple[str, JobOutcome, int]]:
     """Yield the jobs of a stage that have a result, in the order in which they were enqueued.
 
@@ -111,7 +111,7 @@ def number_of(job: str) -> str:
     return job[-_NUMBER_CHARS:]
 
 
-async def is_mixed(client: KeyStore, places: KeyLayout, pipeline: str, stage: str) -> bool:
+async def is_mixed(client: KeyStore, places: Places, pipeline: str, stage: str) -> bool:
     """Tell whether `endings` and `successes` may have a stage's jobs in different orders."""
     return len(await _lines(client, places.group_ended(group_of(pipeline, stage)))) > 1
 
@@ -154,7 +154,7 @@ async def _merged(client: KeyStore, lines: list[bytes], after: str) -> AsyncIter
 
 
 async def results(
-    client: KeyStore, places: KeyLayout, pipeline: str, stage: str, codecs: Codecs | None = None
+    client: KeyStore, places: Places, pipeline: str, stage: str, codecs: Codecs | None = None
 ) -> AsyncIterator[object]:
     """Yield the result of each of the `successes` of a stage, including None."""
     async for job, ending, _ in successes(client, places, pipeline, stage):
@@ -178,7 +178,7 @@ def named_results(job: Job) -> dict[str, list[str]]:
     }
 
 
-async def read_named(client: KeyStore, places: KeyLayout, job: Job) -> dict[str, object]:
+async def read_named(client: KeyStore, places: Places, job: Job) -> dict[str, object]:
     """Return the values for the `named_results` of a job of a pipeline."""
     pipeline, _ = stage_of(job.group) or ("", "")
     return {
@@ -188,7 +188,7 @@ async def read_named(client: KeyStore, places: KeyLayout, job: Job) -> dict[str,
 
 
 async def failures(
-    client: KeyStore, places: KeyLayout, pipeline: str, stage: str, cause: str = ""
+    client: KeyStore, places: Places, pipeline: str, stage: str, cause: str = ""
 ) -> AsyncIterator[Failure]:
     """Yield the dead, expired and cancelled jobs of a stage, except those its pipeline stopped.
 
@@ -205,7 +205,7 @@ async def failures(
 
 
 async def failure_of(
-    client: KeyStore, places: KeyLayout, pipeline: str, stage: str, name: str, ending: JobOutcome
+    client: KeyStore, places: Places, pipeline: str, stage: str, name: str, ending: JobOutcome
 ) -> Failure:
     """Return the failure of the job with the id `name`, including its arguments."""
     job_id = JobId.parse(name)
@@ -226,7 +226,7 @@ async def decoded(failure: Failure, codecs: Codecs | None) -> Failure:
 
 
 async def whole_result(
-    client: KeyStore, places: KeyLayout, group: str, job: str, ending: JobOutcome
+    client: KeyStore, places: Places, group: str, job: str, ending: JobOutcome
 ) -> object:
     """Return the result of a job of a stage, also if it is stored in pages."""
     if not ending.pages:

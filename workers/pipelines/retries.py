@@ -14,16 +14,16 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import PipelineRuns, UnknownPipeline
 from coord.workers.gates.run_reads import read_schedule_as
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.functions import last_functions_key
+from coord.workers.jobs.fleet.functions import last_functions_key
+from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
-from coord.workers.jobs.transitions import Move
 from coord.workers.pipelines import start
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.corrections import corrected_stages, with_new_jobs, with_stage_of
 from coord.workers.pipelines.explanation import count_stage
 from coord.workers.pipelines.journals import has_journals, lost_journals
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.option_changes import (
     changes_between,
     declared_changes,
@@ -70,7 +70,7 @@ class PreparedRetry:
         """Return it with another state of one stage afterwards."""
         return evolve(self, after=self.after.with_stage(name, at))
 
-    def reopening(self, places: PipelineKeys) -> Move:
+    def reopening(self, places: PipelinePlaces) -> Move:
         """Return the move that lets it go on; the key of the first step ends with its id."""
         run, pipeline = self.run, self.pipeline
         steps: list[TxnOp] = [
@@ -128,7 +128,7 @@ async def prepare_retry(
     if definition is not None:
         after = with_new_jobs(after, spec, hooked=hooked)
     after = await _with_current_options(site, after, old, None if definition is None else spec)
-    if kv.key.startswith(PipelineKeys(site.places).live) or any(
+    if kv.key.startswith(PipelinePlaces(site.places).live) or any(
         at.passes or at.changes or (at.state is StageState.WAITING and at.opened_unix_ms)
         for at in after.stages.values()
     ):
@@ -138,7 +138,7 @@ async def prepare_retry(
 
 async def _read(site: Site, pipeline: str) -> tuple[KeyValue, Run, Pipeline, int]:
     """Return the key, run and definition of a pipeline that is not cancelled, and the revision."""
-    places = PipelineKeys(site.places)
+    places = PipelinePlaces(site.places)
     keys = (places.run, places.end, places.spec, places.cancel, places.soft_cancel)
     reply = await site.client.txn(success=[ops.get(key(pipeline)) for key in keys])
     live, ended, stored, *cancels = map(only, reply.replies)

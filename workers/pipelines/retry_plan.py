@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from coord.errors import ErrorCode, Refused, error_from
 from coord.workers.errors import NothingToRetry, PipelineRuns
 from coord.workers.gates.conditions import Ended, leaves
-from coord.workers.jobs.durable import WITH_NEW_KEYS
+from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     STAGE_ENDED,

@@ -13,10 +13,10 @@ import msgspec
 
 from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.fields.stored_fields import Since
+from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo, RunOutcome
-from coord.workers.jobs.stored_fields import Since
-from coord.workers.jobs.unknown_fields import Decoder, Rewritten
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, StageWhen
 
 Calls = tuple[JobTemplate, ...]

@@ -41,13 +41,13 @@ from coord.workers.gates.windows import (
     read_mark,
     success_queues,
 )
-from coord.workers.jobs.intervals import KEPT_MS, KEPT_RUNS_MAX
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.fields.unknown_fields import decode_as
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
-from coord.workers.jobs.transitions import NO_MOVE, Move
-from coord.workers.jobs.unknown_fields import decode_as
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.timetable.intervals import KEPT_MS, KEPT_RUNS_MAX
 from coord.workers.timetable.times import iso
 
 _PASSED = "not counted again for a past due time"
@@ -73,20 +73,20 @@ def needs_reading(stage: Stage, run: Run) -> bool:
     return bool(store_leaves(stage.gate) or (run.schedule and signal_names_of(stage.gate)))
 
 
-def counting_for(places: KeyLayout, pipeline: Pipeline) -> list[TxnOp]:
+def counting_for(places: Places, pipeline: Pipeline) -> list[TxnOp]:
     """Return the operations from which on the successes that a pipeline waits for are counted."""
     queues = success_queues(it for stage in pipeline.stages for it in counted_leaves(stage.gate))
     return counting(places, queues)
 
 
-def awaiting(places: KeyLayout, pipeline: Pipeline) -> list[TxnOp]:
+def awaiting(places: Places, pipeline: Pipeline) -> list[TxnOp]:
     """Return the operations that keep what the runs of a scheduled pipeline will wait for."""
     awaited = sorted({it.schedule for it in pipeline.store_leaves if isinstance(it, RunDone)})
     keeping = (ops.put(places.awaited_schedule(it)) for it in awaited)
     return [*counting_for(places, pipeline), *keeping]
 
 
-def stage_triggers(places: KeyLayout, stage: Stage, run: Run) -> list[Trigger]:
+def stage_triggers(places: Places, stage: Stage, run: Run) -> list[Trigger]:
     """Return the changes that may open the gate of a stage."""
     found = [each for leaf in store_leaves(stage.gate) for each in triggers(places, leaf)]
     if run.schedule and (counted := counted_leaves(stage.gate)):
@@ -97,13 +97,13 @@ def stage_triggers(places: KeyLayout, stage: Stage, run: Run) -> list[Trigger]:
     return found
 
 
-def signal_prefixes(places: KeyLayout, run: RunInfo) -> tuple[bytes, bytes]:
+def signal_prefixes(places: Places, run: RunInfo) -> tuple[bytes, bytes]:
     """Return the prefixes of the signals to the day of a run, and to its due time."""
     prefix = places.day_signals(run.schedule)
     return prefix + f"{run.day}/".encode(), prefix + f"{iso(run.due_unix_ms)}/".encode()
 
 
-def trimming(places: KeyLayout, run: RunInfo) -> TxnOp:
+def trimming(places: Places, run: RunInfo) -> TxnOp:
     """Return the operation that deletes a schedule's openings from before its history."""
     kept_ms = min(KEPT_MS, KEPT_RUNS_MAX * (run.due_unix_ms - run.previous_unix_ms))
     # A run on request may have a short interval, or be for a time after which many have opened.
@@ -112,14 +112,14 @@ def trimming(places: KeyLayout, run: RunInfo) -> TxnOp:
     return ops.delete(first, range_end=end)
 
 
-def _mark_key(places: KeyLayout, schedule: str, stage: str) -> bytes:
+def _mark_key(places: Places, schedule: str, stage: str) -> bytes:
     return places.openings(schedule) + b"mark/" + stage.encode()
 
 
 class RunGates:
     """Reads the gates of stages; only that of the steward writes."""
 
-    def __init__(self, client: KeyStore, places: KeyLayout, *, is_steward: bool) -> None:
+    def __init__(self, client: KeyStore, places: Places, *, is_steward: bool) -> None:
         self._client = client
         self._places = places
         self._is_steward = is_steward

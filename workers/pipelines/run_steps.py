@@ -13,16 +13,16 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
-from coord.workers.jobs.durable import WITH_NEW_KEYS
-from coord.workers.jobs.functions import decode_functions, last_functions_key
-from coord.workers.jobs.intervals import Fired, read_fired
+from coord.workers.jobs.fleet.functions import decode_functions, last_functions_key
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import find
+from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
+from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.run_info import RunInfo, note_steps
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.journals import awaiting_retry, has_journals
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.run import Run, decode_run
+from coord.workers.timetable.intervals import Fired, read_fired
 
 
 async def noted_steps(site: Site, schedule: str, runs: Sequence[Fired]) -> dict[int, bool]:
@@ -43,7 +43,7 @@ async def found_steps(site: Site, started: str) -> bool | None:
         if found.ending is not None and found.ending.journal:
             return True
         return bool(await awaiting_retry(site.client, site.places, [started]))
-    places = PipelineKeys(site.places)
+    places = PipelinePlaces(site.places)
     live, ended = await read_keys(site.client, [places.run(started), places.end(started)])
     run = decode_run(kv.value) if (kv := live or ended) else None
     return None if run is None else await _has_steps(site, started, run)
@@ -82,7 +82,9 @@ async def check_not_replaced(site: Site, pipeline: str, run: Run) -> None:
     later = [each for each in later if each.firing.is_decisive]
     if not later or not await _is_any_durable(site):
         return
-    live = await read_keys(site.client, [PipelineKeys(site.places).run(it.job_id) for it in later])
+    live = await read_keys(
+        site.client, [PipelinePlaces(site.places).run(it.job_id) for it in later]
+    )
     if running := [each.job_id for each, kv in zip(later, live, strict=True) if kv]:
         raise Refused(
             f"{run.info} has another run, {running[0]}, which has not ended, and both might run "

@@ -10,12 +10,12 @@ import msgspec
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import TxnOp
-from coord.workers.jobs.headers import SCHEDULE_RULE
+from coord.workers.jobs.calls.new_job import WhenTaken
+from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.new_job import WhenTaken
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import inherit_run
-from coord.workers.pipelines.keys import KEYED_PAGES, PipelineKeys, group_of, stage_of
+from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of, stage_of
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import JobTemplate
 
@@ -56,14 +56,14 @@ def group_ends_in(group: str, stage: str) -> bool:
     return family is not None and family[1] == stage
 
 
-def fed_pages(places: KeyLayout, job: Job) -> list[bytes]:
+def fed_pages(places: Places, job: Job) -> list[bytes]:
     """Return the prefixes of the pages of the later stages that a job may add to."""
     family = stage_of(job.group)
-    return [PipelineKeys(places).pages(family[0], stage) for stage in job.feeds] if family else []
+    return [PipelinePlaces(places).pages(family[0], stage) for stage in job.feeds] if family else []
 
 
 def adding(
-    places: KeyLayout, queue: str, priority: int, job: Job, when_taken: WhenTaken = WhenTaken.REJECT
+    places: Places, queue: str, priority: int, job: Job, when_taken: WhenTaken = WhenTaken.REJECT
 ) -> TxnOp:
     """Return the operation that adds a job from `joined` to a later stage, to be enqueued by it.
 
@@ -72,7 +72,7 @@ def adding(
     """
     family = stage_of(job.group)
     assert family is not None, "joined gave it a stage"
-    pages = PipelineKeys(places).pages(*family)
+    pages = PipelinePlaces(places).pages(*family)
     value = encode((JobTemplate.of(queue, priority, job),))
     if not job.unique:
         return ops.put(pages + b"s", value, sequence=True)

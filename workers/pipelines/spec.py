@@ -28,11 +28,11 @@ from coord.workers.gates.conditions import (
     signal_names_of,
     store_leaves,
 )
-from coord.workers.jobs.headers import tags_apart, tags_with
+from coord.workers.jobs.calls.options import STORED, stored_job
+from coord.workers.jobs.calls.order import Order, skips_dead, split_order, with_order
+from coord.workers.jobs.fields.headers import tags_apart, tags_with
+from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
-from coord.workers.jobs.options import STORED, stored_job
-from coord.workers.jobs.order import Order, skips_dead, split_order, with_order
-from coord.workers.jobs.templates import limit_names
 
 KEEP_MS_DEFAULT = 7 * DAY_MS
 StageWhen = Literal["success", "failure", "ended", "always"]

@@ -19,7 +19,7 @@ from coord.workers.gates.conditions import (
     leaves,
     sufficient_leaves,
 )
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.plan import at_their_gates
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.run_gates import (
@@ -34,7 +34,7 @@ from coord.workers.pipelines.spec import Pipeline, Stage
 class StageGates:
     """The gates of the stages of all living pipelines; run `follow` as a task."""
 
-    def __init__(self, client: KeyStore, places: KeyLayout, wake: Callable[[str], None]) -> None:
+    def __init__(self, client: KeyStore, places: Places, wake: Callable[[str], None]) -> None:
         """Prepare; `wake` is called with the id of each pipeline that may advance."""
         self._gates = RunGates(client, places, is_steward=True)
         self._places = places

@@ -7,17 +7,24 @@ from attrs import frozen
 from msgspec.structs import replace
 
 from coord.client import ops
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.business_keys import replaying
-from coord.workers.jobs.cancellation import cancelled
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job, encode_ending
-from coord.workers.jobs.lookup import JobStatus, find
+from coord.workers.jobs.lifecycle.transitions import (
+    Move,
+    ask_to_end,
+    enqueue,
+    limits_of,
+    purge_dead,
+)
+from coord.workers.jobs.operations.cancellation import cancelled
+from coord.workers.jobs.queries.business_keys import replaying
+from coord.workers.jobs.queries.lookup import JobStatus, find
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
-from coord.workers.jobs.transitions import Move, ask_to_end, enqueue, limits_of, purge_dead
 from coord.workers.pipelines.keys import group_of
 from coord.workers.pipelines.option_changes import changed_job
 from coord.workers.pipelines.run import OptionChange
@@ -43,7 +50,7 @@ class StageJobs:
     the progress.
     """
 
-    term: Tenure
+    tenure: Tenure
     site: Site
     pipeline: str
     stage: str
@@ -68,7 +75,7 @@ class StageJobs:
                 moves.append(await self._ending(name, job, cause))
                 if job is not None and job.state is State.HELD:
                     asked.append(name)
-            await make_moves(self.term, moves)
+            await make_moves(self.tenure, moves)
         return asked
 
     async def put_back(self, jobs: Sequence[str]) -> None:
@@ -86,7 +93,7 @@ class StageJobs:
             found = await asyncio.gather(*(self._replaying(name, keys) for name in names))
             gone += [name for name, move in zip(names, found, strict=True) if move is None]
             moves = [move for move in found if move is not None and move.ops]
-            await make_moves(self.term, moves)
+            await make_moves(self.tenure, moves)
         if gone:
             raise JobsGone(
                 f"{len(gone)} jobs are no longer stored, {gone[0]} among them; "
@@ -145,7 +152,7 @@ class StageJobs:
             )
         move = await reviving(self.site, job_id, kv, job, self.changes)
         if job.is_durable and self.children is not None:
-            await self.children(self.term, job_id)
+            await self.children(self.tenure, job_id)
         return move
 
 
@@ -187,3 +194,6 @@ def removing(site: Site, job_id: JobId, kv: KeyValue, job: Job | None) -> Move:
     if kv.key.startswith(site.places.queue(job_id.queue).dead):
         return purge_dead(site.places, job_id, kv, job)
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), (ops.delete(kv.key),))
+
+
+add_old_names(__name__)

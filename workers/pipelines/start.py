@@ -22,20 +22,20 @@ from coord.workers.gates.condition_reads import check_pipelines_exist
 from coord.workers.gates.conditions import refuse_seconds, time_text, timeout_ms, with_fixed_times
 from coord.workers.gates.doubts import doubts
 from coord.workers.interfaces import user_of
+from coord.workers.jobs.admission.quota_usage import refuse_if_full
 from coord.workers.jobs.errors import QuotaExceeded
-from coord.workers.jobs.format_level import FormatLevel
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.job import DAY_MS
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.names import check_name
-from coord.workers.jobs.quota_usage import refuse_if_full
-from coord.workers.jobs.relative_time import resolve_relative
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo, plain_params
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.checks import check
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.run import Calls, Run, StageRun, decode_run, encode, encode_run
 from coord.workers.pipelines.spec import KEEP_MS_DEFAULT, CheckedCall, JobTemplate, Pipeline, Stage
+from coord.workers.timetable.relative_time import resolve_relative
 
 SPEC_BYTES_MAX = 512 * 1024  # a larger pipeline has its listed jobs in pages
 PAGE_BYTES = 64 * 1024
@@ -65,7 +65,7 @@ async def start(
         detail = f"pipeline {pipeline.name!r} waits for a RunTime or RunDone: give a due time, or "
         detail += "schedule it"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
-    places = PipelineKeys(site.places)
+    places = PipelinePlaces(site.places)
     try:
         queues = {call.queue for stage in pipeline.stages for call in stage.calls}
         await refuse_if_full(site.client, site.places, queues)
@@ -81,7 +81,7 @@ async def start(
         return await _start_large(site, places, pipeline, run, session)
 
 
-async def _existing(site: Site, places: PipelineKeys, answer: object) -> str:
+async def _existing(site: Site, places: PipelinePlaces, answer: object) -> str:
     """Return the pipeline that was started earlier with the same key.
 
     A key that is still used long after the end is meant to last, so its caller is told its term.
@@ -109,7 +109,7 @@ async def _existing(site: Site, places: PipelineKeys, answer: object) -> str:
 
 
 async def check_gates(
-    client: KeyStore, places: KeyLayout, pipeline: Pipeline, schedule: str = ""
+    client: KeyStore, places: Places, pipeline: Pipeline, schedule: str = ""
 ) -> None:
     """Refuse a valid pipeline that would not work in this space, and warn of doubtful gates.
 
@@ -175,7 +175,7 @@ def first_run(pipeline: Pipeline, now_unix_ms: int, *, hooked: bool = False) -> 
     )
 
 
-def start_steps(places: PipelineKeys, spec: bytes, run: Run) -> list[TxnOp]:
+def start_steps(places: PipelinePlaces, spec: bytes, run: Run) -> list[TxnOp]:
     """Return the operations that start a small pipeline; the key of the first ends with its id."""
     return [
         ops.put(places.specs, spec, sequence=True),
@@ -198,7 +198,7 @@ def _waiting(pipeline: Pipeline, stage: Stage, now_unix_ms: int, hooked: bool) -
     )
 
 
-async def _start_small(site: Site, places: PipelineKeys, spec: bytes, run: Run) -> str:
+async def _start_small(site: Site, places: PipelinePlaces, spec: bytes, run: Run) -> str:
     steps = start_steps(places, spec, run)
     if run.once:
         steps.append(ops.put(places.once(run.once), same_sequence=True))
@@ -210,7 +210,7 @@ async def _start_small(site: Site, places: PipelineKeys, spec: bytes, run: Run) 
 
 
 async def _start_large(
-    site: Site, places: PipelineKeys, pipeline: Pipeline, run: Run, session: KeptLease
+    site: Site, places: PipelinePlaces, pipeline: Pipeline, run: Run, session: KeptLease
 ) -> str:
     paged = [(stage, list(_pages(stage.jobs))) for stage in pipeline.stages]
     count = sum(len(pages) for _, pages in paged)
@@ -265,9 +265,9 @@ def _pages(jobs: Calls) -> Iterator[bytes]:
         yield encode(tuple(page))
 
 
-def _untaken(places: PipelineKeys, run: Run) -> list[Compare]:
+def _untaken(places: PipelinePlaces, run: Run) -> list[Compare]:
     return [ops.missing(places.once(run.once), prefix=True)] if run.once else []
 
 
-def _taken(places: PipelineKeys, run: Run) -> list[TxnOp]:
+def _taken(places: PipelinePlaces, run: Run) -> list[TxnOp]:
     return [ops.get(places.once(run.once), prefix=True, limit=1)] if run.once else []

@@ -16,13 +16,13 @@ from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, RangeReply, TxnOp
 from coord.workers.jobs.errors import NotReplayable
-from coord.workers.jobs.events import EventType, LifecycleEvent, emit
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent, emit
 from coord.workers.jobs.run_info import record_outcome
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.cache import PipelineCache
 from coord.workers.pipelines.cleanup import clear_stage
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.plan import (
     Clear,
     EndJobs,
@@ -81,13 +81,13 @@ class Stepper:
     """Carries out steps of pipelines during one term."""
 
     def __init__(
-        self, term: Tenure, site: Site, view: PipelineCache, children: RetryChildren | None = None
+        self, tenure: Tenure, site: Site, view: PipelineCache, children: RetryChildren | None = None
     ) -> None:
         self._children = children
-        self._term = term
+        self._tenure = tenure
         self._site = site
         self._view = view
-        self._places = PipelineKeys(site.places)
+        self._places = PipelinePlaces(site.places)
         self._asked: dict[str, set[str]] = {}
         self._limited: set[str] = set()
         self.looks: dict[str, int] = {}
@@ -227,7 +227,7 @@ class Stepper:
         if len(jobs) > 1 and (marks := self._filling(at, stage, queues)):
             await self._site.client.txn(self._guards(at), marks)
         changes = at.run.stages[stage].changes
-        failed = StageJobs(self._term, self._site, at.id, stage, self._children, changes)
+        failed = StageJobs(self._tenure, self._site, at.id, stage, self._children, changes)
         try:
             await failed.put_back(jobs)
         except (JobsGone, NotReplayable, Misuse) as error:
@@ -239,7 +239,7 @@ class Stepper:
         for name in stopped_stages(at.run, facts):
             jobs = sorted(facts.tally(name).open - asked)
             if jobs:
-                ending = StageJobs(self._term, self._site, at.id, name)
+                ending = StageJobs(self._tenure, self._site, at.id, name)
                 asked.update(await ending.end(jobs[:JOBS_A_STEP], cause))
             if len(jobs) > JOBS_A_STEP:
                 self._view.mark_changed(at.id)
@@ -339,7 +339,7 @@ class Stepper:
     def _guards(self, at: _At) -> list[Compare]:
         unchanged = ops.modified(at.kv.key, "==", at.kv.mod_revision)
         # Workers may hear of a cancel first; the jobs they drop for it are no failures.
-        return [self._term.guard(), unchanged, *map(ops.missing, at.absent_cancels)]
+        return [self._tenure.guard(), unchanged, *map(ops.missing, at.absent_cancels)]
 
     def _forget(self, pipeline: str) -> None:
         self._view.forget(pipeline)
@@ -356,12 +356,12 @@ def _is_new(at: _At) -> bool:
     return at.kv.version == 1 and not at.run.retries
 
 
-def open_jobs(places: PipelineKeys, pipeline: str, stage: str) -> Compare:
+def open_jobs(places: PipelinePlaces, pipeline: str, stage: str) -> Compare:
     """Return the condition that no job of a stage is open."""
     return ops.missing(places.groups(pipeline) + stage.encode() + b"/open/", prefix=True)
 
 
-def noting(places: PipelineKeys, pipeline: str, after: Run) -> list[TxnOp]:
+def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
     """Return the operations that store the progress of a pipeline, or its end."""
     if after.state not in RUN_ENDED:
         return [ops.put(places.run(pipeline), encode_run(after))]
@@ -388,7 +388,7 @@ def noting(places: PipelineKeys, pipeline: str, after: Run) -> list[TxnOp]:
     ]
 
 
-def _index_failure(places: PipelineKeys, pipeline: str, ended: Run) -> list[TxnOp]:
+def _index_failure(places: PipelinePlaces, pipeline: str, ended: Run) -> list[TxnOp]:
     prefix = places.failed_of(ended.info)
     if ended.state is RunState.FAILED:
         return [ops.put(prefix + pipeline.encode())]

@@ -14,8 +14,8 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, Range, RangeReply
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.durable import STOPPED as STOPPED
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.jobs.lifecycle.durable import STOPPED as STOPPED
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.run import Run, StageRun, decode_run
 
 _SOFT = "soft"  # in the notice of a soft cancel, in the place of the job
@@ -43,14 +43,14 @@ class Stop:
             return at.when != "always"
         return at.when == "success" or self.stage in ("", stage)
 
-    def notice(self, places: PipelineKeys, job: str = "") -> Put:
+    def notice(self, places: PipelinePlaces, job: str = "") -> Put:
         """Return the operation that tells the workers; `job` keeps simultaneous failures apart."""
         name = f"{self.stage}/{_SOFT if self.is_soft else job}"
         return ops.put(places.stops_of(self.pipeline) + name.encode(), self.cause)
 
 
 def cancel_steps(
-    places: PipelineKeys, pipeline: str, reason: str, *, hard: bool = True
+    places: PipelinePlaces, pipeline: str, reason: str, *, hard: bool = True
 ) -> tuple[Put, ...]:
     """Return the operations that cancel a pipeline; they need the condition that it lives."""
     key = places.cancel(pipeline) if hard else places.soft_cancel(pipeline)
@@ -68,7 +68,7 @@ def failed_stages(pipeline: str, run: Run) -> list[Stop]:
     return [Stop(pipeline, failure_cause(name, why), name) for name, why in causes.items()]
 
 
-def read_notice(places: PipelineKeys, kv: KeyValue) -> Stop:
+def read_notice(places: PipelinePlaces, kv: KeyValue) -> Stop:
     """Return the stop in a key under `places.stops`."""
     pipeline, _, rest = kv.key.removeprefix(places.stops).decode(errors="replace").partition("/")
     return Stop(
@@ -76,14 +76,14 @@ def read_notice(places: PipelineKeys, kv: KeyValue) -> Stop:
     )
 
 
-def stop_reads(places: PipelineKeys, pipeline: str) -> tuple[Range, ...]:
+def stop_reads(places: PipelinePlaces, pipeline: str) -> tuple[Range, ...]:
     """Return the reads for `read_stops`."""
     notices = ops.get(places.stops_of(pipeline), prefix=True)
     return ops.get(places.run(pipeline)), ops.get(places.cancel(pipeline)), notices
 
 
 def read_stops(
-    places: PipelineKeys, pipeline: str, replies: Sequence[RangeReply]
+    places: PipelinePlaces, pipeline: str, replies: Sequence[RangeReply]
 ) -> tuple[dict[str, StageRun], list[Stop]]:
     """Return the stages of a pipeline and all that stops it; nothing once it has ended."""
     live, cancel, notices = replies

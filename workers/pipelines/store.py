@@ -30,18 +30,18 @@ from coord.workers.errors import (
 from coord.workers.gates.conditions import SignalRecord, encode_given
 from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
+from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.names import check_name
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queries.waits import time_limit
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
-from coord.workers.jobs.waits import time_limit
 from coord.workers.pipelines import explanation, start
 from coord.workers.pipelines import results as reading
 from coord.workers.pipelines.cleanup import clear, removal, tombstone
 from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.job_repair import give_up
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.repair import carry_out, check_alone, decision
 from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
@@ -70,7 +70,7 @@ class PipelineStore:
     def __init__(
         self,
         client: JobClient,
-        places: KeyLayout | None = None,
+        places: Places | None = None,
         timer: Timer | None = None,
         before_start: Callable[[Pipeline], Pipeline] | None = None,
         codecs: Codecs | None = None,
@@ -79,8 +79,8 @@ class PipelineStore:
         self._codecs = codecs
         self._before_start = before_start
         timer = timer or WallTimer()
-        self.site: Site = Site(client, places or KeyLayout(), timer, ExpiryLeases(client, timer))
-        self.places: PipelineKeys = PipelineKeys(self.site.places)
+        self.site: Site = Site(client, places or Places(), timer, ExpiryLeases(client, timer))
+        self.places: PipelinePlaces = PipelinePlaces(self.site.places)
         self.activity: ActivityLog = ActivityLog(client, self.site.places, self.site.timer)
 
     @recorded("pipeline")

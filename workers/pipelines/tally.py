@@ -5,11 +5,11 @@ from collections.abc import Iterable
 from attrs import define, field
 
 from coord.protocol.model import Event, EventKind, KeyValue
-from coord.workers.jobs.durable import STOPPED
+from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import decode_ending
+from coord.workers.jobs.lifecycle.durable import STOPPED
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX
 from coord.workers.jobs.states import State
-from coord.workers.jobs.tracebacks import short_headline
 
 
 @define

@@ -9,9 +9,9 @@ from coord.client import ops
 from coord.errors import Refused
 from coord.protocol.requests import Range, SizeReply
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.quota import Quota, check_quota, check_quota_name, decode_quota
-from coord.workers.jobs.transitions import Move
 from coord.workers.reconcile.kind import Definition, Kind
 from coord.workers.reconcile.merge import Fields
 
@@ -23,7 +23,7 @@ class QuotaKind(Kind[Quota]):
     name: ClassVar[str] = "quota"
     stored_as: ClassVar[type[Quota]] = Quota
     client: KeyStore
-    places: KeyLayout
+    places: Places
 
     def definition(self, name: str, quota: Quota) -> Definition[Quota]:
         """Return the declaration of a quota; raise Misuse if it or its name is invalid."""

@@ -6,9 +6,9 @@ from coord.client import ops
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.admission.quota_usage import read_quotas, read_views
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.quota import Quota, QuotaView, check_quota_name
-from coord.workers.jobs.quota_usage import read_quotas, read_views
 from coord.workers.quotas.kind import QuotaKind
 from coord.workers.reconcile.reconciler import collect
 
@@ -19,13 +19,13 @@ class QuotaStore:
     def __init__(
         self,
         client: JobClient,
-        places: KeyLayout | None = None,
+        places: Places | None = None,
         timer: Timer | None = None,
         on_change: Callable[[], None] | None = None,
     ) -> None:
         """Prepare; `on_change` is called after each change through this store."""
         self._client = client
-        self._places = places or KeyLayout()
+        self._places = places or Places()
         self._kind = QuotaKind(client, self._places)
         self._on_change = on_change or (lambda: None)
         self.activity: ActivityLog = ActivityLog(client, self._places, timer or WallTimer())

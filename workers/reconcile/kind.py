@@ -8,8 +8,8 @@ import msgspec
 from attrs import evolve, frozen
 
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import Move
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.reconcile.merge import Fields
 
 T = TypeVar("T")
@@ -117,6 +117,6 @@ def decode_record(stored: bytes) -> LastDeclared | None:
         return None
 
 
-def record_key(places: KeyLayout, kind: str, name: str = "") -> bytes:
+def record_key(places: Places, kind: str, name: str = "") -> bytes:
     """Return the key of a record; without a name, the prefix of those of a kind."""
     return places.space + f"declared/{kind}/{name}".encode()

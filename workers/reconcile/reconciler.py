@@ -23,11 +23,11 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.activity import ActivityLog, is_person
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.fields.unknown_fields import check_known
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX
-from coord.workers.jobs.transitions import Move
-from coord.workers.jobs.unknown_fields import check_known
 from coord.workers.reconcile.kind import (
     WITH_CONFLICTS,
     Definition,
@@ -81,7 +81,7 @@ class Reconciler:
     """Applies declarations in one space."""
 
     client: KeyStore
-    places: KeyLayout
+    places: Places
     activity: ActivityLog
 
     async def declare(self, definition: Definition[T]) -> None:

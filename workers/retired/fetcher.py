@@ -8,9 +8,9 @@ from typing import Any
 import structlog
 
 from coord.client import ops
+from coord.client.concurrency.tasks import join
 from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.retrying import pause_before_retry
-from coord.client.tasks import join
 from coord.errors import CoordError, MaybeDone, Unavailable
 from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import KEY_BYTES_MAX, REPLY_BYTES_MIN
@@ -19,17 +19,17 @@ from coord.protocol.requests import ClaimReply, RangeReply, Reply, Txn, TxnOp, T
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.idle import IdleLine
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
-from coord.workers.jobs import attempts
-from coord.workers.jobs.functions import KnownFunctions, Wanted
+from coord.workers.jobs.fleet.functions import KnownFunctions, Wanted
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.losses import trusts_records
-from coord.workers.jobs.transitions import put_back
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.transitions import put_back
 from coord.workers.retired.offers import Offers
-from coord.workers.worker.claimer import Fetched
+from coord.workers.worker.claiming.claimer import Fetched
+from coord.workers.worker.claiming.losses import trusts_records
+from coord.workers.worker.claiming.unrunnable_jobs import LeftJobs
 from coord.workers.worker.held_job import Claim, claim_of
 from coord.workers.worker.settings import WorkerSettings
-from coord.workers.worker.unrunnable_jobs import LeftJobs
 
 log = structlog.get_logger("workers")
 
@@ -48,7 +48,7 @@ class QueueFetcher:
         self,
         client: KeyStore,
         session: KeptLease,
-        places: KeyLayout,
+        places: Places,
         queue: str,
         worker: str,
         room: Callable[[], int],

@@ -16,10 +16,10 @@ from coord.client import ops
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, Range, RangeReply, TxnOpReply
-from coord.workers.jobs.functions import KnownFunctions, decode_functions
+from coord.workers.jobs.fleet.functions import KnownFunctions, decode_functions
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import KeyLayout, QueueKeys
-from coord.workers.jobs.transitions import Move
+from coord.workers.jobs.keys import Places, QueueKeys
+from coord.workers.jobs.lifecycle.transitions import Move
 
 KNOWN_MAX = 16  # slots per queue
 QUEUES_MAX = 1000
@@ -112,7 +112,7 @@ def _nothing_before(at: QueueKeys) -> tuple[Compare, Compare]:
 class FreeSlots:
     """The known slots of one client, by queue."""
 
-    def __init__(self, places: KeyLayout) -> None:
+    def __init__(self, places: Places) -> None:
         self._places = places
         self._known: dict[str, deque[Slot]] = {}
         self._functions: dict[str, KnownFunctions | None] = {"": None}

@@ -22,7 +22,7 @@ from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import DeleteRange, RangeReply, TxnOp
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
-from coord.workers.jobs.functions import KnownFunctions
+from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.jobs.keys import QueueKeys
 from coord.workers.worker.held_job import Claim, claim_of
 

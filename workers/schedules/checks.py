@@ -15,11 +15,9 @@ from pathlib import Path
 import msgspec
 
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
-from coord.workers.jobs.checks import UNIX_MS_MAX, YEAR_MS, check_job, check_types
-from coord.workers.jobs.intervals import KEPT_RUNS_MAX
+from coord.workers.jobs.calls.checks import UNIX_MS_MAX, YEAR_MS, check_job, check_types
+from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import encode_job, rank
-from coord.workers.jobs.names import check_name
-from coord.workers.jobs.relative_time import parse_relative
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.pipelines.checks import check as check_pipeline
 from coord.workers.pipelines.run import encode as encode_pipeline
@@ -29,6 +27,8 @@ from coord.workers.pipelines.start import first_run
 from coord.workers.schedules.keys import FIRINGS_KEPT
 from coord.workers.schedules.schedule import Cron, Every, Once, Overlap, Rule, Schedule, decode
 from coord.workers.timetable.calendar import as_stored, check_calendar
+from coord.workers.timetable.intervals import KEPT_RUNS_MAX
+from coord.workers.timetable.relative_time import parse_relative
 from coord.workers.timetable.times import CRON_FIELDS, check_line, find_zone
 
 INTERVAL_MS_MIN = 100

@@ -11,12 +11,12 @@ from coord.workers.app.arguments import to_plain
 from coord.workers.app.call import new_job
 from coord.workers.app.catalog import Catalog
 from coord.workers.codecs.codec import Undecodable
-from coord.workers.jobs.bad_arguments import BadArguments
-from coord.workers.jobs.encoded import SEAL, marks_of, split_encoded
+from coord.workers.jobs.calls.options import STORED, JobOptions
+from coord.workers.jobs.calls.order import split_order, with_order
+from coord.workers.jobs.fields.bad_arguments import BadArguments
+from coord.workers.jobs.fields.encoded import SEAL, marks_of, split_encoded
+from coord.workers.jobs.fields.templates import limit_of, without
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.options import STORED, JobOptions
-from coord.workers.jobs.order import split_order, with_order
-from coord.workers.jobs.templates import limit_of, without
 from coord.workers.schedules.schedule import NO_JOB, Schedule
 
 _IN_JOB = (*STORED, "group")

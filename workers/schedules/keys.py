@@ -26,18 +26,18 @@ when a schedule is removed.
 
 from attrs import frozen
 
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.keys import unique_of as unique_of
-from coord.workers.jobs.names import check_name
 
 FIRINGS_KEPT = 10  # at least; so many are shown with a schedule
 
 
 @frozen
-class ScheduleKeys:
+class SchedulePlaces:
     """The keys of all schedules of a space."""
 
-    space: KeyLayout
+    space: Places
 
     @property
     def specs(self) -> bytes:

@@ -5,8 +5,8 @@ Secret and encoded arguments are in neither, or a search could spell them out. P
 
 from collections.abc import Iterator, Mapping
 
-from coord.workers.jobs.encoded import split_encoded
-from coord.workers.jobs.secret_patterns import hide_url_secrets, mentions_secret
+from coord.workers.jobs.fields.encoded import split_encoded
+from coord.workers.jobs.fields.secret_patterns import hide_url_secrets, mentions_secret
 from coord.workers.schedules.schedule import Schedule
 
 _MESSAGE_NAMES = ("text", "body", "message", "content")

@@ -16,18 +16,18 @@ import msgspec
 from coord.aliases import ALIAS, AliasedMeta, Aliases, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
-from coord.workers.jobs.intervals import Cause as Cause
-from coord.workers.jobs.intervals import Interval
-from coord.workers.jobs.intervals import StartedId as StartedId
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.fields.stored_fields import Since
+from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, is_json
-from coord.workers.jobs.new_job import NewJob
-from coord.workers.jobs.relative_time import relative_text
 from coord.workers.jobs.run_info import RunOutcome
-from coord.workers.jobs.stored_fields import Since
-from coord.workers.jobs.unknown_fields import Rewritten, decode_as
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.merge import same
 from coord.workers.timetable.calendar import Calendar
+from coord.workers.timetable.intervals import Cause as Cause
+from coord.workers.timetable.intervals import Interval
+from coord.workers.timetable.intervals import StartedId as StartedId
+from coord.workers.timetable.relative_time import relative_text
 from coord.workers.timetable.rules import Cron as Cron
 from coord.workers.timetable.rules import Every as Every
 from coord.workers.timetable.rules import Once as Once
@@ -304,7 +304,7 @@ class ScheduleState(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     dropped_unix_ms: int = 0
 
     @property
-    def is_held_by_the_past(self) -> bool:
+    def is_last_run_for_the_past(self) -> bool:
         """Whether the last run that took the unique key was requested for the past."""
         return self.holder is not None and self.holder.is_for_the_past
 

@@ -5,8 +5,8 @@ from datetime import date, datetime, time
 from typing import Literal, TypedDict
 
 from coord.aliases import Duration
+from coord.workers.jobs.calls.order import Order
 from coord.workers.jobs.job import Backoff
-from coord.workers.jobs.order import Order
 from coord.workers.schedules.schedule import CatchUp, Overlap
 from coord.workers.timetable.calendar import Calendar
 

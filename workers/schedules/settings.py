@@ -19,8 +19,7 @@ from coord.workers.app.arguments import to_plain
 from coord.workers.app.catalog import Catalog
 from coord.workers.app.pipeline_data import pipeline_from
 from coord.workers.codecs.params import stored_params
-from coord.workers.jobs.options import JobOptions
-from coord.workers.jobs.relative_time import relative_text
+from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.job_settings import JOB_OPTIONS, job_options_of, with_job
 from coord.workers.schedules.schedule import (
@@ -34,6 +33,7 @@ from coord.workers.schedules.schedule import (
     Schedule,
 )
 from coord.workers.timetable.calendar import Calendar
+from coord.workers.timetable.relative_time import relative_text
 from coord.workers.timetable.times import iso, parse_time, zone_name
 
 WHEN = ("cron", "every_ms", "anchor", "at")

@@ -28,34 +28,27 @@ from coord.workers.app.catalog import Application, Catalog, read_catalog
 from coord.workers.errors import ScheduleChanged, UnknownSchedule
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
-from coord.workers.jobs.checks import check_whole
+from coord.workers.jobs.calls.checks import check_whole
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.intervals import Fired as Fired
-from coord.workers.jobs.intervals import decode_fired, started_id
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.names import check_name
-from coord.workers.jobs.receipts import Receipts, check_key, created_id
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.operations.receipts import Receipts, check_key, created_id
 from coord.workers.jobs.run_info import local_time, plain_params
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.pipelines.store import stage_names
 from coord.workers.reconcile.plan import Drift
 from coord.workers.reconcile.reconciler import Reconciler, drift
-from coord.workers.schedules import days, gaps, manual_runs, stops, switches, under_way
-from coord.workers.schedules.action_plans import ManyAction, Planned, Planner, planned
-from coord.workers.schedules.action_records import ScheduleAction, newest_actions
-from coord.workers.schedules.action_work import Progress
-from coord.workers.schedules.actions import ActionResult, Actions
+from coord.workers.schedules.changes import days, manual_runs, switches, under_way
+from coord.workers.schedules.changes.edits import Change, EditAuthor, EditContext, tell, there
+from coord.workers.schedules.changes.history import Version, last_schedule, read_history
+from coord.workers.schedules.changes.kind import ScheduleKind
+from coord.workers.schedules.changes.manual_runs import BackfillRequest, Day, known_schedule
+from coord.workers.schedules.changes.removed import RemovedPage, read_removed
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
-from coord.workers.schedules.day_list import PAGE_DUE_TIMES, DayList, DayPage
-from coord.workers.schedules.edits import Change, EditAuthor, EditContext, tell, there
-from coord.workers.schedules.expiry import deleting, expiring, expiry_unix_ms
-from coord.workers.schedules.firing import active_job, read_schedule
-from coord.workers.schedules.history import Version, last_schedule, read_history
-from coord.workers.schedules.intervals import IntervalRecord
 from coord.workers.schedules.job_settings import as_declared
-from coord.workers.schedules.keys import FIRINGS_KEPT, ScheduleKeys
-from coord.workers.schedules.kind import ScheduleKind
-from coord.workers.schedules.listing import (
+from coord.workers.schedules.keys import FIRINGS_KEPT, SchedulePlaces
+from coord.workers.schedules.lists.day_list import PAGE_DUE_TIMES, DayList, DayPage
+from coord.workers.schedules.lists.listing import (
     PAGE_SCHEDULES,
     Search,
     SortBy,
@@ -63,11 +56,11 @@ from coord.workers.schedules.listing import (
     find_matches,
     last_run,
 )
-from coord.workers.schedules.manual_runs import BackfillRequest, Day, known_schedule
-from coord.workers.schedules.outdated import with_outdated
-from coord.workers.schedules.plan import wake_unix_ms
-from coord.workers.schedules.removed import RemovedPage, read_removed
-from coord.workers.schedules.runs import RunRecord, read_firings, read_runs
+from coord.workers.schedules.many.action_plans import ManyAction, Planned, Planner, planned
+from coord.workers.schedules.many.action_records import ScheduleAction, newest_actions
+from coord.workers.schedules.many.action_work import Progress
+from coord.workers.schedules.many.actions import ActionResult, Actions
+from coord.workers.schedules.pauses import gaps, stops
 from coord.workers.schedules.schedule import (
     KEEP_RUNS,
     Backfill,
@@ -81,8 +74,16 @@ from coord.workers.schedules.sheets.cells import DateOrder
 from coord.workers.schedules.sheets.changes import ChangePlan, SheetPlanner
 from coord.workers.schedules.sheets.csv_file import Separator
 from coord.workers.schedules.sheets.export import exported
-from coord.workers.schedules.stored_form import decode_state, with_old_fields
-from coord.workers.schedules.unended import ALL_RUNS, StoppedRuns, unended_runs
+from coord.workers.schedules.starting.expiry import deleting, expiring, expiry_unix_ms
+from coord.workers.schedules.starting.firing import active_job, read_schedule
+from coord.workers.schedules.starting.intervals import IntervalRecord
+from coord.workers.schedules.starting.outdated import with_outdated
+from coord.workers.schedules.starting.plan import wake_unix_ms
+from coord.workers.schedules.starting.runs import RunRecord, read_firings, read_runs
+from coord.workers.schedules.starting.stored_form import decode_state, with_old_fields
+from coord.workers.schedules.starting.unended import ALL_RUNS, StoppedRuns, unended_runs
+from coord.workers.timetable.intervals import Fired as Fired
+from coord.workers.timetable.intervals import decode_fired, started_id
 from coord.workers.timetable.times import dues
 
 LISTED_IN_A_TURN = 200
@@ -149,35 +150,35 @@ class ScheduleStore:
     def __init__(
         self,
         client: KeyStore,
-        places: KeyLayout | None = None,
+        places: Places | None = None,
         timer: Timer | None = None,
         app: Application | None = None,
     ) -> None:
         """Prepare; `app` checks and encodes edited arguments, instead of what workers publish."""
         self._app = app
-        self._desk = EditContext(
+        self._context = EditContext(
             client,
-            ScheduleKeys(places or KeyLayout()),
+            SchedulePlaces(places or Places()),
             timer or WallTimer(),
             app.codecs if app else None,
         )
-        self.activity: ActivityLog = ActivityLog(client, places or KeyLayout(), self._desk.timer)
+        self.activity: ActivityLog = ActivityLog(client, places or Places(), self._context.timer)
         self._reconciler = Reconciler(client, self.places.space, self.activity)
 
     @property
     def client(self) -> KeyStore:
         """The client it uses."""
-        return self._desk.client
+        return self._context.client
 
     @property
-    def places(self) -> ScheduleKeys:
+    def places(self) -> SchedulePlaces:
         """The keys of schedules."""
-        return self._desk.places
+        return self._context.places
 
     @property
     def timer(self) -> Timer:
         """The clock for the times of edits."""
-        return self._desk.timer
+        return self._context.timer
 
     @recorded("schedule")
     async def set(
@@ -208,13 +209,15 @@ class ScheduleStore:
         """
         check_schedule(schedule)
         schedule = as_meant(schedule)
-        old, _ = await self._desk.read(schedule.name)
+        old, _ = await self._context.read(schedule.name)
         if not (schedule.pipeline or schedule.job.checked or (old and old.job == schedule.job)):
             schedule = as_declared(schedule, await self._catalog())
-        await self._desk.check_storable(old, schedule)
+        await self._context.check_storable(old, schedule)
         if old and stops.ends_a_stop(old, schedule, self.timer.now_unix_ms()):
             tell(schedule.name, ["`set` ends its pause or its skips; `edit` would keep them"], None)
-        return await self._desk.put(schedule.name, EditAuthor("set", by, why), schedule, revision)
+        return await self._context.put(
+            schedule.name, EditAuthor("set", by, why), schedule, revision
+        )
 
     async def edit(
         self,
@@ -274,14 +277,14 @@ class ScheduleStore:
         `warn` gets the warnings of `preview`, which are otherwise logged.
         """
         for _ in range(TRIES_MAX):
-            old, read_at = await self._desk.read(name)
+            old, read_at = await self._context.read(name)
             if revision not in (None, read_at):
                 raise ScheduleChanged(name, read_at)
             check_schedule(new := change(old))
-            new = await self._desk.as_stored(old, new, next_period=next_period)
-            await self._desk.check_storable(old, new, warn)
+            new = await self._context.as_stored(old, new, next_period=next_period)
+            await self._context.check_storable(old, new, warn)
             with suppress(ScheduleChanged):
-                return await self._desk.put(name, EditAuthor("set", by, why), new, read_at)
+                return await self._context.put(name, EditAuthor("set", by, why), new, read_at)
         raise Contended
 
     async def duplicate(
@@ -304,8 +307,11 @@ class ScheduleStore:
         self, old: Schedule | None, new: Schedule, *, next_period: bool = False
     ) -> Preview:
         """Return what `update` would make of a change to a valid schedule; nothing is changed."""
-        new = await self._desk.as_stored(old, new, next_period=next_period)
-        repeat, warnings = await self._desk.repeat(old, new), await self._desk.warnings(old, new)
+        new = await self._context.as_stored(old, new, next_period=next_period)
+        repeat, warnings = (
+            await self._context.repeat(old, new),
+            await self._context.warnings(old, new),
+        )
         return Preview(new, tuple(warnings), repeat.unit if repeat else "")
 
     async def drift(self, name: str = "") -> dict[str, Drift]:
@@ -315,7 +321,7 @@ class ScheduleStore:
             name: only this schedule; "" for all.
         """
         records = await self._reconciler.records(
-            kind := ScheduleKind(self._desk, Catalog(self._app)), name
+            kind := ScheduleKind(self._context, Catalog(self._app)), name
         )
         if not records:
             return {}
@@ -355,16 +361,16 @@ class ScheduleStore:
         """
         signed = EditAuthor("pause", by, why)
         revision = await self._switch(name, signed, partial(switches.pausing, until=until))
-        if until is not None and (paused := (await self._desk.read(name))[0]):
+        if until is not None and (paused := (await self._context.read(name))[0]):
             tell(name, switches.longer_pause(paused, until, self.timer.now_unix_ms()), warn)
         await self._after_stopping(name, by, warn, stop=stop_runs)
         return revision
 
     async def unended(self, name: str) -> tuple[RunRecord, ...]:
         """Return the runs in the history of a schedule that wait or run, even if it was removed."""
-        schedule = (await self._desk.read(name))[0] or last_schedule(await self.history(name))
+        schedule = (await self._context.read(name))[0] or last_schedule(await self.history(name))
         zone = schedule.rule.zone if schedule else "UTC"
-        return tuple(await unended_runs(manual_runs.site_of(self._desk), name, zone))
+        return tuple(await unended_runs(manual_runs.site_of(self._context), name, zone))
 
     @recorded("schedule", "stop runs", is_rare=True)
     async def stop_runs(self, name: str, *, by: str = "") -> StoppedRuns:
@@ -377,9 +383,9 @@ class ScheduleStore:
             UnknownSchedule: there never was a schedule of this name.
             Unavailable: no steward has answered; some runs may go on.
         """
-        if not ((await self._desk.read(name))[0] or await self.history(name)):
+        if not ((await self._context.read(name))[0] or await self.history(name)):
             raise UnknownSchedule(name)
-        stopped = await under_way.stop_runs(self._desk, {name: ALL_RUNS}, by)
+        stopped = await under_way.stop_runs(self._context, {name: ALL_RUNS}, by)
         return stopped.get(name, StoppedRuns())
 
     @recorded("schedule", is_rare=True)
@@ -411,14 +417,14 @@ class ScheduleStore:
         def change(old: Schedule | None) -> Schedule:
             return gaps.ending(there(old, name), "skip", self.timer.now_unix_ms())
 
-        return await self._desk.edit(name, EditAuthor("unskip", by, why), change)
+        return await self._context.edit(name, EditAuthor("unskip", by, why), change)
 
     async def expire(self) -> tuple[str, ...]:
         """Delete the schedules whose `forget_after` has passed, and return their names.
 
         The steward does this by itself, unless its role may not edit schedules.
         """
-        site, names = manual_runs.site_of(self._desk), []
+        site, names = manual_runs.site_of(self._context), []
         for each in await self.list():
             name = each.schedule.name
             if not each.schedule.forget_after_ms or each.next_unix_ms is not None:
@@ -484,7 +490,7 @@ class ScheduleStore:
         def change(old: Schedule | None) -> None:
             there(old, name)
 
-        revision = await self._desk.edit(name, EditAuthor("remove", by, why), change, revision)
+        revision = await self._context.edit(name, EditAuthor("remove", by, why), change, revision)
         await self._reconciler.replaced("schedule", name, by)
         await self._after_stopping(name, by, warn, stop=stop_runs)
         return revision
@@ -519,7 +525,7 @@ class ScheduleStore:
             NothingToUndo: there is no such version.
             ScheduleChanged: there was a concurrent edit, or one since `revision`.
         """
-        return await self._desk.undo(
+        return await self._context.undo(
             name, to, by, why, revision, warn=warn, next_period=next_period
         )
 
@@ -528,7 +534,7 @@ class ScheduleStore:
     ) -> Planned:
         """Return what `undo` would do; nothing is changed."""
         decide = partial(self._planner().restore, to=to, next_period=next_period)
-        return await planned(self._desk, name, decide)
+        return await planned(self._context, name, decide)
 
     async def act_on_many(
         self,
@@ -650,9 +656,9 @@ class ScheduleStore:
         Returns:
             The number of deleted edits.
         """
-        at = self._desk.places
+        at = self._context.places
         check_name("schedule", name)
-        reply = await self._desk.client.txn(
+        reply = await self._context.client.txn(
             success=[
                 ops.get(at.history(name), prefix=True, count_only=True),
                 *deleting(at, name),
@@ -714,8 +720,8 @@ class ScheduleStore:
             **({"stage": stage} if stage else {}),
         }
         if idempotency_key is None:
-            return await self._run(name, self._desk, given)
-        site, codecs = manual_runs.site_of(self._desk), self._desk.codecs
+            return await self._run(name, self._context, given)
+        site, codecs = manual_runs.site_of(self._context), self._context.codecs
         receipts = Receipts.of(
             site,
             self.places.receipts_of(name),
@@ -725,14 +731,14 @@ class ScheduleStore:
         )
         receipt = await receipts.once(
             self.places.firings(name),
-            lambda client: self._run(name, evolve(self._desk, client=client), given),
+            lambda client: self._run(name, evolve(self._context, client=client), given),
         )
         assert receipt is not None
         return started_id(created_id(receipt))
 
     @recorded("schedule", "run")
-    async def _run(self, name: str, desk: EditContext, given: dict[str, Any]) -> StartedId:
-        return await manual_runs.run(desk, name, **given)
+    async def _run(self, name: str, context: EditContext, given: dict[str, Any]) -> StartedId:
+        return await manual_runs.run(context, name, **given)
 
     async def plan_backfill(
         self,
@@ -749,7 +755,7 @@ class ScheduleStore:
         outdated: bool = False,
     ) -> tuple[datetime, ...]:
         """Return the due times that `start_backfill` would run, or refuse as it would."""
-        known = await known_schedule(self._desk, name)
+        known = await known_schedule(self._context, name)
         zone = known.schedule.rule.zone
         period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
         request = BackfillRequest(
@@ -762,7 +768,7 @@ class ScheduleStore:
             stage=stage,
             outdated=outdated,
         )
-        times = await manual_runs.plan_backfill(self._desk, known, request)
+        times = await manual_runs.plan_backfill(self._context, known, request)
         return tuple(local_time(due, zone) for due in times)
 
     @recorded("schedule", "backfill", is_rare=True)
@@ -832,7 +838,7 @@ class ScheduleStore:
             stage,
             outdated,
         )
-        times = await manual_runs.start_backfill(self._desk, name, request, warn)
+        times = await manual_runs.start_backfill(self._context, name, request, warn)
         return tuple(local_time(due, zone) for due in times)
 
     @recorded("schedule", is_rare=True)
@@ -851,9 +857,9 @@ class ScheduleStore:
         Returns:
             The number of runs.
         """
-        desk = self._desk
+        context = self._context
         return await manual_runs.backfill(
-            desk, name, after_unix_ms, until_unix_ms, by, max_running, again=again
+            context, name, after_unix_ms, until_unix_ms, by, max_running, again=again
         )
 
     async def get_backfill(self, name: str) -> Backfill | None:
@@ -862,7 +868,7 @@ class ScheduleStore:
         Raises:
             UnknownSchedule: there is no schedule of this name.
         """
-        return (await known_schedule(self._desk, name)).backfill
+        return (await known_schedule(self._context, name)).backfill
 
     @recorded("schedule", "pause backfill", is_rare=True)
     async def pause_backfill(self, name: str) -> None:
@@ -871,7 +877,7 @@ class ScheduleStore:
         Raises:
             NoBackfill: none is in progress.
         """
-        await manual_runs.set_backfill_paused(self._desk, name, paused=True)
+        await manual_runs.set_backfill_paused(self._context, name, paused=True)
 
     @recorded("schedule", "resume backfill", is_rare=True)
     async def resume_backfill(self, name: str) -> None:
@@ -880,7 +886,7 @@ class ScheduleStore:
         Raises:
             NoBackfill: none is in progress.
         """
-        await manual_runs.set_backfill_paused(self._desk, name, paused=False)
+        await manual_runs.set_backfill_paused(self._context, name, paused=False)
 
     @recorded("schedule", "cancel backfill", is_rare=True)
     async def cancel_backfill(self, name: str) -> int:
@@ -894,7 +900,7 @@ class ScheduleStore:
         Raises:
             NoBackfill: none is in progress.
         """
-        return await manual_runs.cancel_backfill(self._desk, name)
+        return await manual_runs.cancel_backfill(self._context, name)
 
     async def find(self, name: str) -> Listed:
         """Return a schedule.
@@ -910,14 +916,14 @@ class ScheduleStore:
     async def get(self, name: str) -> Listed | None:
         """Return a schedule; None if there is none of this name."""
         check_name("schedule", name)
-        known = await read_schedule(self._desk.client, self._desk.places, name)
+        known = await read_schedule(self._context.client, self._context.places, name)
         return None if known is None else self._listed(known.schedule, known.revision, known.state)
 
     async def list(self) -> tuple[Listed, ...]:
         """Return all schedules, by name."""
-        at = self._desk.places
-        specs, _ = await read_all(self._desk.client, at.specs, prefix=True)
-        states, _ = await read_all(self._desk.client, at.states, prefix=True)
+        at = self._context.places
+        specs, _ = await read_all(self._context.client, at.specs, prefix=True)
+        states, _ = await read_all(self._context.client, at.states, prefix=True)
         listed = []
         for number, key in enumerate(sorted(specs), 1):
             if not number % LISTED_IN_A_TURN:
@@ -952,7 +958,7 @@ class ScheduleStore:
             limit: how many a page has at most.
         """
         check_whole("limit", limit, 1, 1_000)
-        site = manual_runs.site_of(self._desk)
+        site = manual_runs.site_of(self._context)
         found = await find_matches(site, Search(text, paused, failed), sort, after, limit)
         names = [kv.key.removeprefix(self.places.specs).decode() for kv in found.specs]
         states = await read_keys(self.client, [self.places.state(name) for name in names])
@@ -973,7 +979,7 @@ class ScheduleStore:
         self, text: str = "", *, paused: bool | None = None, failed: bool = False
     ) -> tuple[str, ...]:
         """Return the names of all schedules that `search` finds, for an action on many."""
-        found = await find_all(manual_runs.site_of(self._desk), Search(text, paused, failed))
+        found = await find_all(manual_runs.site_of(self._context), Search(text, paused, failed))
         return tuple(schedule.name for schedule, _ in found)
 
     async def day(
@@ -1021,7 +1027,7 @@ class ScheduleStore:
         Pipelines are left out, and secret and encoded values are "(hidden)". With the separator
         ";", numbers have a decimal comma.
         """
-        found = await find_all(manual_runs.site_of(self._desk), Search(text, paused, failed))
+        found = await find_all(manual_runs.site_of(self._context), Search(text, paused, failed))
         return await exported([each for each, _ in found], await self._catalog(), separator)
 
     async def plan_import(
@@ -1104,12 +1110,12 @@ class ScheduleStore:
 
     @cached_property
     def _days(self) -> DayList:
-        return DayList(manual_runs.site_of(self._desk))
+        return DayList(manual_runs.site_of(self._context))
 
     async def history(self, name: str) -> tuple[Version, ...]:
         """Return the edits of a schedule, oldest first, even if it was removed."""
         check_name("schedule", name)
-        return await read_history(self._desk.client, self._desk.places, name)
+        return await read_history(self._context.client, self._context.places, name)
 
     async def firings(self, name: str) -> tuple[Fired, ...]:
         """Return the last ten jobs a schedule enqueued, oldest first; see also `runs`."""
@@ -1123,7 +1129,7 @@ class ScheduleStore:
         """
         check_whole("limit", limit, 1, 2**31)
         schedule, firings = (await self.find(name)).schedule, await self._last_firings(name, limit)
-        return tuple(await read_runs(manual_runs.site_of(self._desk), schedule, firings))
+        return tuple(await read_runs(manual_runs.site_of(self._context), schedule, firings))
 
     async def intervals(
         self,
@@ -1148,10 +1154,10 @@ class ScheduleStore:
             UnknownSchedule: there is no schedule of this name.
             Misuse: the period has more than 10,000 due times.
         """
-        known = await known_schedule(self._desk, name)
-        found = await manual_runs.intervals(self._desk, known, first, last)
+        known = await known_schedule(self._context, name)
+        found = await manual_runs.intervals(self._context, known, first, last)
         if outdated:
-            found = await with_outdated(manual_runs.site_of(self._desk), known.schedule, found)
+            found = await with_outdated(manual_runs.site_of(self._context), known.schedule, found)
         is_all = not (holes or outdated)
         return tuple(it for it in found if is_all or it.outdated_by or (holes and it.is_hole))
 
@@ -1175,7 +1181,7 @@ class ScheduleStore:
             UnknownSchedule: there is no schedule of this name.
             Misuse: no stage waits for this signal, or the schedule is not due then.
         """
-        await days.signal(self._desk, name, due, signal, message, by)
+        await days.signal(self._context, name, due, signal, message, by)
 
     @recorded("schedule", "mark done", is_rare=True)
     async def mark_done(
@@ -1198,14 +1204,14 @@ class ScheduleStore:
             Refused: no due time of that period has failed or is missing.
             Misuse: there is no reason, or the period has more than 10,000 due times.
         """
-        marked = await days.mark_done(self._desk, name, first, last or first, reason, by)
+        marked = await days.mark_done(self._context, name, first, last or first, reason, by)
         return tuple(each.due for each in marked)
 
     async def new_firings(self, name: str) -> AsyncGenerator[Fired, None]:
         """Yield each job that a schedule enqueues from now on."""
         check_name("schedule", name)
-        prefix = self._desk.places.firings(name)
-        async with Mirror(self._desk.client, prefix) as mirror:
+        prefix = self._context.places.firings(name)
+        async with Mirror(self._context.client, prefix) as mirror:
             while True:
                 for event in await mirror.change():
                     fired = decode_fired(prefix, event.kv) if event.kind is EventKind.PUT else None
@@ -1214,8 +1220,8 @@ class ScheduleStore:
 
     async def standing(self, name: str) -> StartedId | None:
         """Return its unfinished job or pipeline; None if there is none or overlap is allowed."""
-        at = self._desk.places
-        kv = only(await self._desk.client.get(at.standing(name), prefix=True, limit=1))
+        at = self._context.places
+        kv = only(await self._context.client.get(at.standing(name), prefix=True, limit=1))
         return None if kv is None else active_job(at, name, kv)
 
     async def next(self, name: str, count: int = 5) -> tuple[int, ...]:
@@ -1224,15 +1230,15 @@ class ScheduleStore:
         Raises:
             UnknownSchedule: there is no schedule of this name.
         """
-        known = await known_schedule(self._desk, name)
+        known = await known_schedule(self._context, name)
         assert known.state is not None
-        after = max(known.state.settled_unix_ms, self._desk.timer.now_unix_ms())
+        after = max(known.state.settled_unix_ms, self._context.timer.now_unix_ms())
         return tuple(islice(dues(known.schedule.rule, after, 2**63), count))
 
     async def changes(self) -> AsyncGenerator[tuple[str, Schedule | None], None]:
         """Yield all schedules by name, then each edited one; None for a removed schedule."""
-        prefix = self._desk.places.specs
-        async with Mirror(self._desk.client, prefix) as mirror:
+        prefix = self._context.places.specs
+        async with Mirror(self._context.client, prefix) as mirror:
             for key, kv in sorted(mirror.keys.items()):
                 yield key.removeprefix(prefix).decode(), decode_schedule(kv.value)
             while True:
@@ -1252,23 +1258,25 @@ class ScheduleStore:
         revision: int | None = None,
     ) -> int:
         now = self.timer.now_unix_ms
-        return await self._desk.edit(
+        return await self._context.edit(
             name, signed, lambda old: change(there(old, name), now_unix_ms=now()), revision
         )
 
     async def _after_stopping(
         self, name: str, by: str, warn: Callable[[str], object] | None, *, stop: bool
     ) -> None:
-        told = await under_way.after_stopping(self._desk, [name], by, stop=stop)
+        told = await under_way.after_stopping(self._context, [name], by, stop=stop)
         tell(name, told.get(name, ()), warn)
 
     def _planner(self, catalog: Catalog | None = None) -> Planner:
-        return Planner(self._desk, ScheduleKind(self._desk, catalog or Catalog(self._app)))
+        return Planner(self._context, ScheduleKind(self._context, catalog or Catalog(self._app)))
 
     def _actions(
         self, what: str, by: str = "", why: str = "", catalog: Catalog | None = None
     ) -> Actions:
-        return Actions(self._desk, self._planner(catalog), self.activity, EditAuthor(what, by, why))
+        return Actions(
+            self._context, self._planner(catalog), self.activity, EditAuthor(what, by, why)
+        )
 
     async def _last_firings(self, name: str, limit: int) -> tuple[Fired, ...]:
         kv = only(await self.client.get(self.places.state(name)))
@@ -1277,7 +1285,7 @@ class ScheduleStore:
         return tuple(await read_firings(self.client, self.places, name, after))[-limit:]
 
     def _listed(self, schedule: Schedule, revision: int, state: ScheduleState | None) -> Listed:
-        state = state or ScheduleState(settled_unix_ms=self._desk.timer.now_unix_ms())
+        state = state or ScheduleState(settled_unix_ms=self._context.timer.now_unix_ms())
         now, rule = self.timer.now_unix_ms(), schedule.rule
         held: tuple[int | None, tuple[int, ...]] = None, ()
         if rule.calendar is not None:

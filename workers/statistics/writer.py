@@ -14,9 +14,9 @@ from coord.errors import CoordError
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs import attempts
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import attempts
 from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, PeriodCounts, bucket_of
 from coord.workers.worker_registry import WorkerEntry
 
@@ -59,14 +59,14 @@ class StatisticsWriter:
                 counts.waits[bucket] = counts.waits.get(bucket, 0) + count
         return counts
 
-    async def run(self, places: KeyLayout) -> None:
+    async def run(self, places: Places) -> None:
         """Write some seconds after each change, until cancelled."""
         while True:
             await self._has_news.wait()
             await self._timer.until(self._timer.now_unix_ms() + WRITE_MS)
             await self.write(places)
 
-    async def write(self, places: KeyLayout) -> None:
+    async def write(self, places: Places) -> None:
         """Store what has changed; after an error, that is logged and left for the next call."""
         self._has_news.clear()
         for period in sorted(self._unwritten):
@@ -93,7 +93,7 @@ class StatisticsWriter:
             del self._periods[old]
             self._unwritten.discard(old)
 
-    def _report(self, places: KeyLayout, period: int) -> tuple[bytes, bytes]:
+    def _report(self, places: Places, period: int) -> tuple[bytes, bytes]:
         own, unix_ms = self._look(), period * PERIOD_MS
         counts = list(self._periods.get(period, {}).values())
         report = PeriodCounts(

@@ -10,7 +10,7 @@ from typing import Protocol
 
 from attrs import field, frozen
 
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
 from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
@@ -20,10 +20,10 @@ from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.bulk_transitions import Bulk, moved
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.bulk_transitions import Bulk, moved
+from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.role_fallback import send
-from coord.workers.jobs.transitions import Move
 
 MOVES_MAX = 32  # per transaction, whose cost grows faster than their number
 MERGED_MAX = 48  # per merged step
@@ -53,7 +53,7 @@ class Tenure:
     """
 
     client: JobClient
-    places: KeyLayout
+    places: Places
     office: Office
     lost: asyncio.Event = field(factory=asyncio.Event)
 
@@ -73,7 +73,7 @@ class Chore(Protocol):
         """Its name in log lines."""
         ...
 
-    async def run(self, term: Tenure) -> None:
+    async def run(self, tenure: Tenure) -> None:
         """Do the work until cancelled at the end of the term.
 
         Any exception is logged, and the chore is run again after a pause. A chore keeps no state
@@ -86,7 +86,7 @@ class Chore(Protocol):
 # --- steps of many jobs ---------------------------------------------------------------------------
 
 
-async def make_moves(term: Tenure, moves: Sequence[Move], *beside: TxnOp) -> list[bool]:
+async def make_moves(tenure: Tenure, moves: Sequence[Move], *beside: TxnOp) -> list[bool]:
     """Carry out steps, each if its conditions hold, and all only while in office.
 
     Each transaction contains several steps as nested transactions, and several transactions are
@@ -95,7 +95,7 @@ async def make_moves(term: Tenure, moves: Sequence[Move], *beside: TxnOp) -> lis
     twice.
 
     Args:
-        term: the current term.
+        tenure: the current term.
         moves: steps of different jobs.
         beside: operations to send with the first step, whether or not that succeeds.
 
@@ -111,7 +111,7 @@ async def make_moves(term: Tenure, moves: Sequence[Move], *beside: TxnOp) -> lis
 
     async def send(part: Sequence[Move], more: tuple[TxnOp, ...]) -> list[bool]:
         async with slots:
-            return await _send(term, part, more)
+            return await _send(tenure, part, more)
 
     sending = [send(part, beside if number == 0 else ()) for number, part in enumerate(parts)]
     return await _joined(sending)
@@ -129,28 +129,28 @@ async def _joined(sending: Sequence[Awaitable[list[bool]]]) -> list[bool]:
 
 
 async def make_moves_after(
-    term: Tenure, first: Sequence[Move], moves: Sequence[Move]
+    tenure: Tenure, first: Sequence[Move], moves: Sequence[Move]
 ) -> list[bool]:
     """Carry out `moves` like `make_moves`, but none of them before all of `first`."""
     together = [*first, *moves]
     # Their order is certain only within one transaction; several may overtake each other.
     if first and len(next(_parts(together))) < len(together):
-        await make_moves(term, first)
-        return await make_moves(term, moves)
-    return (await make_moves(term, together))[len(first) :]
+        await make_moves(tenure, first)
+        return await make_moves(tenure, moves)
+    return (await make_moves(tenure, together))[len(first) :]
 
 
 async def make_likely_moves(
-    term: Tenure, first: Sequence[Move], moves: Sequence[Move]
+    tenure: Tenure, first: Sequence[Move], moves: Sequence[Move]
 ) -> list[bool]:
     """Do what `make_moves_after` does, at less cost if all conditions hold.
 
     Several steps are merged into one, and sent again one by one if that fails.
     """
     groups = list(_groups(moves))
-    merged = await make_moves_after(term, first, [_merged(group) for group in groups])
+    merged = await make_moves_after(tenure, first, [_merged(group) for group in groups])
     failed = [each for each, is_done in zip(groups, merged, strict=True) if not is_done]
-    again = iter(await make_moves(term, [m for each in failed if len(each) > 1 for m in each]))
+    again = iter(await make_moves(tenure, [m for each in failed if len(each) > 1 for m in each]))
     return [
         is_done or (len(group) > 1 and next(again))
         for group, is_done in zip(groups, merged, strict=True)
@@ -159,12 +159,12 @@ async def make_likely_moves(
 
 
 async def make_bulk_moves(
-    term: Tenure, bulks: Sequence[tuple[tuple[Compare, ...], Bulk, int]]
+    tenure: Tenure, bulks: Sequence[tuple[tuple[Compare, ...], Bulk, int]]
 ) -> list[bool]:
     """Do what `make_moves` does for the jobs of operations, given their conditions and sizes."""
 
     async def send_rows(compare: tuple[Compare, ...], op: Bulk, size: int) -> list[bool]:
-        reply = await term.client.txn([term.guard()], [Txn(compare, (op,))])
+        reply = await tenure.client.txn([tenure.guard()], [Txn(compare, (op,))])
         if not reply.succeeded:
             raise NotLeader
         (inner,) = reply.replies
@@ -188,9 +188,9 @@ def _merged(moves: Sequence[Move]) -> Move:
     return Move(tuple(compare), tuple(op for move in moves for op in move.ops))
 
 
-async def _send(term: Tenure, part: Sequence[Move], beside: tuple[TxnOp, ...]) -> list[bool]:
+async def _send(tenure: Tenure, part: Sequence[Move], beside: tuple[TxnOp, ...]) -> list[bool]:
     nested = [move.nested() for move in part]
-    reply = await send(term.client, term.places, [term.guard()], [*nested, *beside])
+    reply = await send(tenure.client, tenure.places, [tenure.guard()], [*nested, *beside])
     if not reply.succeeded:
         raise NotLeader
     taken = []

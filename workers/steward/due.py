@@ -14,16 +14,15 @@ from attrs import define
 
 from coord.client import ops
 from coord.errors import Misuse
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
-from coord.workers.jobs import attempts
-from coord.workers.jobs.debounce import is_debounced
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import (
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.transitions import (
     Due,
     DueKind,
     Move,
@@ -34,6 +33,8 @@ from coord.workers.jobs.transitions import (
     forget_unique,
     read_due,
 )
+from coord.workers.jobs.operations.debounce import is_debounced
+from coord.workers.jobs.states import State
 from coord.workers.steward.chore import EarliestDueWatch, Tenure, make_moves
 
 ENTRIES_MAX = 256  # entries handled per read
@@ -46,8 +47,8 @@ log = structlog.get_logger("steward")
 class DueSteps:
     """Reads the jobs of due entries and returns the step for each."""
 
-    def __init__(self, term: Tenure, timer: Timer, leases: ExpiryLeases) -> None:
-        self._term = term
+    def __init__(self, tenure: Tenure, timer: Timer, leases: ExpiryLeases) -> None:
+        self._tenure = tenure
         self._timer = timer
         self._leases = leases
 
@@ -59,10 +60,10 @@ class DueSteps:
 
     async def _of_some(self, entries: Sequence[Due]) -> list[Move]:
         queues = sorted({due.job.queue for due in entries})
-        keys = [self._term.places.queue(queue).limit for queue in queues]
+        keys = [self._tenure.places.queue(queue).limit for queue in queues]
         wheres = [self._where(due) for due in entries]
         keys += [key for where in wheres for key in where]
-        found = iter(await read_keys(self._term.client, keys))
+        found = iter(await read_keys(self._tenure.client, keys))
         limited = {queue for queue in queues if next(found) is not None}
         moves = []
         for due, where in zip(entries, wheres, strict=True):
@@ -73,7 +74,7 @@ class DueSteps:
 
     def _where(self, due: Due) -> list[bytes]:
         """Return the keys under which the job of an entry may wait."""
-        at, item = self._term.places.queue(due.job.queue), due.job.item.encode()
+        at, item = self._tenure.places.queue(due.job.queue), due.job.item.encode()
         if due.kind is DueKind.RUN:
             return [at.later + item]
         if due.kind is DueKind.EXPIRE:
@@ -81,7 +82,7 @@ class DueSteps:
         return []
 
     async def _step(self, due: Due, kv: KeyValue | None, *, limited: bool) -> Move:
-        places = self._term.places
+        places = self._tenure.places
         if due.kind is DueKind.FORGET_UNIQUE:
             return forget_unique(places, due)
         if kv is None:
@@ -116,7 +117,7 @@ class DueSteps:
             history=job.history,
         )
         lease = await self._leases.lease_for(job.kept_ms) if job.kept_ms else 0
-        return end_waiting(self._term.places, due.job, kv, job, ending, lease)
+        return end_waiting(self._tenure.places, due.job, kv, job, ending, lease)
 
 
 class DueChore:
@@ -127,38 +128,38 @@ class DueChore:
     def __init__(self, timer: Timer) -> None:
         self._timer = timer
 
-    async def run(self, term: Tenure) -> None:
+    async def run(self, tenure: Tenure) -> None:
         """Carry out due entries until cancelled."""
-        prefix = term.places.due
+        prefix = tenure.places.due
         earliest = EarliestDueWatch(
-            term.client, prefix, lambda kv: _when(term.places, kv, self._timer.now_unix_ms())
+            tenure.client, prefix, lambda kv: _when(tenure.places, kv, self._timer.now_unix_ms())
         )
-        await earliest.run(lambda: self._work(term, earliest))
+        await earliest.run(lambda: self._work(tenure, earliest))
 
-    async def _work(self, term: Tenure, earliest: EarliestDueWatch) -> None:
-        steps = DueSteps(term, self._timer, ExpiryLeases(term.client, self._timer))
+    async def _work(self, tenure: Tenure, earliest: EarliestDueWatch) -> None:
+        steps = DueSteps(tenure, self._timer, ExpiryLeases(tenure.client, self._timer))
         while True:
             earliest.clear()
-            swept = await self._sweep(term, steps)
+            swept = await self._sweep(tenure, steps)
             if swept.left and not swept.done:
                 await self._timer.until(self._timer.now_unix_ms() + STUCK_PAUSE_MS)
             elif not swept.left:
                 await earliest.sleep(swept.next_unix_ms, self._timer)
 
-    async def _sweep(self, term: Tenure, steps: DueSteps) -> "_Swept":
+    async def _sweep(self, tenure: Tenure, steps: DueSteps) -> "_Swept":
         """Carry out all due entries, page by page; the next page is read while one is written."""
-        start, end = term.places.due, ops.prefix_end(term.places.due)
+        start, end = tenure.places.due, ops.prefix_end(tenure.places.due)
         swept, writing = _Swept(), asyncio.ensure_future(_nothing())
         try:
             while True:
-                page = await term.client.get(start, range_end=end, limit=PAGE_ENTRIES)
+                page = await tenure.client.get(start, range_end=end, limit=PAGE_ENTRIES)
                 now_unix_ms = self._timer.now_unix_ms()
-                times = [_when(term.places, kv, now_unix_ms) for kv in page.kvs]
+                times = [_when(tenure.places, kv, now_unix_ms) for kv in page.kvs]
                 due = [kv for kv, when in zip(page.kvs, times, strict=True) if when <= now_unix_ms]
-                moves = await self._moves(term, steps, due)
+                moves = await self._moves(tenure, steps, due)
                 swept.left |= len(moves) < len(due)
                 swept.record(await writing)
-                writing = asyncio.ensure_future(make_moves(term, moves))
+                writing = asyncio.ensure_future(make_moves(tenure, moves))
                 if len(due) < len(page.kvs) or not page.more:
                     swept.next_unix_ms = times[len(due)] if len(due) < len(times) else None
                     swept.record(await writing)
@@ -168,7 +169,7 @@ class DueChore:
             writing.cancel()
             await asyncio.gather(writing, return_exceptions=True)
 
-    async def _moves(self, term: Tenure, steps: DueSteps, kvs: Sequence[KeyValue]) -> list[Move]:
+    async def _moves(self, tenure: Tenure, steps: DueSteps, kvs: Sequence[KeyValue]) -> list[Move]:
         """Return the steps for some entries.
 
         Only the first entry of each job is handled, because the steps of one transaction do not see
@@ -178,7 +179,7 @@ class DueChore:
         moves: list[Move] = []
         for kv in kvs:
             try:
-                due = read_due(term.places, kv)
+                due = read_due(tenure.places, kv)
             except ValueError as error:
                 log.error("deleted an invalid entry", key=kv.key, error=str(error))
                 moves.append(_drop(kv))
@@ -215,9 +216,12 @@ def _drop(kv: KeyValue) -> Move:
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), (ops.delete(kv.key),))
 
 
-def _when(places: KeyLayout, kv: KeyValue, now_unix_ms: int) -> int:
+def _when(places: Places, kv: KeyValue, now_unix_ms: int) -> int:
     """Return the time of an entry; an invalid entry counts as due now, so that it is deleted."""
     try:
         return due_unix_ms(places, kv.key)
     except ValueError:
         return now_unix_ms
+
+
+add_old_names(__name__)

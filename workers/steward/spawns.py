@@ -15,13 +15,13 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.recipes.parts.timer import Timer
-from coord.workers.jobs.enqueue import limited, try_enqueue
+from coord.workers.jobs.calls.new_job import NewJob, Origin
 from coord.workers.jobs.errors import DuplicateJob
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.new_job import NewJob, Origin
+from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.operations.enqueue import limited, try_enqueue
+from coord.workers.jobs.operations.spawns import Policy, merged, origin_of, read_entry
 from coord.workers.jobs.site import Site
-from coord.workers.jobs.spawns import Policy, merged, origin_of, read_entry
-from coord.workers.jobs.transitions import Move
 from coord.workers.steward.chore import LONG_AGO, EarliestDueWatch, Tenure, make_moves
 
 PAGE_ENTRIES = 256
@@ -47,30 +47,32 @@ class SpawnChore:
     def __init__(self, timer: Timer) -> None:
         self._timer = timer
 
-    async def run(self, term: Tenure) -> None:
+    async def run(self, tenure: Tenure) -> None:
         """Carry out pending spawns until cancelled."""
-        earliest = EarliestDueWatch(term.client, term.places.spawns, lambda _: LONG_AGO)
-        await earliest.run(lambda: self._work(term, earliest))
+        earliest = EarliestDueWatch(tenure.client, tenure.places.spawns, lambda _: LONG_AGO)
+        await earliest.run(lambda: self._work(tenure, earliest))
 
-    async def _work(self, term: Tenure, earliest: EarliestDueWatch) -> None:
-        site = Site(term.client, term.places, self._timer, ExpiryLeases(term.client, self._timer))
+    async def _work(self, tenure: Tenure, earliest: EarliestDueWatch) -> None:
+        site = Site(
+            tenure.client, tenure.places, self._timer, ExpiryLeases(tenure.client, self._timer)
+        )
         while True:
             earliest.clear()
-            outcomes = await _sweep(term, site)
+            outcomes = await _sweep(tenure, site)
             if not outcomes:
                 await earliest.sleep(None, self._timer)
             elif True not in outcomes:
                 await earliest.sleep(self._timer.now_unix_ms() + STUCK_PAUSE_MS, self._timer)
 
 
-async def _sweep(term: Tenure, site: Site) -> set[bool]:
+async def _sweep(tenure: Tenure, site: Site) -> set[bool]:
     """Handle the first spawns of each key; return for each whether that has succeeded."""
     outcomes: set[bool] = set()
-    async for page in Pages(term.client, term.places.spawns, limit=PAGE_ENTRIES):
+    async for page in Pages(tenure.client, tenure.places.spawns, limit=PAGE_ENTRIES):
         by_key: dict[str, list[_Pending]] = {}
-        for pending in await _read(term, page.kvs):
+        for pending in await _read(tenure, page.kvs):
             by_key.setdefault(pending.new.job.unique, []).append(pending)
-        handling = (_handle(term, site, each) for each in by_key.values())
+        handling = (_handle(tenure, site, each) for each in by_key.values())
         # All are awaited, so that none is still being sent when the chore starts again.
         for outcome in await asyncio.gather(*handling, return_exceptions=True):
             if isinstance(outcome, BaseException):
@@ -79,9 +81,9 @@ async def _sweep(term: Tenure, site: Site) -> set[bool]:
     return outcomes
 
 
-async def _read(term: Tenure, kvs: Sequence[KeyValue]) -> list[_Pending]:
+async def _read(tenure: Tenure, kvs: Sequence[KeyValue]) -> list[_Pending]:
     """Return the spawns of some entries, oldest first; delete the entries that have none."""
-    places = term.places
+    places = tenure.places
     entries: list[tuple[KeyValue, JobId, Policy]] = []
     stale: list[KeyValue] = []
     for kv in kvs:
@@ -94,7 +96,7 @@ async def _read(term: Tenure, kvs: Sequence[KeyValue]) -> list[_Pending]:
     queues = sorted({job_id.queue for _, job_id, _ in entries})
     keys = [places.queue(queue).limit for queue in queues]
     keys += [places.queue(job_id.queue).later + job_id.item.encode() for _, job_id, _ in entries]
-    stored = iter(await read_keys(term.client, keys))
+    stored = iter(await read_keys(tenure.client, keys))
     under_limit = {queue for queue in queues if next(stored) is not None}
     found = []
     for (entry, job_id, policy), later in zip(entries, stored, strict=True):
@@ -106,11 +108,11 @@ async def _read(term: Tenure, kvs: Sequence[KeyValue]) -> list[_Pending]:
         new = NewJob(job_id.queue, job, job_id.priority, policy.when_taken, policy.wait_max_ms)
         new = limited(new) if job_id.queue in under_limit else new
         found.append(_Pending(new, origin_of(places, job_id, entry, job)))
-    await make_moves(term, [Move((), (ops.delete(kv.key),)) for kv in stale])
+    await make_moves(tenure, [Move((), (ops.delete(kv.key),)) for kv in stale])
     return found
 
 
-async def _handle(term: Tenure, site: Site, spawns: Sequence[_Pending]) -> bool:
+async def _handle(tenure: Tenure, site: Site, spawns: Sequence[_Pending]) -> bool:
     """Carry out the first spawn of one key that counts; return whether it is no longer pending."""
     counting = merged([each.new for each in spawns])
     at, *later = counting
@@ -120,8 +122,8 @@ async def _handle(term: Tenure, site: Site, spawns: Sequence[_Pending]) -> bool:
         for number, each in enumerate(spawns[: later[0] if later else None])
         if number != at and each.new.when_taken is policy
     )
-    await make_moves(term, [Move((*own.compare, *each.compare), each.ops) for each in covered])
-    new = replace(counting[at], origin=replace(own, compare=(term.guard(), *own.compare)))
+    await make_moves(tenure, [Move((*own.compare, *each.compare), each.ops) for each in covered])
+    new = replace(counting[at], origin=replace(own, compare=(tenure.guard(), *own.compare)))
     for _ in range(TRIES_MAX):
         try:
             job_id = await try_enqueue(site, new)
@@ -129,6 +131,6 @@ async def _handle(term: Tenure, site: Site, spawns: Sequence[_Pending]) -> bool:
             job_id = error.job_id
         if job_id is not None:
             if job_id != own.id:  # another job stands for it
-                await make_moves(term, [Move(own.compare, own.ops)])
+                await make_moves(tenure, [Move(own.compare, own.ops)])
             return True
     return False

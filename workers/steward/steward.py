@@ -21,7 +21,7 @@ from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import RECHECK_S, Timer
 from coord.recipes.parts.waits import while_kept
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.steward.chore import Chore, Tenure
 
 PAUSE_MS_MIN = 100  # before a failed chore is run again
@@ -40,7 +40,7 @@ class Steward:
         self,
         client: JobClient,
         session: KeptLease,
-        places: KeyLayout,
+        places: Places,
         timer: Timer,
         chores: Sequence[Chore],
         name: str = "",
@@ -89,14 +89,14 @@ class Steward:
 
     async def _serve(self, office: Leadership) -> None:
         log.info(f"became {self._office}", worker=self._name, token=office.token)
-        term = Tenure(self._client, self._places, office)
-        working = asyncio.create_task(self._work(term))
+        tenure = Tenure(self._client, self._places, office)
+        working = asyncio.create_task(self._work(tenure))
         self.is_in_office = True
         try:
             await self._until_ended(office)
         finally:
             self.is_in_office = False
-            term.lost.set()
+            tenure.lost.set()
             working.cancel()
             await asyncio.gather(working, return_exceptions=True)
             log.info(f"is no longer {self._office}", worker=self._name, token=office.token)
@@ -115,10 +115,10 @@ class Steward:
                 log.warning("cannot watch the election", error=str(error), pause_ms=pause.next_ms)
                 await pause.wait()
 
-    async def _work(self, term: Tenure) -> None:
+    async def _work(self, tenure: Tenure) -> None:
         """Do the chores; restart them if the clock was set back, as they wait for the old time."""
         while True:
-            tasks = [asyncio.create_task(self._supervise(chore, term)) for chore in self._chores]
+            tasks = [asyncio.create_task(self._supervise(chore, tenure)) for chore in self._chores]
             try:
                 await self._set_back()
             finally:
@@ -137,15 +137,15 @@ class Steward:
                 return
             shown_unix_ms = now_unix_ms
 
-    async def _supervise(self, chore: Chore, term: Tenure) -> None:
+    async def _supervise(self, chore: Chore, tenure: Tenure) -> None:
         """Run a chore, and restart it whenever it fails."""
         pause = _Pause(self._timer)
         while True:
             try:
-                return await chore.run(term)
+                return await chore.run(tenure)
             except NotLeader:
                 # No restart: the guard of this term can never hold again.
-                await term.lost.wait()
+                await tenure.lost.wait()
             except CoordError as error:
                 log.warning(
                     "chore failed", chore=chore.name, error=str(error), pause_ms=pause.next_ms

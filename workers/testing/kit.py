@@ -27,8 +27,8 @@ from coord.testing.local import LocalClient
 from coord.workers.app.hooks import enter_process
 from coord.workers.facade.app import App
 from coord.workers.gates.store import GateStore
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
@@ -121,10 +121,10 @@ class _Common:
         """The current time in the kit."""
         return self._world.timer.now_unix_ms()
 
-    def _schedules(self, client: LocalClient, places: KeyLayout, timer: Timer) -> ScheduleStore:
+    def _schedules(self, client: LocalClient, places: Places, timer: Timer) -> ScheduleStore:
         return ScheduleStore(client, places, timer, self._world.app)
 
-    def _pipelines(self, client: LocalClient, places: KeyLayout, timer: Timer) -> PipelineStore:
+    def _pipelines(self, client: LocalClient, places: Places, timer: Timer) -> PipelineStore:
         app = self._world.app
         return PipelineStore(client, places, timer, app.before_start, app.codecs)
 
@@ -245,7 +245,7 @@ class Kit(_Common):
     def _check(self, *, may_raise: bool = True) -> None:
         self._driver.drive(self._report_failures(may_raise=may_raise))
 
-    def _face(self, kind: Callable[[LocalClient, KeyLayout, Timer], object]) -> BlockingProxy:
+    def _face(self, kind: Callable[[LocalClient, Places, Timer], object]) -> BlockingProxy:
         return wrap(self._portal, _made(kind, self._world))
 
     def _wait_for(self, work: Coroutine[Any, Any, R]) -> R:
@@ -343,7 +343,7 @@ def _entered(app: App, world: KitWorld, portal: KitPortal) -> Iterator[None]:
             portal.stop()
 
 
-def _made(kind: Callable[[LocalClient, KeyLayout, Timer], S], world: KitWorld) -> S:
+def _made(kind: Callable[[LocalClient, Places, Timer], S], world: KitWorld) -> S:
     return kind(world.client, world.app.places, world.timer)
 
 

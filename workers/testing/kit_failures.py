@@ -8,11 +8,11 @@ from attrs import frozen
 from coord.protocol.requests import RangeReply, TxnReply
 from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.store import FlowStore
+from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import find
+from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
-from coord.workers.jobs.tracebacks import headline
 from coord.workers.worker.held_job import End, Leave, RetryLater, Verdict
 from coord.workers.worker.telemetry import WorkerCounters
 

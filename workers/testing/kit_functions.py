@@ -16,7 +16,7 @@ from coord.workers.errors import WorkerStopping
 from coord.workers.events.subscription import Subscription
 from coord.workers.facade.app import App
 from coord.workers.flows.base import Inspector, inspector_here
-from coord.workers.jobs.functions import Parameters
+from coord.workers.jobs.fleet.functions import Parameters
 
 
 class KitFunctions:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from coord.client.portal import Portal
+from coord.client.concurrency.portal import Portal
 from coord.errors import ErrorCode, Misuse
 from coord.workers.facade.connections import Connections
 from coord.workers.jobs.store import JobStore

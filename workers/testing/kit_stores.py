@@ -7,8 +7,8 @@ from typing import Any, Protocol, TypeVar
 
 from coord.workers.app.driven import DrivenStore, driven
 from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.queries.waits import Told
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.waits import Told
 from coord.workers.testing.kit_failures import Failures
 
 T = TypeVar("T")

@@ -18,7 +18,7 @@ from coord.workers.app.context import current_job
 from coord.workers.codecs.sealing import seal
 from coord.workers.events.subscription import subscribe_ops
 from coord.workers.facade.app import App
-from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChildPool, Place

@@ -1,4 +1,4 @@
-"""When a schedule is due: its rules, and the times that follow from them. No I/O and no clock.
+"""When a schedule is due: its rules, and the times that follow from them. It reads no clock.
 
 Schedules fire by these, and pipelines find out with them which runs they wait for.
 
@@ -6,4 +6,6 @@ rules, calendar   what a rule is
 times             its due times
 days              the days of a time zone, and the due times in them
 timeline          those of a schedule whose rule was edited
+relative_time     times that count from the due time of a run
+intervals         the stored record of one interval; the only module here with I/O
 """

@@ -14,7 +14,7 @@ from typing import Literal
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
-from coord.workers.jobs.unknown_fields import Rewritten
+from coord.workers.jobs.fields.unknown_fields import Rewritten
 
 EXCLUDED_MAX = 1_000
 GAPS_MAX = 100

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from coord.aliases import AliasedMeta, Duration
-from coord.workers.jobs.unknown_fields import Rewritten
+from coord.workers.jobs.fields.unknown_fields import Rewritten
 from coord.workers.timetable.calendar import Calendar
 
 

@@ -8,8 +8,8 @@ from collections.abc import Iterator, Sequence
 from itertools import islice, pairwise
 from typing import NamedTuple
 
-from coord.workers.jobs.checks import UNIX_MS_MAX
-from coord.workers.jobs.intervals import Fired
+from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.timetable.intervals import Fired
 from coord.workers.timetable.rules import Rule
 from coord.workers.timetable.times import dues, interval_start, previous_due
 

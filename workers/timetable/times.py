@@ -25,7 +25,7 @@ from zoneinfo import ZoneInfo
 from cronsim import CronSim, CronSimError
 
 from coord.errors import ErrorCode, error_from
-from coord.workers.jobs.zones import newest_zone
+from coord.workers.jobs.fields.zones import newest_zone
 from coord.workers.timetable.rules import Cron, Every, Once, Rule
 
 LINE_CHARS_MAX = 200

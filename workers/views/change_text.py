@@ -6,11 +6,11 @@ from typing import Any
 
 from coord.aliases import unit_of
 from coord.durations import exact_text
-from coord.workers.jobs.encoded import described
+from coord.workers.jobs.fields.encoded import described
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.merge import ABSENT, Difference, field_label
 from coord.workers.reconcile.plan import EXISTS, Change, Drift
-from coord.workers.schedules.kind import Encoded
+from coord.workers.schedules.changes.kind import Encoded
 from coord.workers.views.redaction import redacted
 from coord.workers.views.schedule_text import pipeline_text
 

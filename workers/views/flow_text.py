@@ -10,11 +10,11 @@ import msgspec
 from coord.workers.flows.history import entry_of, plain
 from coord.workers.flows.records import ENDINGS, UNDOING, Kind, Record, Status, line_of, short_name
 from coord.workers.flows.store import FlowView
-from coord.workers.jobs.durable import undo_advice
-from coord.workers.jobs.encoded import described
+from coord.workers.jobs.fields.encoded import described
+from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JournalLine
+from coord.workers.jobs.lifecycle.durable import undo_advice
 from coord.workers.jobs.states import State
-from coord.workers.jobs.tracebacks import headline
 from coord.workers.views.job_text import when
 
 ROWS_MAX = 100

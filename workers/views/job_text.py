@@ -5,12 +5,12 @@ from collections.abc import Iterator
 from typing import Any
 
 from coord.workers.gates.conditions import time_text
-from coord.workers.jobs.checks import UNIX_MS_MAX
-from coord.workers.jobs.encoded import described, described_args
+from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.jobs.fields.encoded import described, described_args
+from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import Attempt, Job, JobOutcome, own_args, plain_result, plain_value
-from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.states import State
-from coord.workers.jobs.tracebacks import headline
 
 LINE_CHARS = 60
 

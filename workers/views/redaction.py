@@ -4,14 +4,14 @@ from enum import IntEnum
 from typing import Any
 
 from coord.workers.app.json_form import as_json
-from coord.workers.jobs.bad_arguments import BadArguments
-from coord.workers.jobs.job import plain_value
-from coord.workers.jobs.secret_patterns import (
+from coord.workers.jobs.fields.bad_arguments import BadArguments
+from coord.workers.jobs.fields.secret_patterns import (
     HIDDEN,
     hide_url_secrets,
     is_quantity,
     mentions_secret,
 )
+from coord.workers.jobs.job import plain_value
 from coord.workers.reconcile.merge import same
 
 TEXT_CHARS_MAX = 2_000

@@ -7,9 +7,9 @@ from typing import Any
 from coord.durations import span_text
 from coord.workers.app.json_form import as_json
 from coord.workers.jobs.run_info import due_text
-from coord.workers.schedules.intervals import IntervalRecord
-from coord.workers.schedules.runs import RunRecord
 from coord.workers.schedules.schedule import Backfill
+from coord.workers.schedules.starting.intervals import IntervalRecord
+from coord.workers.schedules.starting.runs import RunRecord
 
 INTERVAL_COLUMNS = ("from", "due", "state", "params", "id", "error")
 COLUMNS = ("due", "state", "cause", "took", "id", "error")

@@ -7,12 +7,12 @@ from typing import Any
 
 from coord.durations import seconds_text, span_text
 from coord.workers.app import json_form
-from coord.workers.jobs.encoded import MARK, described, described_args
+from coord.workers.jobs.fields.encoded import MARK, described, described_args
 from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.schedules.gaps import gaps_of, with_gaps
-from coord.workers.schedules.history import Version
+from coord.workers.schedules.changes.history import Version
+from coord.workers.schedules.pauses.gaps import gaps_of, with_gaps
 from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
 from coord.workers.schedules.store import Fired, Listed
 from coord.workers.timetable.calendar import Calendar, Gap

@@ -1,12 +1,13 @@
 """The worker process: it claims jobs and records their outcomes, but never runs their code.
 
-worker, settings        the process, which starts a new session when one is lost
-session                 joins the parts below, which a job passes in this order
-claimer, announcements  claim jobs, and hear of those that need a claim of their own
-gatherer                collects the jobs of batch functions
-dispatcher, child_pool  run claimed jobs in child processes
-launcher                starts those processes, or has them forked (`forked_transport`)
-read_pause              lets the answers of a busy child collect
-settlement, committer   turn outcomes into transactions, and send them
-canceller, shutdown     end jobs early
+worker, settings       the process, which starts a new session when one is lost
+session                joins the next three folders, which a job passes in this order
+claiming/              takes jobs from the queues
+running/               decides when a claimed job starts or stops
+committing/            stores the outcomes
+children/              the child processes, in which the jobs run
+membership/            the worker's part in its fleet
+held_job, held_call    a claimed job with its verdict; a call of a batch function
+shutdown               ends the worker after its jobs, within a grace time, or at once
+telemetry, outage_log  counters and the log
 """

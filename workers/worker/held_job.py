@@ -15,13 +15,13 @@ from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed, Spawned, Stopped
 from coord.workers.flows.recorder import Conduct
-from coord.workers.jobs import attempts
-from coord.workers.jobs.attempts import LOST as LOST
-from coord.workers.jobs.checks import UNIX_MS_MAX
-from coord.workers.jobs.durable import undo_advice
-from coord.workers.jobs.functions import Wanted
+from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.jobs.fleet.functions import Wanted
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.job import wait_ms as wait_ms
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.attempts import LOST as LOST
+from coord.workers.jobs.lifecycle.durable import undo_advice
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import StageRun
 

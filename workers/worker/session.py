@@ -20,8 +20,8 @@ from itertools import groupby
 import structlog
 
 from coord.client import ops
+from coord.client.concurrency.tasks import join, unless
 from coord.client.retrying import until_answered
-from coord.client.tasks import join, unless
 from coord.errors import CoordError
 from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import VALUE_BYTES_MAX
@@ -41,27 +41,24 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.flows.recorder import Recorder
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs import attempts
-from coord.workers.jobs.functions import KnownFunctions, wanted_by
+from coord.workers.jobs.fleet.functions import KnownFunctions, wanted_by
 from coord.workers.jobs.job import Job, JobId, decode_job
-from coord.workers.jobs.losses import trusts_records, without_tombstone
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.transitions import DueKind, due_put
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import DueKind, due_put
 from coord.workers.limits.handover import Handover
 from coord.workers.limits.pauses import pause_limit
 from coord.workers.statistics.writer import StatisticsWriter
-from coord.workers.worker.canceller import Canceller
-from coord.workers.worker.child_pool import ChildPool, RunTimes
-from coord.workers.worker.circuit_breaker import CircuitBreaker
-from coord.workers.worker.claim_records import ClaimRecords
-from coord.workers.worker.claimer import Fetched, JobClaimer
-from coord.workers.worker.committer import Committer
-from coord.workers.worker.dispatcher import Dispatcher
-from coord.workers.worker.elections import Elections
-from coord.workers.worker.exit_rules import ExitRules
-from coord.workers.worker.gatherer import Gatherer
-from coord.workers.worker.grace_period import wait_for_jobs
+from coord.workers.worker.children.child_pool import ChildPool, RunTimes
+from coord.workers.worker.claiming.circuit_breaker import CircuitBreaker
+from coord.workers.worker.claiming.claimer import Fetched, JobClaimer
+from coord.workers.worker.claiming.kept_slots import KeptSlots
+from coord.workers.worker.claiming.losses import trusts_records, without_tombstone
+from coord.workers.worker.claiming.reclaim import reclaim
+from coord.workers.worker.claiming.unrunnable_jobs import UnrunnableJobs, release_entry
+from coord.workers.worker.committing.committer import Committer
+from coord.workers.worker.committing.runaway_guard import RunawayGuard
 from coord.workers.worker.held_job import (
     LOST,
     NO_JOB,
@@ -82,21 +79,24 @@ from coord.workers.worker.held_job import (
     interrupted,
     judge,
 )
-from coord.workers.worker.isolation import spared
-from coord.workers.worker.job_requests import CancelRequests, LogFeeds, Requests
-from coord.workers.worker.kept_slots import KeptSlots
-from coord.workers.worker.outage import IN_DOUBT, OutageGuard
+from coord.workers.worker.membership.elections import Elections
+from coord.workers.worker.membership.exit_rules import ExitRules
+from coord.workers.worker.membership.registration import Registration
+from coord.workers.worker.membership.subscriptions import Subscriptions
 from coord.workers.worker.outage_log import warn
-from coord.workers.worker.pipeline_stops import PipelineStops
-from coord.workers.worker.reclaim import reclaim
-from coord.workers.worker.registration import Registration
-from coord.workers.worker.runaway_guard import RunawayGuard
+from coord.workers.worker.running.canceller import Canceller
+from coord.workers.worker.running.claim_records import ClaimRecords
+from coord.workers.worker.running.dispatcher import Dispatcher
+from coord.workers.worker.running.gatherer import Gatherer
+from coord.workers.worker.running.grace_period import wait_for_jobs
+from coord.workers.worker.running.isolation import spared
+from coord.workers.worker.running.job_requests import CancelRequests, LogFeeds, Requests
+from coord.workers.worker.running.outage import IN_DOUBT, OutageGuard
+from coord.workers.worker.running.pipeline_stops import PipelineStops
+from coord.workers.worker.running.start_reports import StartReports
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency
-from coord.workers.worker.start_reports import StartReports
-from coord.workers.worker.subscriptions import Subscriptions
 from coord.workers.worker.telemetry import WorkerCounters, count_attempts, group_alike, log_verdicts
-from coord.workers.worker.unrunnable_jobs import UnrunnableJobs, release_entry
 
 AHEAD_OF_RECORDS = 4  # jobs per slot; one that waits for its record takes a round trip
 SUSPECTS_MAX = 1_000  # that wait without a slot

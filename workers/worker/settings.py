@@ -13,10 +13,10 @@ from attrs.validators import and_, ge, le, matches_re
 
 from coord.aliases import ALIAS, Duration, aliased, seconds
 from coord.workers.child_protocol import LOG_BYTES_MAX
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.names import check_name
-from coord.workers.jobs.queue_patterns import check_queue_or_pattern, is_pattern, is_served
-from coord.workers.jobs.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queries.queue_patterns import check_queue_or_pattern, is_pattern, is_served
 
 _OWN_GROUPS = Path("/proc/self/cgroup")
 _GROUPS = Path("/sys/fs/cgroup")
@@ -73,7 +73,7 @@ JOB_LOG_BYTES_MAX = 256 * 1024  # an ending has two such logs, and is one value
 GRACE_S = 5.0  # service managers and container engines kill after 10 s
 CLEANUP_S = 2.0
 QUEUES_MAX = 1000
-PLACES_OF_APP = KeyLayout()
+PLACES_OF_APP = Places()
 """A placeholder for the places of the application, which a child reports after importing it."""
 _TAG = re.compile(r"[^\s,]+")
 
@@ -227,7 +227,7 @@ class WorkerSettings(_WorkerSettingsAliases):
     ttl_ms: int = field(default=10_000, validator=ge(100))
     grace_s: float = field(default=GRACE_S, validator=ge(0))
     tags: tuple[str, ...] = ()
-    places: KeyLayout = PLACES_OF_APP
+    places: Places = PLACES_OF_APP
     steward: bool = True
     hand_back_s: float = field(default=2.0, validator=and_(ge(0), le(60)))
     cleanup_s: float = field(default=CLEANUP_S, validator=ge(0))

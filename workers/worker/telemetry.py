@@ -28,9 +28,9 @@ from coord.monitoring.histogram import Histogram, doubling
 from coord.old_names.renamed import add_old_names
 from coord.process.echo import LAST_WORDS_S, Echo
 from coord.process.terminal import escaped_for
-from coord.workers.jobs.headers import trace_id_of
+from coord.workers.jobs.fields.headers import trace_id_of
+from coord.workers.jobs.fields.tracebacks import failure_fields
 from coord.workers.jobs.states import State
-from coord.workers.jobs.tracebacks import failure_fields
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker.held_job import (
     End,

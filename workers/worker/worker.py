@@ -16,8 +16,8 @@ from typing import Any, TypeVar
 import structlog
 from attrs import evolve
 
+from coord.client.concurrency.tasks import unless
 from coord.client.retrying import RETRY_S
-from coord.client.tasks import unless
 from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease
@@ -25,14 +25,14 @@ from coord.recipes.parts.liveness import liveness_session
 from coord.recipes.parts.timer import SteadyTimer, Timer, WallTimer
 from coord.version import VERSION
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.format_level import FormatLevel
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.queue_patterns import is_pattern
+from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queries.queue_patterns import is_pattern
 from coord.workers.statistics.writer import StatisticsWriter
-from coord.workers.worker.child_pool import ChildPool, RunTimes
-from coord.workers.worker.clock_check import ClockCheck
+from coord.workers.worker.children.child_pool import ChildPool, RunTimes
 from coord.workers.worker.held_job import Draw
-from coord.workers.worker.registration import Registration
+from coord.workers.worker.membership.clock_check import ClockCheck
+from coord.workers.worker.membership.registration import Registration
 from coord.workers.worker.session import WorkerSession
 from coord.workers.worker.settings import PLACES_OF_APP, WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency
@@ -97,7 +97,7 @@ class Worker:
         self._statistics = StatisticsWriter(client, self._timer, self.entry)
 
     @property
-    def places(self) -> KeyLayout:
+    def places(self) -> Places:
         """The keys of its space; if the application names the space, only known once loaded."""
         return self._settings.places
 
@@ -213,7 +213,7 @@ class Worker:
         """Use the space of the application, and log which job functions it has."""
         application = self._pool.application
         if self._settings.places is PLACES_OF_APP:
-            places = KeyLayout(application.space) if application.space else KeyLayout()
+            places = Places(application.space) if application.space else Places()
             self._settings = evolve(self._settings, places=places)
         serves = self._settings.serves
         self._to_tell = {name: at for name, at in application.queues.items() if not serves(at)}

@@ -1,1 +1,13 @@
-"""The commands for jobs, workers, schedules, pipelines, gates and limits."""
+"""The commands for jobs. `coord job` is here, and the others are in the folders.
+
+job, job_list, job_logs, job_codecs  the group, and the commands that show jobs
+job_submit, job_run, job_move        enqueue a job, run it here, or move it
+job_wait, bars                       wait for jobs, with progress bars
+job_flows, job_history, job_check    the commands for durable functions
+console, outbox                      `coord console` and `coord outbox`
+workers/, schedules/, pipelines/     `coord worker`, `schedule` and `pipeline`
+queues/                              `coord queue`, `gate`, `limit` and `quota`
+declarations/                        `coord apply`, `diff`, `export` and `subscription`
+health/                              `coord doctor`, `top`, `errors`, `activity` and `acknowledge`
+parts/                               the options and connections that these share
+"""

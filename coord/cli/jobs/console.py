@@ -12,13 +12,13 @@ from coord import aio
 from coord.certificates.port import PortTls
 from coord.cli.access import access, endpoints_option, tls_access_options
 from coord.cli.arguments import SECONDS
-from coord.cli.console_process import check_installed
-from coord.cli.jobs.application import app_flag, load_for, places_for, space_option
+from coord.cli.jobs.parts.application import app_flag, load_for, places_for, space_option
+from coord.cli.nodes.console_process import check_installed
 from coord.cli.option_help import CommonFirstCommand
 from coord.cli.own_store import warn_own_store
-from coord.cli.page_certificate import reported
 from coord.cli.recipes.connection import until_signalled
-from coord.client.credentials import Access
+from coord.cli.security.page_certificate import reported
+from coord.client.config.credentials import Access
 from coord.process.parent_death import die_with_parent
 from coord.workers.codecs.sealing import sealer
 from coord.workers.jobs.store import JobStore

@@ -1,31 +1,33 @@
 """`coord job`: submit, inspect, wait for, cancel and retry jobs."""
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 
 import click
 
 from coord.cli.jobs import job_history
-from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_check import check
 from coord.cli.jobs.job_codecs import codecs, decoded
 from coord.cli.jobs.job_flows import answer, flows_of, redo, resolve, signal, wake
 from coord.cli.jobs.job_list import list_
 from coord.cli.jobs.job_logs import logs
 from coord.cli.jobs.job_move import move
-from coord.cli.jobs.job_reasons import reasons
 from coord.cli.jobs.job_run import run
-from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.job_submit import submit
 from coord.cli.jobs.job_wait import wait
-from coord.cli.jobs.skipped_undos import warn_of_skipped_undos
+from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
+from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Refused
-from coord.workers.jobs.cancellation import WAITING
+from coord.workers.app.handle import AsyncJobHandle
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import find_moved
+from coord.workers.jobs.operations.cancellation import WAITING
+from coord.workers.jobs.queries.lookup import JobStatus, find_moved
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.job_explanation import reasons_of
+from coord.workers.pipelines.store import PipelineStore
 from coord.workers.views.flow_text import journal_json, journal_lines
 from coord.workers.views.job_text import (
     JOB_COLUMNS,
@@ -199,3 +201,23 @@ def _print_state(job_id: JobId, state: State, form: Format) -> None:
         print_json({"id": str(job_id), "state": state.value})
     else:
         click.echo(f"{job_id} {state.label}")
+
+
+async def reasons(store: JobStore, found: JobStatus) -> AsyncIterator[str]:
+    """Yield a line for each reason why a job waits, or its progress."""
+    if found.state is State.HELD or (found.job and found.job.progress):
+        progress = await AsyncJobHandle[object](store, found.id).progress()
+        if progress is not None:
+            of = f" of {progress.total}" if progress.total else ""
+            yield f"progress  {progress.done}{of} {progress.message}".rstrip()
+    if found.state not in WAITING:
+        return
+    async for reason in reasons_of(
+        PipelineStore(store.client, store.places, store.site.timer), found
+    ):
+        if reason.what == "fix":
+            continue  # the lines of its journal have it, with the commands that help
+        words = reason.words
+        yield words.removeprefix("it ") if words.startswith("it waits") else f"waits: {words}"
+        for line in reason.details:
+            yield f"  {line}"

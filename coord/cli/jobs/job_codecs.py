@@ -8,15 +8,15 @@ import click
 import msgspec
 from msgspec.structs import replace
 
-from coord.cli.jobs.job_store import with_job_store
+from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.recipes.parts.paging import Pages
 from coord.workers.codecs.chain import RESULT, Codecs
 from coord.workers.facade.load import load_app
-from coord.workers.jobs.encoded import ENCODED, SEAL, START, codecs_text, is_encoded
+from coord.workers.jobs.fields.encoded import ENCODED, SEAL, START, codecs_text, is_encoded
 from coord.workers.jobs.job import Job, JobOutcome, plain_result
-from coord.workers.jobs.listing import every_job
-from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.queries.listing import every_job
+from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.queue_names import stored_queues
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore

@@ -6,16 +6,16 @@ from typing import get_args
 import click
 import msgspec
 
-from coord.cli.jobs.application import named_app, named_codecs
-from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_check import silenced
-from coord.cli.jobs.job_store import JOB_ID, with_job_store
+from coord.cli.jobs.parts.application import named_app, named_codecs
+from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.output import Format, print_json, write_out
 from coord.workers.app.rounding import rounding_warning
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
 from coord.workers.flows.store import Choice, FlowStore
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.signals import is_awaited, signal_warning
+from coord.workers.jobs.operations.signals import is_awaited, signal_warning
 from coord.workers.jobs.store import JobStore
 
 IDEMPOTENCY_KEY = click.option(

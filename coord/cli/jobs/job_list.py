@@ -5,19 +5,19 @@ from functools import partial
 
 import click
 
-from coord.cli.jobs.application import named_codecs
 from coord.cli.jobs.job_flows import typed_value
-from coord.cli.jobs.job_store import with_job_store
-from coord.cli.jobs.redraw import shown, watch_option
+from coord.cli.jobs.parts.application import named_codecs
+from coord.cli.jobs.parts.job_store import with_job_store
+from coord.cli.jobs.parts.redraw import shown, watch_option
 from coord.cli.option_help import CommonFirstCommand
 from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
 from coord.workers.flows.search import first_matching
 from coord.workers.flows.store import suspended_lines
 from coord.workers.flows.suspensions import suspended_jobs
-from coord.workers.jobs.durable import mark_of
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.listing import first_jobs, newest_jobs
-from coord.workers.jobs.lookup import JobStatus, find_all
+from coord.workers.jobs.lifecycle.durable import mark_of
+from coord.workers.jobs.queries.listing import first_jobs, newest_jobs
+from coord.workers.jobs.queries.lookup import JobStatus, find_all
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import LIST_JOBS, JobStore

@@ -5,12 +5,12 @@ from contextlib import aclosing
 import click
 
 from coord.cli.jobs.job_codecs import decoded
-from coord.cli.jobs.job_store import JOB_ID, with_job_store
+from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.output import Format, print_json, write_out
 from coord.workers.errors import UnknownJob
 from coord.workers.jobs.job import Attempt, JobId
 from coord.workers.jobs.logs import LogPiece, follow_log, log_so_far
-from coord.workers.jobs.lookup import JobStatus, find_moved, find_surely
+from coord.workers.jobs.queries.lookup import JobStatus, find_moved, find_surely
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import attempts_of, when

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import click
 
-from coord.cli.jobs.job_store import JOB_ID, with_job_store
+from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.output import Format, print_json, write_out
 from coord.workers.jobs.job import PRIORITY_MAX, JobId
 from coord.workers.jobs.store import JobStore

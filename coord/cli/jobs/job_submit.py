@@ -6,15 +6,15 @@ from typing import Any
 import click
 import msgspec
 
-from coord.cli.jobs.application import check_option, using_catalog
-from coord.cli.jobs.job_flags import job_flags
 from coord.cli.jobs.job_flows import IDEMPOTENCY_KEY, PLAINTEXT, checked_value
-from coord.cli.jobs.job_options import option_changes, typed_call
-from coord.cli.jobs.job_store import with_job_store
-from coord.cli.jobs.known_names import warn_if_unrunnable
+from coord.cli.jobs.parts.application import check_option, using_catalog
+from coord.cli.jobs.parts.job_flags import job_flags
+from coord.cli.jobs.parts.job_options import option_changes, typed_call
+from coord.cli.jobs.parts.job_store import with_job_store
+from coord.cli.jobs.parts.known_names import warn_if_unrunnable
 from coord.cli.option_help import CommonFirstCommand
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.workers.jobs.options import OPTIONS
+from coord.workers.jobs.calls.options import OPTIONS
 from coord.workers.jobs.store import JobStore
 
 

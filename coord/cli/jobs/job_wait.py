@@ -9,10 +9,10 @@ from typing import Any
 import click
 
 from coord.cli.arguments import SECONDS
-from coord.cli.jobs.application import named_codecs
 from coord.cli.jobs.bars import Bars, bars_for
 from coord.cli.jobs.job_codecs import decoded_outcome
-from coord.cli.jobs.job_store import with_job_store
+from coord.cli.jobs.parts.application import named_codecs
+from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import Format, print_json, write_out
 from coord.errors import ErrorCode, Unavailable
 from coord.process.text_files import read_text_input

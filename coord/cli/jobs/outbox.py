@@ -13,7 +13,7 @@ import click
 from coord.cli.access import access
 from coord.cli.connection import cluster_options
 from coord.cli.exits import ExitCode
-from coord.cli.jobs.application import app_option
+from coord.cli.jobs.parts.application import app_option
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import CoordError
 from coord.process.parent_death import die_with_parent

@@ -1,5 +1,6 @@
-"""The commands of `coord member` that also change the machine they run on.
+"""`coord member`: lists and changes the members of a cluster, and the machines that they run on.
 
+member         the group, and the commands that change only the cluster
 invite, join   a new machine; `invitation` is what passes between the two
 service        start, restart, rejoin and leave
 restore        other data, with the same certificates, settings and log-ins

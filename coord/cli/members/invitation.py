@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from coord.certificates.issuer import Pair
 from coord.client.auth import permission
 from coord.client.blocking import Client, connect
-from coord.client.credentials import Access
+from coord.client.config.credentials import Access
 from coord.errors import ErrorCode, Misuse, Refused
 
 PREFIX = "coord-invitation-"

@@ -14,7 +14,6 @@ from coord.certificates.folder import AUTHORITY, CertificateFolder, read_pem
 from coord.certificates.hosts import plain_host
 from coord.certificates.issuer import Pair, issue_client, issue_member
 from coord.cli.arguments import SECONDS
-from coord.cli.cert import DAYS, LOOPBACK
 from coord.cli.members import invitation
 from coord.cli.members.invitation import Parcel
 from coord.cli.members.local_member import LocalMember, file_options, for_another, port_of
@@ -25,6 +24,7 @@ from coord.cli.members.operator import (
 )
 from coord.cli.members.service import note_members
 from coord.cli.output import Format, print_json, write_out
+from coord.cli.security.cert import DAYS, LOOPBACK
 from coord.config import MEMBER_NAME, NodeConfig
 from coord.durations import span_text
 from coord.errors import Misuse

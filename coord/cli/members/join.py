@@ -13,7 +13,6 @@ from click.core import ParameterSource
 import coord
 from coord.certificates.hosts import plain_host
 from coord.certificates.issuer import Pair
-from coord.cli.machine_options import root_option, service_options
 from coord.cli.members import invitation
 from coord.cli.members.invitation import Parcel
 from coord.cli.members.local_member import (
@@ -26,7 +25,8 @@ from coord.cli.members.operator import (
     wait_for_member,
     wait_option,
 )
-from coord.cli.server import beside_kept_files, refuse_unusable_ports, show, start
+from coord.cli.servers.machine_options import root_option, service_options
+from coord.cli.servers.server import beside_kept_files, refuse_unusable_ports, show, start
 from coord.errors import Misuse
 from coord.machine import writer
 from coord.machine.layout import MEMBER_ACCOUNT, Machine

@@ -14,12 +14,12 @@ import coord
 from coord.cli.access import access
 from coord.cli.arguments import SECONDS
 from coord.cli.connection import cluster_options
-from coord.cli.machine_options import root_option
-from coord.cli.member_access import access_to_members
 from coord.cli.members.local_member import LocalMember
-from coord.client.connection import Connection
-from coord.client.credentials import Access
-from coord.client.settings import endpoints_from, names_cluster
+from coord.cli.nodes.member_access import access_to_members
+from coord.cli.servers.machine_options import root_option
+from coord.client.config.connection import Connection
+from coord.client.config.credentials import Access
+from coord.client.config.settings import endpoints_from, names_cluster
 from coord.config import MEMBER_NAME, NodeConfig
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, Unavailable
 from coord.machine.layout import Machine

@@ -6,11 +6,11 @@ from typing import Any
 
 import click
 
-from coord.cli.backup_source import PathOrUrl, point_options
-from coord.cli.founding import add_users
+from coord.cli.backups.backup_source import PathOrUrl, point_options
 from coord.cli.members.local_member import LocalMember
 from coord.cli.members.operator import ASK_MS, Operator, as_operator, check_services, wait_option
 from coord.cli.members.service import client_option, peer_option
+from coord.cli.servers.founding import add_users
 from coord.config import NodeConfig, parse_initial_cluster
 from coord.errors import CoordError, Corruption, ErrorCode, Misuse, Refused
 from coord.machine import writer
@@ -154,7 +154,7 @@ def _restore_into(
     initial_cluster: str,
     how: dict[str, Any],
 ) -> None:
-    from coord.cli import snapshot  # slow to import
+    from coord.cli.backups import snapshot  # slow to import
 
     member = operator.member
 

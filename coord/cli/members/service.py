@@ -3,7 +3,6 @@
 import click
 
 import coord
-from coord.cli.member_access import NOT_LET_IN
 from coord.cli.members.local_member import LocalMember
 from coord.cli.members.operator import (
     ASK_MS,
@@ -13,7 +12,8 @@ from coord.cli.members.operator import (
     replace_stopped,
     wait_option,
 )
-from coord.client.settings import endpoints_from
+from coord.cli.nodes.member_access import NOT_LET_IN
+from coord.client.config.settings import endpoints_from
 from coord.config import NodeConfig, parse_initial_cluster
 from coord.errors import ErrorCode, Misuse, Refused, Unavailable
 from coord.machine import writer

@@ -12,7 +12,7 @@ from contextlib import suppress
 import msgspec
 
 from coord.client import ops
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
 from coord.protocol.requests import Claim, Compare, TxnOp
 from coord.recipes.errors import NotLeader
 from coord.recipes.gates.conditions import Condition, check_condition

@@ -3,7 +3,7 @@
 import asyncio
 import functools
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import click
@@ -23,15 +23,45 @@ from coord.cli.recipes.command_runner import Stage
 from coord.cli.recipes.connection import cluster_options, connecting, with_aio_client
 from coord.cli.recipes.queue_consumer import ItemConsumer, Wanted
 from coord.cli.recipes.queue_gate import QueueGate
-from coord.cli.recipes.rest import RestCommand, rest_option
 from coord.client import ops
 from coord.process.text_files import read_input_lines
 from coord.recipes.consumer import Consumer
 from coord.recipes.parts.interfaces import KeyStore, SessionStore
 from coord.recipes.queue import Claimed, Queue, QueueSettings
 
+REST = "--exec"
+_META = "coord.cli.recipes.queue_items"
+
 PREFIX = "queues/"
 PLACES = ("ready", "held", "done", "dead")
+
+
+class RestCommand(click.Command):
+    """A command whose option `--exec` takes all following arguments."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Split off the arguments after `--exec`, then parse those before it."""
+        own = args.index("--") if "--" in args else len(args)
+        if REST in args[:own]:
+            at = args.index(REST)
+            rest = args[at + 1 :]
+            if rest[:1] == ["--"]:
+                rest = rest[1:]
+            if not rest:
+                raise click.UsageError(f"{REST} needs a command after it", ctx)
+            ctx.meta[_META] = tuple(rest)
+            args = args[:at]
+        return super().parse_args(ctx, args)
+
+
+def rest_option(words: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Add `--exec COMMAND...`, passed as the tuple `command`, which is empty by default."""
+
+    def rest(ctx: click.Context, parameter: click.Parameter, value: object) -> tuple[str, ...]:
+        found: tuple[str, ...] = ctx.meta.get(_META, ())
+        return found
+
+    return click.option(REST, "command", metavar="COMMAND...", callback=rest, help=words)
 
 
 def prefixed(command: Any) -> Any:

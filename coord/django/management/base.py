@@ -12,9 +12,9 @@ from django.core import mail
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 
-from coord.client.connection import unpacked
-from coord.client.credentials import Access, set_variables
-from coord.client.settings import ENDPOINTS_VARIABLE, endpoints_from
+from coord.client.config.connection import unpacked
+from coord.client.config.credentials import Access, set_variables
+from coord.client.config.settings import ENDPOINTS_VARIABLE, endpoints_from
 from coord.django.backend import Backend, backend_of
 from coord.errors import CoordError
 from coord.workers.facade.django_setup import LAUNCH

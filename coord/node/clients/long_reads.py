@@ -9,9 +9,9 @@ from coord.errors import ErrorCode, error_from
 from coord.node.log.reads import WaitingRead
 from coord.protocol.frames import Budget
 from coord.protocol.requests import Range, ReadOp, Reply, Txn
-from coord.store.checks import check_read
 from coord.store.machine import Store
 from coord.store.meter import no_pause
+from coord.store.operations.checks import check_read
 from coord.store.sizes import answer_bytes
 
 LONG_READS_MAX = 1024  # maximum number of waiting read frames

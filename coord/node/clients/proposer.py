@@ -7,10 +7,11 @@ to an earlier process of this member has an unknown outcome, and is rejected wit
 
 from sys import maxsize
 
-from coord.auth.policy import Identity
+from coord.auth.places import STAMP, whose
+from coord.auth.policy import Identity, requires_log_ins
+from coord.auth.rules import touches_system
 from coord.errors import ErrorCode, ProtocolError
 from coord.node.clients.admission import Admission
-from coord.node.clients.audit import AuditLog
 from coord.node.clients.growth import GrowthFilter
 from coord.node.clients.guard import STRANGER, Guard
 from coord.node.clients.write_authorizer import WriteAuthorizer
@@ -27,12 +28,61 @@ from coord.node.state.applier import Applier
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import WriteFrame, only_renews
 from coord.protocol.ids import LogIndex, NodeId
-from coord.protocol.requests import CompareTarget, Txn, TxnOp, WriteOp
+from coord.protocol.requests import (
+    CompareTarget,
+    DeleteRange,
+    Put,
+    Reply,
+    Txn,
+    TxnOp,
+    TxnReply,
+    WriteOp,
+)
 from coord.raft.messages import Propose, Role
 from coord.transport.base import PeerTransport
 
 _WINDOW_SLICES = 2  # bulk writes in the log: one slice to apply while the next is replicated
 _SEEN_MAX = 4096  # number of remembered forwards, to recognize duplicates
+
+
+class AuditLog:
+    """Follows one frame at a time, as later writes wait until a change of users is applied."""
+
+    def __init__(self, writes: Writes, guard: Guard, report: Report) -> None:
+        self._writes = writes
+        self._guard = guard
+        self._report = report
+
+    def proposed(self, frame: WriteFrame, identity: Identity, revision: int) -> None:
+        """Log what comes of a frame that was proposed while the store had this revision."""
+        if not any(map(touches_system, frame.ops)):
+            return
+
+        def on_applied(applied: WriteFrame, replies: tuple[Reply, ...]) -> None:
+            if (applied.writer, applied.first_seq) != (frame.writer, frame.first_seq):
+                return
+            self._writes.on_applied = None
+            for op, reply in zip(applied.ops, replies, strict=False):
+                # A repeated request gets its first reply, and changes nothing.
+                is_done = (
+                    isinstance(reply, TxnReply) and reply.succeeded and reply.revision > revision
+                )
+                if is_done and isinstance(op, Txn):
+                    self._log(op, identity)
+
+        self._writes.on_applied = on_applied
+
+    def _log(self, change: Txn, identity: Identity) -> None:
+        edits = (each for each in change.success if isinstance(each, Put | DeleteRange))
+        if changed := ", ".join(filter(None, map(self._describe, edits))):
+            fields = {"user": identity.name, "address": identity.address, "changed": changed}
+            self._report("users change", fields)
+
+    def _describe(self, edit: Put | DeleteRange) -> str:
+        if isinstance(edit, Put) and edit.key == STAMP:
+            is_switched = requires_log_ins(edit.value) != self._guard.policy.is_on
+            return "whether log-ins are required" if is_switched else ""
+        return whose(edit.key)
 
 
 class Proposer:

@@ -47,7 +47,7 @@ from coord.protocol.requests import (
 )
 from coord.raft.messages import Read, Transfer
 from coord.store.budget import Account
-from coord.store.checks import check_read
+from coord.store.operations.checks import check_read
 from coord.store.sizes import answer_bytes
 
 _SLOW_MS_MAX = 200.0  # time per loop iteration: less than half of the shortest election timeout

@@ -22,9 +22,9 @@ from coord.protocol.parts import DamagedPart
 from coord.protocol.requests import LeaseRevoke
 from coord.raft.membership import decode_membership
 from coord.raft.messages import EntryKind, Membership, SnapshotMeta
+from coord.store.loading.restore import SnapshotLoader
 from coord.store.machine import Store
-from coord.store.restore import SnapshotLoader
-from coord.store.salvage import LostKeys, may_touch
+from coord.store.snapshots.salvage import LostKeys, may_touch
 from coord.wal.disk import ReadOnlyDisk
 from coord.wal.identity import read_identity
 from coord.wal.image import LogImage
@@ -93,7 +93,7 @@ def read_offline(folder: Path) -> OfflineMember:
 def salvage_offline(folder: Path) -> OfflineMember:
     """Read as much of a damaged data folder as is left without a gap; see coord.wal.salvage.
 
-    Damaged blocks of keys are left out; see coord.store.salvage.
+    Damaged blocks of keys are left out; see coord.store.snapshots.salvage.
 
     Raises:
         Unavailable: the member runs.

@@ -13,8 +13,8 @@ from coord.errors import ErrorCode, Misuse
 from coord.node.data_folder.startup import identity_of
 from coord.protocol.limits import MIB
 from coord.raft.messages import HardState, Membership, SnapshotMeta, Write
-from coord.store.conversion import as_incremental
-from coord.store.restart import renumbered
+from coord.store.loading.conversion import as_incremental
+from coord.store.snapshots.restart import renumbered
 from coord.wal.disk import LOCK_NAME, Disk, RealDisk
 from coord.wal.interfaces import SnapshotSaved
 from coord.wal.items import SnapshotMark

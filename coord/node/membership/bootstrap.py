@@ -34,7 +34,7 @@ from coord.node.peers import (
 from coord.node.report import Report
 from coord.process.clock import Clock
 from coord.raft.messages import Member
-from coord.store.restart import clock_revision
+from coord.store.snapshots.restart import clock_revision
 from coord.transport.base import PeerTransport, TransportError
 from coord.wal.origin import Origin
 

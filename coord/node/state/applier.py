@@ -18,9 +18,9 @@ from coord.protocol.parts import PartReaders
 from coord.protocol.requests import Reply
 from coord.raft.membership import decode_membership
 from coord.raft.messages import Entry, EntryKind, SnapshotMeta
+from coord.store.loading.restore import SnapshotLoader
 from coord.store.machine import Store
-from coord.store.packer import PackingSettings
-from coord.store.restore import SnapshotLoader
+from coord.store.mvcc.packer import PackingSettings
 
 _SLICE_MS = 10.0  # time per loop iteration for applying entries, or for loading a snapshot
 _LOOKAHEAD_BYTES = 512 * 1024  # of entries, decoded in one pause

@@ -6,7 +6,7 @@ from sys import maxsize
 import attrs
 
 from coord.store.machine import Store
-from coord.store.packer import PackingSettings
+from coord.store.mvcc.packer import PackingSettings
 
 _SAMPLES = 30  # of the revision, during the time that a key must be idle
 _EXCESS_PARTS = 8  # one more step for each such part of the limit beyond it

@@ -20,9 +20,9 @@ from coord.node.state.replay_time import BUSY_OPERATIONS_MS, ReplayTime
 from coord.protocol.ids import LogIndex
 from coord.protocol.parts import PartReaders, SnapshotChunk, chunk_bytes
 from coord.raft.messages import Membership, SnapshotAvailable, SnapshotMeta
-from coord.store.blocks import PACKED_MAGIC, PARTS_MAGIC
-from coord.store.incremental import IncrementalSnapshot
 from coord.store.machine import Store
+from coord.store.snapshots.blocks import PACKED_MAGIC, PARTS_MAGIC
+from coord.store.snapshots.incremental import IncrementalSnapshot
 from coord.wal.interfaces import SnapshotSaved, Storage
 
 _BACKLOG_BYTES_MAX = 8 * 1024 * 1024  # slices passed to the storage and not yet written
@@ -42,7 +42,7 @@ _FREED_SHARE = 4  # a snapshot is due if it would free one such part of the spac
 
 
 class _Format(IntEnum):
-    """See coord.store.blocks."""
+    """See coord.store.snapshots.blocks."""
 
     PLAIN = 1
     PACKED = 2

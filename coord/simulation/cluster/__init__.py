@@ -1,8 +1,17 @@
 """Simulates a cluster deterministically: `python -m coord.simulation.cluster`.
 
-A `campaign` runs a `world` for each seed. The seed draws the `faults`, which the `nemesis` injects
-into each `machine` while `clients` run a `workload`. `invariants` checks Raft at every step; the
-modules `*_checks` compare what clients saw with the `reference_store`.
+A campaign runs a world for each seed. The seed draws the faults, which the nemesis injects into the
+machines while clients run a workload. Checks compare what they saw with a reference store.
 
-Most seeds are `short_runs`. `overload` adds the `costs` of memory and time, and `restores` backups.
+campaign, checkpoint, report  many seeds, their record, and their output
+world                         one cluster with its clients
+raft_campaign, raft_world     the same for consensus cores alone
+faults, network_faults        what goes wrong in a run
+workload, bulk_workload       what clients ask for
+schedule, virtual_loop        virtual time, and asyncio in it
+scenarios/                    the kinds of runs
+machines/                     disks, and the members on them
+actors/                       clients, operators and the nemesis
+checks/, violation            the guarantees, and the error that a check raises
+harness/                      single parts of a cluster, for tests
 """

@@ -15,6 +15,9 @@ from functools import partial
 import attrs
 
 from coord.protocol.model import Cause
+from coord.simulation.cluster.checks.linearizability import SearchResult
+from coord.simulation.cluster.checks.member_checks import count_changes
+from coord.simulation.cluster.checks.minority import draw_minority_run
 from coord.simulation.cluster.faults import (
     Run,
     draw_damages,
@@ -22,19 +25,20 @@ from coord.simulation.cluster.faults import (
     draw_swarm,
     draw_user_changes,
 )
-from coord.simulation.cluster.gray_failures import SICKNESSES, draw_sick_run
-from coord.simulation.cluster.linearizability import SearchResult
-from coord.simulation.cluster.member_checks import count_changes
-from coord.simulation.cluster.minority import draw_minority_run
-from coord.simulation.cluster.overload import (
+from coord.simulation.cluster.scenarios.gray_failures import SICKNESSES, draw_sick_run
+from coord.simulation.cluster.scenarios.overload import (
     OverloadWorld,
     draw_backlog_run,
     draw_ranges_run,
     draw_transfer_run,
 )
-from coord.simulation.cluster.restores import RestoreWorld, draw_restore_run
+from coord.simulation.cluster.scenarios.restores import RestoreWorld, draw_restore_run
+from coord.simulation.cluster.scenarios.short_runs import (
+    draw_disks_run,
+    draw_founders_run,
+    draw_short_run,
+)
 from coord.simulation.cluster.schedule import Schedule, Trace
-from coord.simulation.cluster.short_runs import draw_disks_run, draw_founders_run, draw_short_run
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.world import World
 

@@ -28,13 +28,13 @@ from coord.raft.messages import (
     Transfer,
 )
 from coord.raft.settings import RaftSettings, Restored
+from coord.simulation.cluster.actors.nemesis import Nemesis
+from coord.simulation.cluster.checks.invariants import RaftChecks
+from coord.simulation.cluster.checks.log_image import EMPTY, chain
 from coord.simulation.cluster.faults import Crash, Fault, Swarm
-from coord.simulation.cluster.host import Host, Ports, peer_address
-from coord.simulation.cluster.invariants import RaftChecks
-from coord.simulation.cluster.log_image import EMPTY, chain
-from coord.simulation.cluster.nemesis import Nemesis
+from coord.simulation.cluster.machines.host import Host, Ports, peer_address
+from coord.simulation.cluster.machines.plain_disk import PlainMachine
 from coord.simulation.cluster.network_faults import STILL, weather_of
-from coord.simulation.cluster.plain_disk import PlainMachine
 from coord.simulation.cluster.schedule import Schedule, Trace
 from coord.simulation.cluster.violation import Violation
 from coord.transport.memory import MemoryNetwork

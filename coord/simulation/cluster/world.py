@@ -24,14 +24,15 @@ from coord.protocol.model import KeyValue
 from coord.protocol.parts import DamagedPart
 from coord.protocol.requests import Range, RangeReply
 from coord.raft.messages import Entry, EntryKind
-from coord.simulation.cluster.administrator import Administrator
-from coord.simulation.cluster.clients import SimClient
-from coord.simulation.cluster.faults import ChangeWish, Damage, Fault, Swarm, Wipe
-from coord.simulation.cluster.history import History
-from coord.simulation.cluster.history_checks import check_history, check_registers
-from coord.simulation.cluster.host import client_address
-from coord.simulation.cluster.invariants import RaftChecks
-from coord.simulation.cluster.lease_checks import (
+from coord.simulation.cluster.actors.administrator import Administrator
+from coord.simulation.cluster.actors.clients import SimClient
+from coord.simulation.cluster.actors.losses import Losses
+from coord.simulation.cluster.actors.nemesis import Nemesis, Strikers
+from coord.simulation.cluster.actors.operator import TOKEN, Operator, operator_name
+from coord.simulation.cluster.checks.history import History
+from coord.simulation.cluster.checks.history_checks import check_history, check_registers
+from coord.simulation.cluster.checks.invariants import RaftChecks
+from coord.simulation.cluster.checks.lease_checks import (
     LeaseBook,
     SessionRecord,
     check_claims,
@@ -39,29 +40,28 @@ from coord.simulation.cluster.lease_checks import (
     check_sessions,
     check_true_time,
 )
-from coord.simulation.cluster.linearizability import SearchResult
-from coord.simulation.cluster.losses import Losses
-from coord.simulation.cluster.machine import WalMachine
-from coord.simulation.cluster.member_checks import PromotionChecks
-from coord.simulation.cluster.member_host import MemberHost
-from coord.simulation.cluster.minority import (
+from coord.simulation.cluster.checks.linearizability import SearchResult
+from coord.simulation.cluster.checks.member_checks import PromotionChecks
+from coord.simulation.cluster.checks.minority import (
     END_MS,
     SETTLED_MS,
     check_availability,
     check_watches_move,
 )
-from coord.simulation.cluster.nemesis import Nemesis, Strikers
+from coord.simulation.cluster.checks.replay import Replay
+from coord.simulation.cluster.checks.store_checks import StoreChecks
+from coord.simulation.cluster.checks.user_checks import check_users
+from coord.simulation.cluster.checks.watch_checks import Truth, WatchRecord, check_watch
+from coord.simulation.cluster.faults import ChangeWish, Damage, Fault, Swarm, Wipe
+from coord.simulation.cluster.machines.host import client_address
+from coord.simulation.cluster.machines.machine import WalMachine
+from coord.simulation.cluster.machines.member_host import MemberHost
 from coord.simulation.cluster.network_faults import STILL, weather_of
-from coord.simulation.cluster.operator import TOKEN, Operator, operator_name
-from coord.simulation.cluster.replay import Replay
 from coord.simulation.cluster.schedule import Schedule, Trace
-from coord.simulation.cluster.store_checks import StoreChecks
-from coord.simulation.cluster.user_checks import check_users
 from coord.simulation.cluster.violation import Violation
-from coord.simulation.cluster.watch_checks import Truth, WatchRecord, check_watch
 from coord.simulation.cluster.workload import CLAIMS, QUEUE
 from coord.store.machine import Store
-from coord.store.packer import PackingSettings
+from coord.store.mvcc.packer import PackingSettings
 from coord.transport.memory import MemoryNetwork
 from coord.transport.settings import LinkSettings
 
@@ -73,7 +73,7 @@ _KEPT_MS = 86_400_000  # records such as the statistics of workers outlive a run
 
 
 class Application(Protocol):
-    """A user of the cluster, usually a coord.simulation.cluster.clients.SimClient."""
+    """A user of the cluster, usually a coord.simulation.cluster.actors.clients.SimClient."""
 
     name: str
     watches: list[WatchRecord]

@@ -20,7 +20,7 @@ from datetime import timedelta
 from decimal import Decimal
 from coord.workers.app.context import NoRetry
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.calls.new_job import NewJob
 class SimulatedRefusal(NoRetry):
     pass
 @dataclass

@@ -27,8 +27,8 @@ from coord.workers.flows.flow import Flow
 from coord.workers.flows.messages import Answer, Change, Edit, Leave, Load, Peek, Write
 from coord.workers.flows.replay.run import Checked
 from coord.workers.flows.steps import encode_value
-from coord.workers.jobs.durable import SentSignal, marked
 from coord.workers.jobs.job import Backoff, Job, JobId, JobOutcome, decode_job, encode_ending
+from coord.workers.jobs.lifecycle.durable import SentSignal, marked
 from coord.workers.jobs.states import State
 
 HOUR_MS = 3_600_000

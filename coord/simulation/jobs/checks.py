@@ -21,7 +21,7 @@ from coord.simulation.recipes.hold_checks import Told
 from coord.simulation.recipes.key_history import lives
 from coord.workers.gates.gate import Gate, GateState, decode
 from coord.workers.jobs.job import JobId, decode_job, encode_ending, enqueued_revision
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.limits.rule import Rule, decode_rule
 
@@ -32,8 +32,8 @@ _FASTEST, _SLOWEST = 1.0501, 0.9499  # clocks
 class JobLog:
     """The jobs of one space, as in the log."""
 
-    def __init__(self, told: Told, play: Play | KeyLayout) -> None:
-        places = play if isinstance(play, KeyLayout) else play.places
+    def __init__(self, told: Told, play: Play | Places) -> None:
+        places = play if isinstance(play, Places) else play.places
         self.rules = JobRules(places)
         self.losses = LossRules(places, history_revisions=_HISTORY_MIN)
         self.counts: Counter[str] = Counter()

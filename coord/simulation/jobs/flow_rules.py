@@ -13,9 +13,9 @@ from coord.protocol.model import Event, EventKind
 from coord.simulation.cluster.violation import Violation
 from coord.workers.flows.records import Kind, Record, Status, decode_record
 from coord.workers.flows.steps import decode_value
-from coord.workers.jobs.durable import decode_signal
 from coord.workers.jobs.job import decode_ending, decode_job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.durable import decode_signal
 from coord.workers.jobs.states import State
 
 
@@ -27,7 +27,7 @@ class FlowRules:
         counts: what has happened, by name.
     """
 
-    def __init__(self, places: KeyLayout) -> None:
+    def __init__(self, places: Places) -> None:
         self.results: dict[str, list[object]] = defaultdict(list)
         self.counts: Counter[str] = Counter()
         self._space = places.space

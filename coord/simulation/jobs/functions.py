@@ -12,7 +12,7 @@ from coord.simulation.recipes.actor import Actor
 from coord.simulation.recipes.journal import Delivery
 from coord.workers.app.context import Retry, Snooze
 from coord.workers.child.attempt import JobContext
-from coord.workers.jobs.functions import Parameters
+from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import Job
 
 CHILD = ">"  # in the body of a job that was enqueued by another one

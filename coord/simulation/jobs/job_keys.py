@@ -5,9 +5,9 @@ from enum import Enum
 from attrs import frozen
 
 from coord.errors import Misuse
-from coord.workers.jobs.functions import RELEASED
+from coord.workers.jobs.fleet.functions import RELEASED
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 
 
 class Kind(Enum):
@@ -62,7 +62,7 @@ class Spot:
         return self.kind in _INDEX
 
 
-def spot_of(places: KeyLayout, key: bytes) -> Spot | None:
+def spot_of(places: Places, key: bytes) -> Spot | None:
     """Return the meaning of a key; None if it does not belong to a job."""
     parts = key.removeprefix(places.space).decode(errors="replace").split("/")
     try:

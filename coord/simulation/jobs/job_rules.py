@@ -17,11 +17,11 @@ from attrs import define, field
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.job_keys import Kind, Spot, spot_of
-from coord.workers.jobs.debounce import is_debounced
-from coord.workers.jobs.error_kinds import error_entry, is_retrying
+from coord.workers.jobs.fields.limit_names import rule_names
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job
-from coord.workers.jobs.keys import KeyLayout, unique_of
-from coord.workers.jobs.limit_names import rule_names
+from coord.workers.jobs.keys import Places, unique_of
+from coord.workers.jobs.lifecycle.error_kinds import error_entry, is_retrying
+from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import ENDED, TRANSITIONS, State
 from coord.workers.limits.rule import rule_for, stored_rule
@@ -62,7 +62,7 @@ class Entry:
 class JobRules:
     """The model described in the module."""
 
-    def __init__(self, places: KeyLayout) -> None:
+    def __init__(self, places: Places) -> None:
         self.jobs: dict[JobId, Entry] = {}
         self.revision = 0
         self._places = places

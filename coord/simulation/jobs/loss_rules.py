@@ -14,7 +14,7 @@ from coord.protocol.model import Cause, Event, EventKind
 from coord.simulation.jobs.job_keys import Kind, spot_of
 from coord.simulation.jobs.job_rules import Entry
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.worker.held_job import LOST
 from coord.workers.worker_registry import WorkerEntry, read_entry
@@ -23,7 +23,7 @@ from coord.workers.worker_registry import WorkerEntry, read_entry
 class LossRules:
     """The rules described in the module; `feed` takes whole revisions, from the first."""
 
-    def __init__(self, places: KeyLayout, *, history_revisions: int = 100_000) -> None:
+    def __init__(self, places: Places, *, history_revisions: int = 100_000) -> None:
         """Prepare; at least `history_revisions` are kept, and older proof of a loss is gone."""
         self._history_revisions = history_revisions
         self._reclaimed: dict[JobId, int] = {}

@@ -21,10 +21,10 @@ from coord.workers.errors import (
     UnknownPipeline,
 )
 from coord.workers.gates.conditions import AnyOf, Signal, Time
+from coord.workers.jobs.fields.names import PIPELINE_GROUPS
 from coord.workers.jobs.job import Backoff, JobId, decode_ending
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.names import PIPELINE_GROUPS
-from coord.workers.pipelines.keys import PipelineKeys, group_of, stage_of
+from coord.workers.jobs.keys import Places
+from coord.workers.pipelines.keys import PipelinePlaces, group_of, stage_of
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     STAGE_ENDED,
@@ -209,7 +209,7 @@ def check_pipelines(told: Told, play: Play) -> Counter[str]:
     return Counter({f"{play.name}: {what}": number for what, number in counts.items()})
 
 
-def read_pipelines(told: Told, places: KeyLayout, *, may_overlap: bool = False) -> "PipelineLog":
+def read_pipelines(told: Told, places: Places, *, may_overlap: bool = False) -> "PipelineLog":
     """Return the pipelines in the log; those of a schedule must not overlap unless they may.
 
     Raises:
@@ -225,7 +225,7 @@ def read_pipelines(told: Told, places: KeyLayout, *, may_overlap: bool = False) 
 class PipelineLog:
     """The pipelines in the log."""
 
-    def __init__(self, places: KeyLayout, *, may_overlap: bool) -> None:
+    def __init__(self, places: Places, *, may_overlap: bool) -> None:
         self.started: dict[str, str] = {}
         self.ends: dict[str, RunState] = {}
         self.dues: dict[tuple[str, ...], str] = {}
@@ -234,7 +234,7 @@ class PipelineLog:
         self._retries: Counter[str] = Counter()
         self._may_overlap = may_overlap
         self._space = places
-        self._places = PipelineKeys(places)
+        self._places = PipelinePlaces(places)
         self._once = places.pipelines + b"once/"
         self._specs: dict[str, Pipeline] = {}
         self._has_ended: dict[str, bool] = {}

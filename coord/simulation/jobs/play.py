@@ -11,11 +11,11 @@ import attrs
 from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.simulation.recipes.actor import Actor
 from coord.workers.child.attempt import Functions
+from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.new_job import WhenTaken
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.keys import PipelinePlaces
 
 JOBS_MAX = 40  # per program
 QUEUES = ("default", "other")
@@ -58,9 +58,9 @@ class Play:
         return self.name.replace(" ", "-").encode() + b"/"
 
     @property
-    def places(self) -> KeyLayout:
+    def places(self) -> Places:
         """The keys of the space."""
-        return KeyLayout(self.space)
+        return Places(self.space)
 
     @property
     def busy(self) -> str:
@@ -76,7 +76,7 @@ class Play:
         if not actor.is_over() or actor.journal.at_work[self.busy]:
             return False
         places = self.places
-        prefixes = [places.due, PipelineKeys(places).live]
+        prefixes = [places.due, PipelinePlaces(places).live]
         for queue in QUEUES:
             at = places.queue(queue)
             prefixes += [at.ready, at.held, at.later, at.parked]

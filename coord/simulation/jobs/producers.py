@@ -12,8 +12,8 @@ from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.simulation.recipes.actor import Actor, Program
 from coord.simulation.recipes.journal import Order, Receipt
 from coord.workers.errors import DuplicateJob, NotKept, NotReplayable, UnknownJob
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import JobId, encode_ending
-from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore

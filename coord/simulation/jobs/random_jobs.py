@@ -4,8 +4,8 @@ import msgspec
 
 from coord.simulation.jobs.play import FUNCTION, NAMES, QUEUES, Wish
 from coord.simulation.recipes.actor import Actor
+from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.job import Backoff, Job
-from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.limits.rule import Rule
 
 LIMITS = ("slots", "rate", "queue.other", "tenant.*", "tenant.a")

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 import msgspec
 
 from coord.client import ops
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
 from coord.errors import CoordError
 from coord.recipes.parts.timer import RECHECK_S
 from coord.simulation.jobs.schedule_rules import check_books
@@ -24,10 +24,10 @@ from coord.workers.errors import (
     UnknownSchedule,
 )
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.schedules.chore import ScheduleChore
-from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.jobs.keys import Places
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import CatchUp, Cron, Every, Overlap, Rule, Schedule
+from coord.workers.schedules.starting.chore import ScheduleChore
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.steward.steward import Steward
 
@@ -62,7 +62,7 @@ async def steward(actor: Actor) -> None:
         try:
             async with actor.client.session(actor.ttl_ms) as session:
                 chores = [ScheduleChore(timer)]
-                places = KeyLayout(SPACE)
+                places = Places(SPACE)
                 candidate = Steward(actor.client, session, places, timer, chores, actor.name)
                 await first_of(candidate.run(), asyncio.wait((over,)))
         except CoordError as error:
@@ -72,7 +72,7 @@ async def steward(actor: Actor) -> None:
 
 async def console(actor: Actor) -> None:
     """Create, edit, pause, remove, undo, run and backfill schedules at random."""
-    store = ScheduleStore(actor.client, KeyLayout(SPACE), LoopTimer())
+    store = ScheduleStore(actor.client, Places(SPACE), LoopTimer())
     with actor.at_work("console"):
         while not actor.is_over():
             name = actor.luck.choice(NAMES)
@@ -87,14 +87,14 @@ async def console(actor: Actor) -> None:
 
 async def worker(actor: Actor) -> None:
     """Delete ready jobs in order, as if they had ended."""
-    at = KeyLayout(SPACE).queue("default")
+    at = Places(SPACE).queue("default")
     while not _is_over(actor):
         await actor.think(5.0)
         try:
             found = (await actor.client.get(at.ready, prefix=True, limit=1)).kvs
             for kv in found:
                 name = b"default:" + kv.key.rpartition(b"/")[2]
-                places = ScheduleKeys(KeyLayout(SPACE))
+                places = SchedulePlaces(Places(SPACE))
                 unique = [ops.delete(places.standing(each) + name) for each in NAMES]
                 await actor.client.txn([ops.exists(kv.key)], [ops.delete(kv.key), *unique])
         except CoordError as error:

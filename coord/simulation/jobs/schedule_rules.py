@@ -12,12 +12,12 @@ from attrs import Factory, define
 from coord.protocol.model import Event, EventKind
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.recipes.key_history import Events
-from coord.workers.jobs.intervals import Cause, Interval
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.schedules.checks import decode_schedule
-from coord.workers.schedules.keys import ScheduleKeys
-from coord.workers.schedules.owed import owed_dues
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState, decode
+from coord.workers.schedules.starting.owed import owed_dues
+from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.times import dues
 
 
@@ -41,7 +41,7 @@ def check_books(events: Events, space: bytes) -> Counter[str]:
     Raises:
         Violation: a due time was decided twice or never, or a job was enqueued without one.
     """
-    places = ScheduleKeys(KeyLayout(space))
+    places = SchedulePlaces(Places(space))
     books: dict[str, _Book] = {}
     for revision in sorted(events):
         _enter(places, books, events[revision])
@@ -52,7 +52,7 @@ def check_books(events: Events, space: bytes) -> Counter[str]:
     return counts
 
 
-def _enter(places: ScheduleKeys, books: dict[str, _Book], events: object) -> None:
+def _enter(places: SchedulePlaces, books: dict[str, _Book], events: object) -> None:
     """Add the events of one revision: states before edits, because an edit writes both."""
     assert isinstance(events, list | tuple)
     for kind, take in (

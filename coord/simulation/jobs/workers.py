@@ -16,7 +16,7 @@ from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.simulation.recipes.actor import Actor
 from coord.workers.interfaces import JobClient
 from coord.workers.testing.inline_children import InlineChildPool
-from coord.workers.worker.child_pool import ChildPool, RunTimes
+from coord.workers.worker.children.child_pool import ChildPool, RunTimes
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.telemetry import WorkerCounters

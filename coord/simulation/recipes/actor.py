@@ -11,7 +11,7 @@ from coord.client.client import Client
 from coord.errors import CoordError, MaybeDone, Unavailable
 from coord.protocol.requests import Compare
 from coord.recipes.errors import NotHolder, SessionLost
-from coord.simulation.cluster.process import Process
+from coord.simulation.cluster.actors.process import Process
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.recipes.journal import Guarded, Journal, Tenure
 

@@ -9,7 +9,7 @@ import contextlib
 
 import msgspec
 
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
 from coord.errors import CoordError
 from coord.protocol.model import EventKind
 from coord.recipes.gates.conditions import AllOf, Signal, Size

@@ -4,7 +4,7 @@ There are more programs than places, and waits to enter are cancelled at any mom
 told to stop, programs enter once more, so that each has to notice that the others are there.
 """
 
-from coord.client.tasks import unless
+from coord.client.concurrency.tasks import unless
 from coord.errors import CoordError
 from coord.recipes.barrier import DoubleBarrier, Inside
 from coord.recipes.errors import BarrierFull, StillHeld

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 import attrs
 
 from coord.protocol.model import Cause
-from coord.simulation.cluster.lease_checks import SessionRecord
+from coord.simulation.cluster.checks.lease_checks import SessionRecord
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.recipes.actor import EFFECTS
 from coord.simulation.recipes.holders import PERMITS, SEVERAL

@@ -11,7 +11,7 @@ from typing import Any
 
 import attrs
 
-from coord.client.tasks import unless
+from coord.client.concurrency.tasks import unless
 from coord.errors import CoordError
 from coord.protocol.requests import Compare
 from coord.recipes.election import Election, Leadership

@@ -6,7 +6,7 @@ ended, every item must be held by exactly one member, and no member may hold mor
 
 import asyncio
 
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
 from coord.errors import CoordError
 from coord.recipes.partitioner import Partitioner, Share
 from coord.simulation.cluster.violation import Violation

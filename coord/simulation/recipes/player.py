@@ -7,12 +7,12 @@ from random import Random
 import attrs
 
 from coord.client.client import Client
-from coord.client.settings import Settings
-from coord.simulation.cluster.lease_checks import SessionRecord
-from coord.simulation.cluster.process import Process
+from coord.client.config.settings import Settings
+from coord.simulation.cluster.actors.process import Process
+from coord.simulation.cluster.checks.lease_checks import SessionRecord
+from coord.simulation.cluster.checks.watch_checks import WatchRecord
 from coord.simulation.cluster.schedule import Schedule
 from coord.simulation.cluster.violation import Violation
-from coord.simulation.cluster.watch_checks import WatchRecord
 from coord.simulation.recipes.actor import Actor, Oracle, Program
 from coord.simulation.recipes.journal import Journal
 

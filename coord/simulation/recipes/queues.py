@@ -12,8 +12,8 @@ from typing import Literal
 import attrs
 
 from coord.client.client import Client
+from coord.client.concurrency.tasks import first_of
 from coord.client.ops import Text
-from coord.client.tasks import first_of
 from coord.errors import CoordError, MaybeDone
 from coord.recipes.consumer import Consumer
 from coord.recipes.delay_queue import DelayQueue, Mover

@@ -10,11 +10,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from coord.client import ops
-from coord.client.settings import Settings
+from coord.client.config.settings import Settings
 from coord.protocol.requests import RangeReply
-from coord.simulation.cluster.clients import SimClient
+from coord.simulation.cluster.actors.clients import SimClient
+from coord.simulation.cluster.actors.process import Main, Process
 from coord.simulation.cluster.faults import Fault, Swarm
-from coord.simulation.cluster.process import Main, Process
 from coord.simulation.cluster.schedule import Trace
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.world import Application, World

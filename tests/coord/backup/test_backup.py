@@ -468,7 +468,7 @@ def test_times_are_read_and_printed_as_local(cluster, archive, request, until, p
 def test_a_restore_starts_above_the_whole_backup_if_the_clock_is_behind(
     cluster, archive, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr("coord.cli.snapshot.unix_ms", lambda: 0)
+    monkeypatch.setattr("coord.cli.backups.snapshot.unix_ms", lambda: 0)
     restore = ["snapshot", "restore", archive.place, "--revision=3", "--data-dir", tmp_path / "n1"]
     restore += ("--name=n1", "--initial-cluster=n1=tcp://127.0.0.1:7411")
     assert "could repeat" in cluster.command(*restore, "--bump-revision=1").stderr

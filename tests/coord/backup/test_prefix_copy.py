@@ -11,7 +11,7 @@ from coord.errors import ErrorCode, NotDone, Unavailable, error_from
 from coord.protocol.requests import Claim, LeaseGrant, LeaseRevoke, LeaseTimeToLive
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.job import Job, decode_job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 
 
@@ -113,7 +113,7 @@ async def test_a_killed_copy_leaves_the_space_held_until_it_is_repeated(monkeypa
 async def test_a_running_job_returns_with_its_attempt_counted():
     cluster = Cluster()
     job = await JobStore(cluster.client()).enqueue("mail", Job("f", attempts_max=1))
-    keys = KeyLayout().queue("mail")
+    keys = Places().queue("mail")
     cluster.write(LeaseGrant(60_000, 1))
     cluster.write(Claim(keys.ready, keys.held_by("w"), 1))
     snapshot = list(cluster.store.snapshot())

@@ -9,7 +9,7 @@ from click.testing import CliRunner, Result
 
 from coord.cli import access as module
 from coord.cli.access import access, access_options, hand_on
-from coord.client.credentials import credentials_from, tls_from
+from coord.client.config.credentials import credentials_from, tls_from
 from coord.errors import Misuse
 
 AT = {"COORD_ENDPOINTS": "tcp://127.0.0.1:1"}

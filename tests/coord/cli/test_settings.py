@@ -11,8 +11,8 @@ import click
 import pytest
 
 from coord.cli.main import main
+from coord.cli.nodes.processes import plan_nodes, serve_command
 from coord.cli.option_help import OlderOption
-from coord.cli.processes import plan_nodes, serve_command
 from coord.cli.settings import ConfigurableCommand
 from coord.cli.settings_file import TABLES
 from coord.config import NodeConfig
@@ -318,7 +318,7 @@ def test_nodes_that_up_starts_take_nothing_meant_for_others(
         told.append(config)
         return 0
 
-    monkeypatch.setattr("coord.cli.serve.die_with_parent", lambda pid, number: None)
+    monkeypatch.setattr("coord.cli.nodes.serve.die_with_parent", lambda pid, number: None)
     monkeypatch.setattr("coord.node.serve.serve", serve)
     monkeypatch.setenv("COORD_SERVE_ADVERTISE_CLIENT", "tcp://10.0.0.1:1")
     monkeypatch.setenv("COORD_SERVE_CONFIG", "missing.toml")

@@ -11,7 +11,7 @@ import pytest
 
 from coord import aio
 from coord.client import blocking
-from coord.client.settings import Settings
+from coord.client.config.settings import Settings
 from coord.errors import HistoryCompacted, Misuse, Unavailable
 from coord.protocol.frames import WriteFrame
 from coord.protocol.requests import LeaseRevoke

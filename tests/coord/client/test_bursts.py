@@ -2,7 +2,8 @@
 
 import pytest
 
-from coord.client import ops, reads, watches, writes
+from coord.client import ops
+from coord.client.sans_io import reads, watches, writes
 from coord.errors import ErrorCode, Unavailable
 from coord.protocol import limits
 from coord.protocol.frames import ReadReply, WatchCreate, WatchCreated, work_of

@@ -8,7 +8,7 @@ import pytest
 
 from coord.client import ops
 from coord.client.client import Client
-from coord.client.settings import Settings
+from coord.client.config.settings import Settings
 from coord.client.watch import Watch
 from coord.errors import (
     CoordError,

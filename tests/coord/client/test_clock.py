@@ -10,9 +10,9 @@ import pytest
 
 from coord.client.client import Client
 from coord.client.clock import Alarm, boot_s
-from coord.client.leases import LeaseKeeper
-from coord.client.portal import Portal
-from coord.client.settings import Settings
+from coord.client.concurrency.portal import Portal
+from coord.client.config.settings import Settings
+from coord.client.sans_io.leases import LeaseKeeper
 from coord.recipes.latch import Latch
 from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 

@@ -6,7 +6,7 @@ import math
 import pytest
 
 from coord.client.client import Client
-from coord.client.core import ClientCore
+from coord.client.sans_io.core import ClientCore
 from coord.simulation.cluster.harness.instant_node import InstantChannel, InstantNode
 from coord.transport.base import LinkEvent
 from tests.coord.client.with_node import run

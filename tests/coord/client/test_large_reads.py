@@ -4,8 +4,8 @@ import pytest
 
 from coord import ops
 from coord.client import large_reads
-from coord.client.answers import error_of
 from coord.client.large_reads import read, whole
+from coord.client.sans_io.answers import error_of
 from coord.errors import Refused
 from coord.protocol import limits
 from coord.protocol.frames import WriteFrame

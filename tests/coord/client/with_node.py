@@ -6,7 +6,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from coord.client.client import Client
-from coord.client.settings import Settings
+from coord.client.config.settings import Settings
 from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
 NODE, NOBODY = "tcp://node:1", "tcp://nobody:1"

@@ -21,9 +21,9 @@ import click
 import grpc
 from google.protobuf import json_format
 
-from coord.gateway.http2 import PREFACE, frame
 from coord.gateway.http_paths import PATHS
 from coord.gateway.messages import SERVICES, Method, methods_of
+from coord.gateway.wire.http2 import PREFACE, frame
 from coord.testing.local_cluster import started_cluster
 from tests.coord.gateway.api import Api, etcdserverpb
 from tests.coord.gateway.servers import running_gateway

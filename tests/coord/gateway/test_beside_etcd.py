@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from coord.cli.snapshot_file import read_pieces
+from coord.cli.backups.snapshot_file import read_pieces
 from coord.errors import Misuse
 from coord.testing.local_cluster import started_cluster, wait_for
 from tests.coord.gateway.api import Api

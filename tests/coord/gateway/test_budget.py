@@ -2,7 +2,7 @@
 
 import asyncio
 
-from coord.gateway.budget import Budget
+from coord.gateway.caller import Budget
 from coord.testing.local import in_loop, settle
 
 

@@ -9,9 +9,9 @@ import pytest
 from coord.gateway.caller import Caller
 from coord.gateway.callers import Callers
 from coord.gateway.grpc_server import GrpcServer
-from coord.gateway.http2 import PREFACE, encoded_field, frame
 from coord.gateway.messages import Message, methods_of
-from coord.gateway.services import Call
+from coord.gateway.rpc.services import Call
+from coord.gateway.wire.http2 import PREFACE, encoded_field, frame
 from coord.testing.local import in_loop, settle
 from tests.coord.gateway.api import etcdserverpb
 from tests.coord.gateway.http2_client import (
@@ -22,7 +22,7 @@ from tests.coord.gateway.http2_client import (
     Http2Client,
     message,
 )
-from tests.coord.gateway.test_http2 import Wire
+from tests.coord.gateway.wire.test_http2 import Wire
 
 pytestmark = pytest.mark.integration
 

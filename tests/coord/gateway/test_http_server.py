@@ -8,7 +8,7 @@ import pytest
 from coord.gateway.caller import Caller
 from coord.gateway.http_server import HttpServer
 from coord.gateway.messages import Message, methods_of
-from coord.gateway.services import Call
+from coord.gateway.rpc.services import Call
 from coord.testing.local import in_loop
 
 

@@ -5,9 +5,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from coord.gateway.maintenance import Maintenance
 from coord.gateway.messages import etcdserverpb
 from coord.gateway.pages import health
+from coord.gateway.rpc.maintenance import Maintenance
 from coord.protocol.requests import MachineStatus, StatusReply
 from coord.testing.local import in_loop
 

@@ -10,8 +10,8 @@ import pytest
 
 from coord.testing.local_cluster import started_cluster, wait_for
 from tests.coord.gateway.api import Api
+from tests.coord.gateway.rpc.test_users import set_up
 from tests.coord.gateway.servers import START_S, wait_until_served
-from tests.coord.gateway.test_users import set_up
 
 pytestmark = pytest.mark.integration
 

@@ -15,13 +15,13 @@ import pytest
 from click.testing import CliRunner
 
 from coord.certificates.issuer import make_authority
-from coord.cli.gateway import gateway
+from coord.cli.nodes.gateway import gateway
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 from tests.coord.gateway.api import Api, etcdserverpb
 from tests.coord.gateway.http2_client import Http2Client
+from tests.coord.gateway.rpc.test_users import TIMEOUT_S, set_up, token
 from tests.coord.gateway.servers import running_gateway
 from tests.coord.gateway.streams import refusal
-from tests.coord.gateway.test_users import TIMEOUT_S, set_up, token
 
 pytestmark = pytest.mark.integration
 

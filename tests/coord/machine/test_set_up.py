@@ -11,10 +11,10 @@ import pytest
 from click.testing import CliRunner
 
 from coord.certificates.certificate import Kind, read_certificate
-from coord.cli.jobs.worker_start import start
+from coord.cli.jobs.workers.worker_start import start
 from coord.cli.main import main
 from coord.cli.settings_file import read_settings
-from coord.client.url import read_connection
+from coord.client.config.url import read_connection
 from coord.errors import NotDone
 from coord.machine import writer
 from coord.machine.layout import USERS, Machine
@@ -29,8 +29,8 @@ def machine(tmp_path, monkeypatch):
         folder.mkdir()
         (folder / "identity").write_text(name)
 
-    monkeypatch.setattr("coord.cli.server.add_users", add_users)
-    monkeypatch.setattr("coord.cli.machine_options.check_installed", lambda: None)
+    monkeypatch.setattr("coord.cli.servers.server.add_users", add_users)
+    monkeypatch.setattr("coord.cli.servers.machine_options.check_installed", lambda: None)
     (tmp_path / "srv/app").mkdir(parents=True)
     return Machine(tmp_path)
 
@@ -126,9 +126,9 @@ def test_the_jobs_of_a_backup_can_be_held(machine, first, monkeypatch):
     async def check_services(machine, wanted, is_held):
         held.append(is_held)
 
-    monkeypatch.setattr("coord.cli.snapshot.restore", restore)
-    monkeypatch.setattr("coord.cli.server.start", lambda *_: True)
-    monkeypatch.setattr("coord.cli.server._check_services", check_services)
+    monkeypatch.setattr("coord.cli.backups.snapshot.restore", restore)
+    monkeypatch.setattr("coord.cli.servers.server.start", lambda *_: True)
+    monkeypatch.setattr("coord.cli.servers.server._check_services", check_services)
     set_up(machine, *first, "--from", __file__, "--hold")
     assert held == [True, True]
 
@@ -139,7 +139,7 @@ def test_an_interrupted_run_leaves_no_data_and_is_completed(machine, first, monk
         raise NotDone("the disk is full")
 
     with monkeypatch.context() as failing:
-        failing.setattr("coord.cli.server.add_users", fail)
+        failing.setattr("coord.cli.servers.server.add_users", fail)
         set_up(machine, *first, code=1)
     assert not machine.data("n1").exists()
     passwords = machine.passwords()
@@ -201,8 +201,8 @@ def test_a_real_machine_gets_its_accounts_and_owners(machine, first, monkeypatch
         accounts[command[-1]] = 901 + len(accounts)
 
     monkeypatch.setattr(Machine, "is_real", True)
-    monkeypatch.setattr("coord.cli.server.os.geteuid", lambda: 0)
-    monkeypatch.setattr("coord.cli.server.start", lambda *_: False)
+    monkeypatch.setattr("coord.cli.servers.server.os.geteuid", lambda: 0)
+    monkeypatch.setattr("coord.cli.servers.server.start", lambda *_: False)
     monkeypatch.setattr("coord.machine.plan._program", lambda _: "coord")
     monkeypatch.setattr(writer, "pwd", SimpleNamespace(getpwnam=account))
     monkeypatch.setattr(writer, "run", useradd)
@@ -224,7 +224,7 @@ def test_a_real_machine_gets_its_accounts_and_owners(machine, first, monkeypatch
 def test_a_renewed_connection_file_stays_readable_for_its_program(machine, first, monkeypatch):
     set_up(machine, *first)
     monkeypatch.setattr(
-        "coord.cli.server_connection._client_addresses", lambda *_: ("tls://n2:7412",)
+        "coord.cli.servers.server_connection._client_addresses", lambda *_: ("tls://n2:7412",)
     )
     out = machine.root / "app.conn"
 

@@ -30,7 +30,7 @@ from coord.raft.messages import (
 )
 from coord.simulation.cluster.harness.listener import RecordingListener
 from coord.simulation.cluster.harness.lone_node import InstantStorage
-from coord.store.packer import PackingSettings
+from coord.store.mvcc.packer import PackingSettings
 from coord.version import VERSION
 
 ROUTE = b"route"

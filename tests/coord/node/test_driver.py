@@ -48,10 +48,10 @@ from coord.protocol.requests import (
     Txn,
 )
 from coord.simulation.cluster.harness.lone_node import CLUSTER, WRITER, LoneNode
-from coord.store import ranges
+from coord.store.loading.restore import SnapshotLoader
 from coord.store.machine import Store
 from coord.store.meter import PAUSE_WORK
-from coord.store.restore import SnapshotLoader
+from coord.store.operations import ranges
 from coord.store.scan import FrozenScan
 
 

@@ -33,7 +33,7 @@ from coord.protocol.requests import (
     WriteOp,
 )
 from coord.raft.messages import Append, Entry, EntryKind, Heartbeat, SnapshotMeta
-from coord.store.keyspace import Keyspace
+from coord.store.mvcc.keyspace import Keyspace
 from coord.wal.interfaces import SnapshotSaved
 from tests.coord.node.one_of_three import ROUTE, Follower, Leader, OneOfThree
 
@@ -65,7 +65,7 @@ def _during(start: Callable[[], object], meanwhile: Callable[[], None]) -> None:
         return True
 
     with pytest.MonkeyPatch.context() as patches:
-        patches.setattr("coord.store.txn.holds", holds)
+        patches.setattr("coord.store.operations.txn.holds", holds)
         start()
     assert not calls
 

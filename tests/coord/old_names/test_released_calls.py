@@ -14,11 +14,11 @@ from coord.protocol.codec import client_frames
 from coord.protocol.frames import WriteFrame
 from coord.protocol.model import Cause, KeyValue
 from coord.protocol.requests import Put
+from coord.simulation.cluster.actors.users import users_on
 from coord.simulation.cluster.harness.lone_node import LoneNode
-from coord.simulation.cluster.users import users_on
-from coord.store.history import History
-from coord.store.leases import Leases
 from coord.store.meter import PAUSE_WORK
+from coord.store.mvcc.history import History
+from coord.store.mvcc.leases import Leases
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.store import JobStore
@@ -74,16 +74,16 @@ def test_screening_tells_of_a_change_of_users_until_it_is_proposed(op, expected)
 
 
 def test_a_replay_needs_no_cache_and_a_footprint_no_writers() -> None:
-    replay = resolve("coord.store.replay:Replay")({KV.key: KV}, 2, 0)
+    replay = resolve("coord.store.loading.replay:Replay")({KV.key: KV}, 2, 0)
     replay.undo([KV.key])
-    space = resolve("coord.store.keyspace:Keyspace")(replay.history(), Leases(), {KV.key: KV})
+    space = resolve("coord.store.mvcc.keyspace:Keyspace")(replay.history(), Leases(), {KV.key: KV})
     footprint = resolve("coord.store.footprint:Footprint")(space)
     assert (footprint.live_bytes, footprint.changes) == (8, 1)
     assert footprint.held_bytes == footprint.memory_bytes
 
 
 def test_a_keyspace_calls_its_pause_during_a_long_rollback() -> None:
-    space = resolve("coord.store.keyspace:Keyspace")(History(1, 0), Leases())
+    space = resolve("coord.store.mvcc.keyspace:Keyspace")(History(1, 0), Leases())
     for number in range(2 * PAUSE_WORK):
         space.write(KeyValue(b"%d" % number, b"", 2, 2, 1), Cause.WRITTEN)
     space.pause = pause = Mock()
@@ -110,7 +110,9 @@ def test_the_view_of_the_demo_takes_its_fields_by_position() -> None:
 async def test_requests_to_cancel_are_passed_to_a_callback() -> None:
     store, job = JobStore(LocalCluster().client()), JobId("mail", "5" + "0" * 20)
     calls = asyncio.Queue[tuple[str, str]]()
-    cancels = resolve("coord.workers.worker.job_requests:Cancels")(store.client, store.places)
+    cancels = resolve("coord.workers.worker.running.job_requests:Cancels")(
+        store.client, store.places
+    )
     async with cancels, asyncio.timeout(30), asyncio.TaskGroup() as group:
         following = group.create_task(cancels.follow(tell=lambda *args: calls.put_nowait(args)))
         await store.client.put(store.places.cancel(job), "too late")

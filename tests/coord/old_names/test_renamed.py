@@ -1,9 +1,11 @@
 """Renamed classes, functions and methods can still be used by their released names."""
 
+import asyncio
 import importlib
 import inspect
 import re
 import sys
+from operator import attrgetter
 from types import ModuleType
 from unittest.mock import Mock, call
 
@@ -20,7 +22,13 @@ def test_every_old_name_leads_to_something_and_hides_nothing() -> None:
         for entry in entries.split():
             old, new = entry.split("=")
             owner, _, attribute = old.rpartition(".")
-            if owner:
+            if old.endswith(")"):
+                path, keyword = old.removesuffix(")").split("(")
+                found = attrgetter(path)(module)
+                function = found.__init__ if inspect.isclass(found) else found
+                assert keyword in inspect.signature(function).parameters, (name, entry)
+                assert new in inspect.signature(function.__wrapped__).parameters, (name, entry)
+            elif owner:
                 found = getattr(module, owner)
                 source = inspect.getsource(found)
                 used = [new]
@@ -55,6 +63,28 @@ def test_an_old_attribute_reads_and_writes_the_new_one(monkeypatch) -> None:
     assert module.way is sys.path
     with pytest.raises(AttributeError, match="'pools' has no attribute 'other'"):
         _ = module.other
+
+
+def test_a_renamed_parameter_is_taken_by_both_names(monkeypatch) -> None:
+    class Chore:
+        def __init__(self, tenure) -> None:
+            self.tenure = tenure
+
+        async def run(self, tenure):
+            return tenure
+
+    module = ModuleType("chores")
+    vars(module)["Chore"] = Chore
+    monkeypatch.setitem(sys.modules, "chores", module)
+    monkeypatch.setitem(RENAMED, "chores", "Chore(term)=tenure Chore.run(term)=tenure")
+    add_old_names("chores")
+    add_old_names("chores")
+
+    made = [module.Chore(1), module.Chore(term=2), module.Chore(tenure=3)]
+    assert [each.tenure for each in made] == [1, 2, 3]
+    assert asyncio.run(made[0].run(term=4)) == 4
+    with pytest.raises(TypeError, match="'term'"):
+        module.Chore(term=1, tenure=2)
 
 
 @pytest.mark.parametrize(

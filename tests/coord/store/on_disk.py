@@ -15,10 +15,10 @@ from coord.raft.messages import (
     SnapshotInstalled,
     SnapshotMeta,
 )
-from coord.simulation.cluster.disk import SimulatedDisk
-from coord.simulation.cluster.storage import SimulatedStorage
+from coord.simulation.cluster.machines.disk import SimulatedDisk
+from coord.simulation.cluster.machines.storage import SimulatedStorage
 from coord.store.machine import Store
-from coord.store.packer import PackingSettings
+from coord.store.mvcc.packer import PackingSettings
 from coord.wal.identity import Identity
 from coord.wal.interfaces import Completion, SnapshotSaved
 from coord.wal.part_files import is_part_name

@@ -13,8 +13,8 @@ from coord.errors import ProtocolError, Unavailable
 from coord.protocol import limits
 from coord.protocol.requests import Compact, LeaseGrant, LeaseRevoke, Txn
 from coord.protocol.waiting_claims import Demand, Sources, taken_by
-from coord.store.checks import check_write
 from coord.store.claim_waits import ClaimWaits
+from coord.store.operations.checks import check_write
 from coord.testing.local import LocalCluster
 
 

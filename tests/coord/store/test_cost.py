@@ -31,12 +31,12 @@ from coord.protocol.requests import (
     Txn,
 )
 from coord.simulation.cluster.harness.feed import Feed, load
-from coord.store import keyspace
 from coord.store.dedup import INTERNAL_WRITER
+from coord.store.loading.restore import SnapshotLoader
 from coord.store.meter import PAUSE_WORK
+from coord.store.mvcc import keyspace
+from coord.store.mvcc.packer import PackingSettings
 from coord.store.packed import block
-from coord.store.packer import PackingSettings
-from coord.store.restore import SnapshotLoader
 from coord.wal.snapshot import CHUNK_BYTES_MAX
 
 KEYS, VALUE = 2000, bytes(8000)  # 16 MB when they are unpacked

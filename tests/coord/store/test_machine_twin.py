@@ -19,11 +19,13 @@ from coord.protocol.requests import (
     SortTarget,
     TxnReply,
 )
+from coord.simulation.cluster.checks.reference_store import DumbStore
 from coord.simulation.cluster.harness.feed import Feed, load
 from coord.simulation.cluster.harness.store_ops import Draws
-from coord.simulation.cluster.reference_store import DumbStore
-from coord.store import by_number, footprint, history, keyspace, leases, order, ranges, reads
-from coord.store.snapshot import Snapshot
+from coord.store import footprint, order
+from coord.store.mvcc import by_number, history, keyspace, leases
+from coord.store.operations import ranges, reads
+from coord.store.snapshots.snapshot import Snapshot
 
 
 def plain(reply: Any) -> Any:

@@ -6,8 +6,8 @@ import pytest
 
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.protocol.requests import Put, Txn
+from coord.simulation.cluster.checks.reference_store import covers
 from coord.simulation.cluster.harness.feed import Feed
-from coord.simulation.cluster.reference_store import covers
 from coord.store.spans import prefix_end
 from coord.store.watches import EventBatch, WatchIndex, WatchSpec, select
 

@@ -12,10 +12,10 @@ from random import Random
 
 import pytest
 
-from coord.simulation.cluster.disk import SimulatedCrash, SimulatedDisk
 from coord.simulation.cluster.harness.log_driver import LogDriver, raw_snapshot
 from coord.simulation.cluster.harness.logs import OWNER, entry, meta, reopen, write
-from coord.simulation.cluster.storage import SimulatedStorage
+from coord.simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
+from coord.simulation.cluster.machines.storage import SimulatedStorage
 
 Script = Callable[[LogDriver], None]
 

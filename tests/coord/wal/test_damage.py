@@ -4,7 +4,6 @@ import pytest
 
 from coord.errors import Corruption
 from coord.raft.messages import HardState
-from coord.simulation.cluster.disk import SimulatedDisk
 from coord.simulation.cluster.harness.logs import (
     OWNER,
     TINY_FILES,
@@ -15,6 +14,7 @@ from coord.simulation.cluster.harness.logs import (
     tear,
     write,
 )
+from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.wal import record
 from coord.wal.interfaces import Recovered
 from coord.wal.items import Marked, decode_items

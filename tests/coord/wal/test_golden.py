@@ -23,9 +23,9 @@ from coord.raft.messages import (
     SnapshotMeta,
     Write,
 )
-from coord.simulation.cluster.disk import SimulatedDisk
 from coord.simulation.cluster.harness.log_driver import raw_snapshot
 from coord.simulation.cluster.harness.logs import OWNER
+from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.wal import record
 from coord.wal.identity import decode_identity, encode_identity
 from coord.wal.items import SnapshotMark, decode_items, encode_entry_head, encode_hard_state

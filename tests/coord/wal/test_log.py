@@ -6,7 +6,6 @@ import pytest
 
 from coord.errors import Corruption
 from coord.raft.messages import HardState
-from coord.simulation.cluster.disk import SimulatedCrash, SimulatedDisk
 from coord.simulation.cluster.harness.logs import (
     OWNER,
     TINY_FILES,
@@ -17,6 +16,7 @@ from coord.simulation.cluster.harness.logs import (
     tear,
     write,
 )
+from coord.simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
 from coord.wal.record import padded
 from coord.wal.segment import (
     HEAD_BYTES,

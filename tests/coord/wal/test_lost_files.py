@@ -6,8 +6,6 @@ from random import Random
 import pytest
 
 from coord.errors import Corruption
-from coord.simulation.cluster.damage import copy_of, damage
-from coord.simulation.cluster.disk import SimulatedDisk
 from coord.simulation.cluster.faults import Harm
 from coord.simulation.cluster.harness.logs import (
     OWNER,
@@ -18,6 +16,8 @@ from coord.simulation.cluster.harness.logs import (
     save_snapshot,
     write,
 )
+from coord.simulation.cluster.machines.damage import copy_of, damage
+from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.wal.log import LogSettings
 from coord.wal.salvage import salvage
 from coord.wal.scrub import PASS_CHECKS

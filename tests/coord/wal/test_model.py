@@ -12,9 +12,9 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
-from coord.simulation.cluster.disk import SimulatedCrash, SimulatedDisk
 from coord.simulation.cluster.harness.log_driver import LogDriver, raw_snapshot
 from coord.simulation.cluster.harness.logs import entry, meta, write
+from coord.simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
 
 SEEDS = st.integers(0, 2**32)
 

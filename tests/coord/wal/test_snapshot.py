@@ -5,9 +5,9 @@ import hashlib
 import pytest
 
 from coord.errors import Corruption
-from coord.simulation.cluster.disk import SimulatedDisk
 from coord.simulation.cluster.harness.log_driver import raw_snapshot
 from coord.simulation.cluster.harness.logs import OWNER, meta
+from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.wal.disk import File
 from coord.wal.snapshot import CHUNK_BYTES_MAX, SnapshotWriter, read_chunks, read_digest, read_head
 

@@ -14,7 +14,6 @@ from coord.raft.messages import (
     SnapshotInstalled,
     SnapshotMeta,
 )
-from coord.simulation.cluster.disk import SimulatedDisk
 from coord.simulation.cluster.harness.log_driver import raw_snapshot
 from coord.simulation.cluster.harness.logs import (
     OWNER,
@@ -24,6 +23,7 @@ from coord.simulation.cluster.harness.logs import (
     save_snapshot,
     write,
 )
+from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.wal.interfaces import SnapshotSaved
 from coord.wal.items import SnapshotMark
 from coord.wal.snapshot_files import SnapshotFiles, open_chunks

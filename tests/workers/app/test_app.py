@@ -38,9 +38,9 @@ from coord.workers.errors import (
 from coord.workers.facade.app import App
 from coord.workers.facade.load import load_app
 from coord.workers.jobs.job import Backoff, Job, JobId, JobOutcome, decode_job
+from coord.workers.jobs.lifecycle.transitions import end_held
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import end_held
 from coord.workers.schedules.schedule import rule_of
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
 

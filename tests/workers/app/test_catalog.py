@@ -14,7 +14,7 @@ from coord.errors import Misuse
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers import App, Backoff, Order, Unique
 from coord.workers.app.catalog import Catalog
-from coord.workers.jobs.functions import KnownFunctions, decode_functions, encode_functions
+from coord.workers.jobs.fleet.functions import KnownFunctions, decode_functions, encode_functions
 
 
 class Colour(enum.Enum):

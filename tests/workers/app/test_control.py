@@ -7,7 +7,7 @@ import pytest
 
 from coord.errors import Misuse
 from coord.workers.app.context import Retry, Snooze
-from coord.workers.jobs.checks import TIME_MS_MAX
+from coord.workers.jobs.calls.checks import TIME_MS_MAX
 
 
 @pytest.mark.parametrize("after_ms", [-1, 1.5, math.nan, 2**70, TIME_MS_MAX + 1, "5", True])

@@ -8,12 +8,12 @@ import pytest
 from coord.errors import Misuse
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import App, AsyncKit, Encryption, Gate, Kit, Limit, Signal, State
-from coord.workers.jobs.functions import KnownFunctions, Parameters, encode_functions
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.fleet.functions import KnownFunctions, Parameters, encode_functions
+from coord.workers.jobs.keys import Places
 from coord.workers.manifest.releases import STARTING_MS, Release
 from coord.workers.worker_registry import WorkerEntry
 
-PLACES = KeyLayout()
+PLACES = Places()
 
 
 def shop(cron="0 3 * * *", **settings):

@@ -12,9 +12,9 @@ from coord.testing.local import LocalCluster, in_loop
 from coord.workers.app.call import Call
 from coord.workers.errors import BadArguments, DuplicateJob
 from coord.workers.facade.app import App
+from coord.workers.jobs.calls.option_types import OptionChanges
+from coord.workers.jobs.calls.options import Unique
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.option_types import OptionChanges
-from coord.workers.jobs.options import Unique
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
 
 NOW = START_UNIX_MS

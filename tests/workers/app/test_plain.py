@@ -33,7 +33,7 @@ from coord.workers import App, Context, JobOutcome, Kit, State, as_json
 from coord.workers.app.arguments import from_plain, to_plain
 from coord.workers.app.runnable import published_parameters
 from coord.workers.errors import BadArguments
-from coord.workers.jobs.functions import Parameters
+from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import JobId
 
 

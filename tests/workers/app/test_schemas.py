@@ -13,7 +13,7 @@ import pytest
 from coord.workers import App
 from coord.workers.app.catalog import Catalog
 from coord.workers.errors import BadArguments
-from coord.workers.jobs.functions import KnownFunctions, decode_functions, encode_functions
+from coord.workers.jobs.fleet.functions import KnownFunctions, decode_functions, encode_functions
 
 pydantic = pytest.importorskip("pydantic")
 

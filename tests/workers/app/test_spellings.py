@@ -29,7 +29,7 @@ from coord.workers import (
     listed,
 )
 from coord.workers.gates.gate import parse_condition
-from coord.workers.jobs.options import JobOptions, options_from_data
+from coord.workers.jobs.calls.options import JobOptions, options_from_data
 
 HOUR = timedelta(hours=1)
 HOUR_MS = 3_600_000

@@ -5,8 +5,8 @@ import pytest
 from coord.errors import Misuse
 from coord.workers.app.stages import listed, template
 from coord.workers.facade.app import App
+from coord.workers.jobs.calls.options import Unique
 from coord.workers.jobs.job import Backoff
-from coord.workers.jobs.options import Unique
 from coord.workers.pipelines.run import decode_pipeline, encode
 from coord.workers.pipelines.spec import CheckedCall, JobTemplate, Pipeline, Stage
 

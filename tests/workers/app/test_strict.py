@@ -8,7 +8,7 @@ from coord.auth.records import RoleRecipe
 from coord.client.auth import RoleInfo
 from coord.errors import Misuse
 from coord.workers import App, Compression, Encryption, Job, JobFailed, NewJob
-from coord.workers.jobs.functions import KnownFunctions
+from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.outbox.outbox import refusal
 from coord.workers.overview.protection_findings import protection_findings
 from coord.workers.overview.role_findings import RoleFacts

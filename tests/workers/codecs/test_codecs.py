@@ -37,7 +37,7 @@ from coord.workers import (
 )  # fmt: skip
 from coord.workers.codecs.chain import RESULT, Codecs
 from coord.workers.codecs.failures import decode_failure
-from coord.workers.jobs.encoded import encoded_text
+from coord.workers.jobs.fields.encoded import encoded_text
 from coord.workers.views.job_text import job_lines
 
 ONE, TWO = bytes(range(32)), bytes(range(1, 33))

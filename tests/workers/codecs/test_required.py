@@ -5,7 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coord.cli.jobs import pipeline_source
+from coord.cli.jobs.parts import pipeline_source
 from coord.errors import Misuse
 from coord.workers import (
     App,
@@ -20,11 +20,11 @@ from coord.workers import (
     template,
 )
 from coord.workers.app.catalog import Catalog
-from coord.workers.jobs.durable import FlowKeys, SentSignal
-from coord.workers.jobs.encoded import SEAL, encoded_text
-from coord.workers.jobs.events import LifecycleEvent
-from coord.workers.jobs.functions import KnownFunctions
+from coord.workers.jobs.fields.encoded import SEAL, encoded_text
+from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.lifecycle.durable import FlowKeys, SentSignal
+from coord.workers.jobs.lifecycle.events import LifecycleEvent
 from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.jobs.states import State
 from coord.workers.schedules.settings import with_settings

@@ -4,7 +4,7 @@ import base64
 
 from coord.workers import App, Encryption, Kit
 from coord.workers.app.catalog import Catalog
-from coord.workers.jobs.functions import KnownFunctions
+from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.views.schedule_text import changes, lines
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from coord import aio
 from coord.testing.local_cluster import started_cluster
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from tests.workers.console.chromium import Page, chromium
 from tests.workers.console.served import Served, serving
@@ -125,7 +125,7 @@ def reaching(endpoints: str, space: str) -> Callable[..., AbstractAsyncContextMa
     async def opened(user: str, password: str, token: str | None = None) -> AsyncIterator[JobStore]:
         at = aio.connect(endpoints, timeout_ms=20_000, user=user, password=password, token=token)
         async with at as client:
-            yield JobStore(client, KeyLayout(space.encode()))
+            yield JobStore(client, Places(space.encode()))
 
     return opened
 

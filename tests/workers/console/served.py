@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 
 from coord import aio
-from coord.client.credentials import Access
+from coord.client.config.credentials import Access
 from coord.simulation.jobs.harness.hand_worker import HandWorker
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 
 IN_BROWSER = [
@@ -42,7 +42,7 @@ class Served:
         self._access = access
         self.endpoints = endpoints
         self.space = space
-        self._places = KeyLayout(space.encode())
+        self._places = Places(space.encode())
 
     def do(self, work: Callable[[JobStore], Awaitable[Any]]) -> Any:
         """Run a coroutine function with the job store, without the console."""

@@ -15,8 +15,8 @@ from coord.workers import App, Context
 from coord.workers.gates.conditions import AllOf, QueueSize, Signal
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import Limit

@@ -11,7 +11,7 @@ from coord.testing.local_cluster import wait_for
 from coord.workers import App, AsyncFlow, Backoff, Context, Cron, Job, Schedule, Signal
 from coord.workers.flows.store import FlowStore
 from coord.workers.gates import AnyOf, Gate, GateStore, QueueSize, Waited
-from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore

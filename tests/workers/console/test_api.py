@@ -10,11 +10,11 @@ from coord.client import ops
 from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.workers.flows.records import Kind, Record, Status, encode_record
 from coord.workers.flows.steps import encode_value
-from coord.workers.jobs.durable import Mark, marked
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job, JobOutcome
-from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.lifecycle.durable import Mark, marked
+from coord.workers.jobs.lifecycle.transitions import end_held
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import end_held
 from tests.workers.console.conftest import Browser
 from tests.workers.console.served import bury
 

@@ -16,12 +16,12 @@ from coord.client.auth import permission
 from coord.protocol.model import KeyValue
 from coord.recipes import Election, Lock, RWLock, Semaphore
 from coord.recipes.registry import Instance, Registry
-from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
+from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers.console.coordination import locks
 from coord.workers.console.coordination.display import key_json, key_text, parse_key
 from coord.workers.console.coordination.key_space import KeySpace
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from tests.workers.console.conftest import browse, reaching
 
 pytestmark = pytest.mark.integration
@@ -46,7 +46,7 @@ def all_pages(browser, path, field, **query):
 
 
 def shown(key, value):
-    return key_json(KeyValue(key, value, 1, 1, 1), KeyLayout(), full=True)["value"]
+    return key_json(KeyValue(key, value, 1, 1, 1), Places(), full=True)["value"]
 
 
 @given(st.lists(st.binary() | st.sampled_from([b"\\x41", b"\\", "ü".encode()])).map(b"".join))

@@ -12,14 +12,14 @@ from coord.workers.flows.suspensions import indexing
 from coord.workers.gates.conditions import Signal
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
-from coord.workers.jobs.durable import RECORDS, FlowKeys
-from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.jobs.job import Attempt, Job, JobId
+from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Cron, Schedule, ScheduleState, encode
 from coord.workers.schedules.store import ScheduleStore
+from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.times import previous_due
 from tests.workers.console.served import IN_BROWSER, bury
 from tests.workers.console.shop import running_worker

@@ -7,8 +7,8 @@ import pytest
 
 from coord.testing.local_cluster import wait_for
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore

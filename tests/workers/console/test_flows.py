@@ -15,8 +15,8 @@ from coord.workers.flows.records import SUSPENDED, Kind, Record, Status, encode_
 from coord.workers.flows.steps import encode_value
 from coord.workers.flows.store import FlowStore
 from coord.workers.flows.suspensions import indexing
-from coord.workers.jobs.durable import FlowKeys, Mark, decode_signal, marked
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.lifecycle.durable import FlowKeys, Mark, decode_signal, marked
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from tests.workers.console.conftest import Browser, browse

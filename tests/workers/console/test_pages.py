@@ -14,9 +14,9 @@ from coord.workers.flows.steps import encode_value
 from coord.workers.gates.conditions import Signal
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
-from coord.workers.jobs.durable import Mark, marked
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.lifecycle.durable import Mark, marked
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage

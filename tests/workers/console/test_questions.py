@@ -4,7 +4,7 @@ from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.workers import Cron, Job, Schedule, ScheduleStore, Signal, State
 from coord.workers.gates import Gate, GateStore
 from coord.workers.jobs.job import Attempt
-from coord.workers.jobs.transitions import retry
+from coord.workers.jobs.lifecycle.transitions import retry
 from tests.workers.console.served import IN_BROWSER, bury
 
 pytestmark = IN_BROWSER

@@ -20,19 +20,19 @@ from click.testing import CliRunner
 import coord
 from coord.auth import records
 from coord.cli.main import main
-from coord.cli.ready_made_roles import kinds, permissions_of
+from coord.cli.security.ready_made_roles import kinds, permissions_of
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
-from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
+from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Gate, Pipeline, Signal, Stage
 from coord.workers.flows.records import Kind, Record, Status, encode_record
 from coord.workers.flows.steps import encode_value
-from coord.workers.jobs import transitions
-from coord.workers.jobs.durable import RECORDS, FlowKeys, Mark, marked
-from coord.workers.jobs.format_level import announcing
+from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import transitions
+from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys, Mark, marked
 from coord.workers.jobs.logs import LogPiece, encode_piece, follow_log
 from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Rule
@@ -41,7 +41,7 @@ from coord.workers.worker_registry import WorkerCommand, WorkerEntry, send_comma
 from tests.workers.console.conftest import Browser, browse, reaching
 
 pytestmark = pytest.mark.integration
-AT = KeyLayout()
+AT = Places()
 PAGE = Path(__file__).parents[3] / "docs" / "operations" / "users.md"
 KINDS = ("viewer", "signaller", "enqueuer", "worker", "operator")
 RESTRICTABLE = KINDS[:3]

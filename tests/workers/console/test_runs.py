@@ -10,7 +10,7 @@ from coord.testing.local_cluster import wait_for
 from coord.workers import Cron, Job, Overlap, Schedule, ScheduleStore, Signal
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
-from coord.workers.schedules.chore import ScheduleChore
+from coord.workers.schedules.starting.chore import ScheduleChore
 from tests.workers.console.chromium import Page
 from tests.workers.console.conftest import Browser
 from tests.workers.console.served import IN_BROWSER, Served, bury
@@ -25,9 +25,9 @@ LOAD = (JobTemplate("load", {"file": "a.csv", "password": "hunter2"}, "mail"),)
 def steward(browser: Browser) -> Iterator[None]:
     """Run the chores for schedules and pipelines on the console's loop."""
     jobs = browser.jobs
-    term = browser.call(lambda: new_term(jobs.client, jobs.places))
+    tenure = browser.call(lambda: new_term(jobs.client, jobs.places))
     chores = (ScheduleChore(jobs.site.timer), PipelineChore(jobs.site.timer))
-    tasks = [browser.http.portal.start_task_soon(chore.run, term) for chore in chores]
+    tasks = [browser.http.portal.start_task_soon(chore.run, tenure) for chore in chores]
     yield
     for task in tasks:
         task.cancel()

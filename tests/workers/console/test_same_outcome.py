@@ -14,9 +14,9 @@ from coord.cli.main import main
 from coord.errors import CoordError
 from coord.workers import App, Limit, Pipeline, Signal, Stage
 from coord.workers.flows.records import Kind, Record, Status, encode_record
-from coord.workers.jobs.durable import FlowKeys, Mark, marked
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.durable import FlowKeys, Mark, marked
 from coord.workers.pipelines.spec import JobTemplate
 from tests.workers.console.conftest import browse, reaching
 
@@ -69,7 +69,7 @@ def ended(app):
 
 
 def suspended(app):
-    keys = FlowKeys(KeyLayout(SPACE.encode()), JobId.parse(job := durable(app)))
+    keys = FlowKeys(Places(SPACE.encode()), JobId.parse(job := durable(app)))
     record = Record(Kind.SUSPENSION, Status.WAITING, 1, line="shop.py:9", note="no name chrage")
 
     async def suspend():

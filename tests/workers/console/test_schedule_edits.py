@@ -18,7 +18,7 @@ from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.schedules.schedule import encode
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.times import dues
-from tests.coord.cli.jobs.test_schedule import Schedules
+from tests.coord.cli.jobs.schedules.test_schedule import Schedules
 from tests.workers.console.conftest import browse
 from tests.workers.reconcile.test_formats import GOLDEN
 

@@ -9,8 +9,8 @@ from coord.testing.local import in_loop
 from coord.testing.local_cluster import wait_for
 from coord.workers import App
 from coord.workers.gates.conditions import Signal
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore

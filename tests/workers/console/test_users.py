@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 import coord
-from coord.client.credentials import Access
-from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
+from coord.client.config.credentials import Access
+from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.workers import roles
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.new_job import NewJob
-from coord.workers.schedules import requested_runs
+from coord.workers.schedules.starting import requested_runs
 from tests.workers.console.chromium import Page
 from tests.workers.console.conftest import Browser, browse, reaching
 from tests.workers.console.served import IN_BROWSER, bury, serving

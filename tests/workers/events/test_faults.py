@@ -25,9 +25,9 @@ async def test_each_event_becomes_one_job_although_a_steward_fails(fault):
     for job_id in ids:
         await store.cancel(job_id)
     for fails in (True, False):
-        term = await new_term(client, store.places)
+        tenure = await new_term(client, store.places)
         client.faults = {client.writes + 2: fault} if fails else {}
-        chore = asyncio.create_task(EventChore(store.site.timer).run(term))
+        chore = asyncio.create_task(EventChore(store.site.timer).run(tenure))
         await settle()
         chore.cancel()
         await asyncio.gather(chore, return_exceptions=True)

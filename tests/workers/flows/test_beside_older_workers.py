@@ -6,8 +6,8 @@ import pytest
 from coord.workers import State
 from coord.workers.flows.records import POSITIONS
 from coord.workers.flows.replay.loops import Progress
-from coord.workers.jobs.format_level import FormatLevel
-from coord.workers.jobs.stored_fields import level_of
+from coord.workers.jobs.fields.stored_fields import level_of
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from tests.workers.flows.releases import Releases
 
 

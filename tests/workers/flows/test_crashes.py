@@ -16,8 +16,8 @@ from coord.recipes.mirror import Mirror
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers import AsyncFlow, Job, JobStore, NoRetry, State
 from coord.workers.flows.records import Status, decode_record
-from coord.workers.jobs import enqueue
 from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.operations import enqueue
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions

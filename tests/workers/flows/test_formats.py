@@ -11,10 +11,17 @@ from coord.workers import App, Flow, Kit
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.records import Kind, Record, Status, decode_record, encode_record
 from coord.workers.flows.replay.loops import Progress
-from coord.workers.jobs.durable import FlowKeys, Mark, SentSignal, decode_signal, mark_of, marked
-from coord.workers.jobs.functions import Parameters
+from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import Attempt, Job, JobId, decode_job, encode_job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.durable import (
+    FlowKeys,
+    Mark,
+    SentSignal,
+    decode_signal,
+    mark_of,
+    marked,
+)
 from tests.workers.flows.releases import Releases
 
 
@@ -33,7 +40,7 @@ def test_records_signals_and_marks() -> None:
 
 
 def test_the_names_of_families_and_the_hashes_of_arguments() -> None:
-    keys = FlowKeys(KeyLayout(), JobId("q", "5" + "0" * 20))
+    keys = FlowKeys(Places(), JobId("q", "5" + "0" * 20))
     assert keys.family("0") == "@flow.aee116488a33a2ced538f456.0"
     assert digest_of(((1, {"b", "a"}), {"to": "ann"})).hex() == "1a298dd2b0328786"
 

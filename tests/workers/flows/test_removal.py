@@ -9,8 +9,8 @@ import pytest
 
 from coord.workers import App, Flow, Kit, State
 from coord.workers.flows.records import Kind, Record, Status, encode_record
-from coord.workers.jobs.purge import CHUNK_JOBS
-from coord.workers.jobs.undos import is_pending_undo
+from coord.workers.jobs.operations.purge import CHUNK_JOBS
+from coord.workers.jobs.queries.undos import is_pending_undo
 
 app = App()
 refunds: list[str] = []

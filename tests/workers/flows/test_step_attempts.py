@@ -13,11 +13,11 @@ from coord.recipes.mirror import Mirror
 from coord.testing.local import in_loop
 from coord.workers import App, FlowStore, Hooks, Kit, RunningStep, State, Suspension
 from coord.workers.flows.records import SHARED_CRASH_NOTE, Status, encode_record
-from coord.workers.jobs.durable import DEAD, RECORDS, FlowKeys
 from coord.workers.jobs.errors import NotReplayable
-from coord.workers.jobs.format_level import FormatLevel
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.durable import DEAD, RECORDS, FlowKeys
 from coord.workers.overview.flow_findings import flow_findings
 from coord.workers.views.flow_text import journal_lines
 from tests.workers.flows.both import Shop, do
@@ -26,7 +26,7 @@ from tests.workers.flows.test_crashes import World
 
 
 def errors(kit: Kit) -> list[bytes]:
-    return [kv.value for kv in kit.client.get(KeyLayout().errors, prefix=True).kvs]
+    return [kv.value for kv in kit.client.get(Places().errors, prefix=True).kvs]
 
 
 def deliver(shop: Shop, failures: int) -> Any:
@@ -198,7 +198,7 @@ async def test_a_single_attempt_that_is_lost_waits_for_a_person(
             await world.store.replay(job_id)
         assert "coord job retry" not in "".join(journal_lines(await flows.view(job_id)))
         # The retry of its pipeline leaves this mark, and decides nothing either.
-        await world.store.client.put(FlowKeys(KeyLayout(), job_id).prefix + DEAD.encode(), b"")
+        await world.store.client.put(FlowKeys(Places(), job_id).prefix + DEAD.encode(), b"")
         await world.store.wake(job_id)
         await world.asleep(job_id)
         assert shop.effects == ["wired"]
@@ -237,7 +237,7 @@ async def test_lost_workers_count_against_the_step_and_undo_nothing(shop: Shop) 
 def test_a_crash_among_other_jobs_gives_a_step_one_more_attempt(releases: Releases) -> None:
     releases.deploy("flow.options(max_attempts=2).step(fail)", "def fail(): did(1); raise OSError")
     crashed = replace(releases.records["0/fail#1"], status=Status.CRASHED, note=SHARED_CRASH_NOTE)
-    keys = FlowKeys(KeyLayout(), releases.handle.id)
+    keys = FlowKeys(Places(), releases.handle.id)
     releases.kit.client.put(keys.prefix + f"{RECORDS}0/fail#1".encode(), encode_record(crashed))
     releases.kit.advance(minutes=1)
     assert "failed after 3 attempts: OSError" in releases.handle.wait().cause

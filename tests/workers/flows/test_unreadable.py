@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from coord.workers import NotMendable, State
-from coord.workers.jobs.durable import RECORDS, FlowKeys
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
 from tests.workers.flows.releases import Releases
 
 
@@ -44,7 +44,7 @@ def test_only_a_person_drops_a_signal_and_only_that_one(releases: Releases) -> N
 
 def test_a_damaged_signal_suspends(releases: Releases) -> None:
     releases.deploy("return flow.wait('go')")
-    keys = FlowKeys(KeyLayout(), releases.handle.id)
+    keys = FlowKeys(Places(), releases.handle.id)
     releases.kit.client.put(keys.signals_named("go") + b"01", b"\xc1")
     releases.kit.run()
     assert "it is damaged" in releases.suspension
@@ -52,7 +52,7 @@ def test_a_damaged_signal_suspends(releases: Releases) -> None:
 
 def test_an_unreadable_record_suspends(releases: Releases) -> None:
     releases.deploy("flow.step(count); flow.wait('go')")
-    key = FlowKeys(KeyLayout(), releases.handle.id).prefix + f"{RECORDS}0/count#1".encode()
+    key = FlowKeys(Places(), releases.handle.id).prefix + f"{RECORDS}0/count#1".encode()
     (kv,) = releases.kit.client.get(key).kvs
     releases.kit.client.put(key, b"\xc1")
     releases.go()

@@ -10,9 +10,9 @@ from coord.workers import Gate, QueueSize, State
 from coord.workers.gates import chore
 from coord.workers.gates.evaluation import read_gate
 from coord.workers.gates.store import GateStore
-from coord.workers.jobs.filling import filling_prefix
+from coord.workers.jobs.fields.names import ORDER_LIMITS
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.names import ORDER_LIMITS
+from coord.workers.jobs.operations.filling import filling_prefix
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.chore import AdmissionChore
 

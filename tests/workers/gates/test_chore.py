@@ -33,8 +33,11 @@ from coord.workers.gates.conditions import (
 from coord.workers.gates.evaluation import read_gate
 from coord.workers.gates.gate import Gate, GateState, decode
 from coord.workers.gates.store import GateStore
-from coord.workers.jobs import enqueue
-from coord.workers.jobs.filling import (
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.operations import enqueue
+from coord.workers.jobs.operations.filling import (
     MARK_MS,
     RENEW_MS,
     TURN_WAIT_MS,
@@ -43,11 +46,8 @@ from coord.workers.jobs.filling import (
     Filling,
     read_filling,
 )
-from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "filling-1.json"
@@ -57,8 +57,8 @@ class _World:
     def __init__(self) -> None:
         self.cluster = LocalCluster()
         self.timer = HandTimer()
-        self.gates = GateStore(self.cluster.client(), KeyLayout(), self.timer)
-        self.jobs = JobStore(self.cluster.client(), KeyLayout(), self.timer)
+        self.gates = GateStore(self.cluster.client(), Places(), self.timer)
+        self.jobs = JobStore(self.cluster.client(), Places(), self.timer)
 
     async def worker(self) -> HandWorker:
         session = await self.cluster.client().session(ttl_ms=1_000_000)
@@ -81,8 +81,8 @@ class _World:
     @asynccontextmanager
     async def steward(self) -> AsyncIterator[asyncio.Task[None]]:
         client = self.cluster.client()
-        term = await new_term(client, KeyLayout())
-        running = asyncio.create_task(GateChore(self.timer).run(term))
+        tenure = await new_term(client, Places())
+        running = asyncio.create_task(GateChore(self.timer).run(tenure))
         await settle()
         try:
             yield running
@@ -276,7 +276,7 @@ async def test_a_steward_replaced_without_knowing_opens_nothing() -> None:
     world = _World()
     await world.gates.set(Gate("g", Signal("go")))
     async with world.steward():
-        await new_term(world.cluster.client(), KeyLayout())
+        await new_term(world.cluster.client(), Places())
         await world.gates.signal("g", "go")
         assert not await world.is_open("g")
 
@@ -367,7 +367,7 @@ async def test_a_wait_at_a_gate_that_was_shut_before_a_compaction_needs_one_watc
     await world.gates.set(Gate("g", Signal("go")))
     await world.put("q", 3)
     world.cluster.write(Compact(world.cluster.store.revision))
-    gates = GateStore(_WatchesOnce(world.cluster), KeyLayout(), world.timer)
+    gates = GateStore(_WatchesOnce(world.cluster), Places(), world.timer)
     waiting = asyncio.create_task(gates.wait("g"))
     await settle()
     await world.gates.open("g")
@@ -424,7 +424,7 @@ async def test_overlapping_calls_are_not_split_and_do_not_hold_a_batch_gate_shut
 async def test_a_call_whose_turn_does_not_come_is_refused() -> None:
     world = _World()
     await world.gates.set(Gate("g", QueueSize("q", 2), "q", "empty"))
-    await world.cluster.client().put(CallKeys(KeyLayout(), "q").turn)
+    await world.cluster.client().put(CallKeys(Places(), "q").turn)
     call = asyncio.create_task(CallMarks(world.jobs.site, ["q"]).put())
     await settle()
     world.timer.advance(TURN_WAIT_MS)
@@ -455,7 +455,7 @@ async def test_a_call_that_waits_for_room_is_released_as_a_whole(
     condition: Condition, admit_late: bool
 ) -> None:
     world, taken = _World(), 0
-    await QuotaStore(world.cluster.client(), KeyLayout(), world.timer).set(
+    await QuotaStore(world.cluster.client(), Places(), world.timer).set(
         "queue.q", Quota(max_jobs=4)
     )
     await world.gates.set(Gate("g", condition, "q", "empty", admit_late=admit_late))
@@ -502,6 +502,6 @@ async def test_the_marks_are_written_and_read_as_they_were() -> None:
     assert written == stored["calls"]
     assert decode(stored["state"].encode(), GateState) == GateState(True, 1, is_split=True)
     key, value = stored["stage"]
-    assert key.encode() == PipelineKeys(KeyLayout()).filling("0" * 20, "load") + b"r"
+    assert key.encode() == PipelinePlaces(Places()).filling("0" * 20, "load") + b"r"
     await client.put(key, value)
-    assert await read_filling(client, KeyLayout(), "r") == Filling(is_busy=True)
+    assert await read_filling(client, Places(), "r") == Filling(is_busy=True)

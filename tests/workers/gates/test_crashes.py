@@ -15,7 +15,7 @@ from coord.workers.gates.conditions import AnyOf, QueueSize, Signal
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import HandTimer
 
@@ -25,8 +25,8 @@ TIMER = HandTimer()
 
 
 async def _steward(cluster: LocalCluster, client: LocalClient) -> asyncio.Task[None]:
-    term = await new_term(cluster.client(), KeyLayout())
-    own = type(term)(client, term.places, term.office)
+    tenure = await new_term(cluster.client(), Places())
+    own = type(tenure)(client, tenure.places, tenure.office)
     running = asyncio.create_task(GateChore(TIMER).run(own))
     await settle()
     return running

@@ -27,8 +27,8 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.gates.gate import Gate, GateEvent, GateState
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.jobs.keys import Places
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.stops import cancel_steps
 
@@ -122,7 +122,7 @@ def test_the_members_of_batches_are_stored_as_before() -> None:
 
 
 def test_cancels_are_stored_as_before() -> None:
-    places = PipelineKeys(KeyLayout())
+    places = PipelinePlaces(Places())
     puts = [put for hard in (True, False) for put in cancel_steps(places, "ID", "why", hard=hard)]
     stored = (GOLDEN / "cancels-1.txt").read_bytes().splitlines()
     assert [put.key + b" " + put.value for put in puts] == stored

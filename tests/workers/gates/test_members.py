@@ -5,9 +5,9 @@ import pytest
 from coord.errors import Misuse
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers import App, Gate, Kit, Limit, QueueSize, Signal
-from coord.workers.jobs.functions import RELEASED
+from coord.workers.jobs.fleet.functions import RELEASED
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.transitions import IN_READY
+from coord.workers.jobs.lifecycle.transitions import IN_READY
 
 APPROVAL = Gate("g", Signal("go"), "q", "empty")
 

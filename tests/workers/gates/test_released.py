@@ -24,10 +24,10 @@ from coord.workers import (
 )
 from coord.workers.gates.chore import GateChore
 from coord.workers.gates.store import GateStore
-from coord.workers.jobs.functions import RELEASED
+from coord.workers.jobs.fleet.functions import RELEASED
 from coord.workers.jobs.job import Job
-from coord.workers.worker.child_pool import RunTimes
-from coord.workers.worker.dispatcher import Dispatcher
+from coord.workers.worker.children.child_pool import RunTimes
+from coord.workers.worker.running.dispatcher import Dispatcher
 
 
 def _app(**options):

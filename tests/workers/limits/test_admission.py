@@ -10,8 +10,8 @@ from coord.simulation.jobs.harness.faulty_client import FaultyClient
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work, read_held
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import in_loop, settle
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job, JobId, decode_job
-from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits import chore as admission
 from coord.workers.limits.chore import AdmissionChore
@@ -152,9 +152,9 @@ async def test_jobs_pass_in_the_revision_of_their_tokens_even_if_one_is_cancelle
     await _limits(world).set("api", Rule(rate=1, burst=3))
     jobs = [await world.enqueue(Job("f", limits=("api",))) for _ in range(3)]
     steward = FaultyClient(world.cluster)
-    term = await new_term(steward, world.places)
+    tenure = await new_term(steward, world.places)
     steward.hold_up()
-    running = asyncio.create_task(AdmissionChore(world.timer).run(term))
+    running = asyncio.create_task(AdmissionChore(world.timer).run(tenure))
     await settle()
     await JobStore(world.client).cancel(jobs[1])
     steward.go_on()
@@ -384,7 +384,10 @@ async def test_an_admission_in_doubt_cannot_take_effect_after_the_chore_has_rest
     world = JobWorld()
     await _limits(world).set("disk", Rule(concurrency=1))
     await world.enqueue(Job("f", limits=("disk",)))
-    term, chore = await new_term(world.cluster.client(), world.places), AdmissionChore(world.timer)
+    tenure, chore = (
+        await new_term(world.cluster.client(), world.places),
+        AdmissionChore(world.timer),
+    )
     delayed = []
 
     async def delay(compare: Any = (), success: Any = (), failure: Any = ()) -> Any:
@@ -393,12 +396,12 @@ async def test_an_admission_in_doubt_cannot_take_effect_after_the_chore_has_rest
         delayed.append((compare, success))
         raise MaybeDone("no answer", ErrorCode.LOST_ANSWER)
 
-    monkeypatch.setattr(term.client, "txn", delay)
+    monkeypatch.setattr(tenure.client, "txn", delay)
     with pytest.raises(MaybeDone):
-        await chore.run(term)
+        await chore.run(tenure)
     monkeypatch.undo()
     urgent = await world.enqueue(Job("f", limits=("disk",)), priority=9)
-    again = asyncio.create_task(chore.run(term))
+    again = asyncio.create_task(chore.run(tenure))
     await settle()
     await world.client.txn(*delayed[0])
     again.cancel()

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
 from coord.testing.local import in_loop, settle
 from coord.workers.limits.chore import WorkQueue
 from coord.workers.testing.hand_timer import HandTimer

@@ -14,14 +14,14 @@ from coord.protocol.requests import Txn
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work, read_held
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import in_loop, settle
-from coord.workers.jobs import direct_admission
-from coord.workers.jobs.direct_admission import AGAIN_MS, SUMMED_MAX, inviting
+from coord.workers.jobs.admission import direct_admission
+from coord.workers.jobs.admission.direct_admission import AGAIN_MS, SUMMED_MAX, inviting
+from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
+from coord.workers.jobs.fields.names import ORDER_LIMITS
 from coord.workers.jobs.job import Job, JobId, decode_job
-from coord.workers.jobs.names import ORDER_LIMITS
-from coord.workers.jobs.new_job import NewJob, WhenTaken
+from coord.workers.jobs.lifecycle.transitions import report_start
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import report_start
 from coord.workers.limits import mirror, usage
 from coord.workers.limits.bucket import Bucket, decode_bucket, encode_bucket, filled, tokens
 from coord.workers.limits.chore import SETTLE_MS, AdmissionChore
@@ -69,8 +69,8 @@ class _Scene(JobWorld):
 
 async def _with_silent_steward() -> _Scene:
     scene = _Scene()
-    term = await new_term(scene.client, scene.places)
-    await scene.client.txn(success=[inviting(scene.places, term.guard())])
+    tenure = await new_term(scene.client, scene.places)
+    await scene.client.txn(success=[inviting(scene.places, tenure.guard())])
     await scene.learn("unknown")
     return scene
 

@@ -10,11 +10,11 @@ from coord.simulation.jobs.harness.job_world import JobWorld
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import in_loop
 from coord.workers import Gate, Job, Limit, LimitStore, Order, Signal
-from coord.workers.jobs.direct_admission import inviting
-from coord.workers.jobs.format_level import announcing
+from coord.workers.jobs.admission.direct_admission import inviting
+from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.jobs.job import decode_job
+from coord.workers.jobs.lifecycle.transitions import admit_if
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import admit_if
 from coord.workers.limits.bucket import Bucket
 from coord.workers.limits.ledger import settling
 from coord.workers.pipelines.spec import JobTemplate
@@ -56,11 +56,11 @@ async def test_keys_are_written_as_in_the_golden_file():
 async def test_a_direct_admission_is_written_as_in_the_golden_file():
     world = JobWorld()
     places, jobs = world.places, JobStore(world.client, world.places, world.timer)
-    term = await new_term(world.client, places)
+    tenure = await new_term(world.client, places)
     limits = LimitStore(world.client, places, world.timer)
     await limits.set("api", Limit(rate=10, burst=10, cost="n"))
     balance = settling(places, "api", 0, Bucket(9_000, 5), 1)
-    await world.client.txn(success=[inviting(places, term.guard()), *balance])
+    await world.client.txn(success=[inviting(places, tenure.guard()), *balance])
     await jobs.cancel(await jobs.enqueue("q", Job("f", limits=("api",))))
     await jobs.enqueue("q", Job("f", {"n": 3}, limits=("api",)))
     stored = {kv.key: kv.value for kv in (await world.client.get(b"coord/", prefix=True)).kvs}

@@ -15,8 +15,8 @@ from coord.simulation.jobs.harness.slow_client import SlowClient
 from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, PoolSettings, Worker, WorkerSettings
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import ENDED
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits import permits

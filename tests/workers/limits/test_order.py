@@ -24,7 +24,7 @@ from coord.workers import (
     listed,
     template,
 )
-from coord.workers.jobs import order
+from coord.workers.jobs.calls import order
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS
 

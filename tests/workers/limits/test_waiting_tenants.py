@@ -7,8 +7,8 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import read_keys
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS

@@ -19,12 +19,12 @@ from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll,
 from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.version import VERSION
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job, JobOutcome
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import end_waiting
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import end_waiting
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
 from coord.workers.overview.facts import Facts, find_facts
@@ -238,7 +238,7 @@ async def test_jobs_whose_function_nobody_knows_are_told() -> None:
 @in_loop
 async def test_work_without_a_steward_is_told() -> None:
     patient = await _well()
-    await patient.client.delete(KeyLayout().steward, prefix=True)
+    await patient.client.delete(Places().steward, prefix=True)
     (told,) = await patient.told()
     assert told.startswith("error steward: there is none")
 
@@ -268,7 +268,7 @@ async def test_jobs_that_hold_all_slots_and_wait_for_others_are_named() -> None:
     for number, job in enumerate(jobs):
         assert not any("held by jobs that wait" in told for told in await patient.told())
         said = Progress(message=f"waits for job q:{number + 4}")
-        await patient.client.put(KeyLayout().progress + job.id.encode(), msgspec.json.encode(said))
+        await patient.client.put(Places().progress + job.id.encode(), msgspec.json.encode(said))
     (found,) = findings(await patient.facts())
     assert "all slots that serve it are held by jobs that wait" in found.text
     assert found.detail.splitlines()[3] == "q:3 waits for job q:7"
@@ -278,7 +278,7 @@ async def test_jobs_that_hold_all_slots_and_wait_for_others_are_named() -> None:
 async def test_a_schedule_that_is_settled_far_beyond_now_is_told() -> None:
     patient = await _well()
     ahead = SkewedTimer(patient.timer, 8 * 3_600_000)
-    await ScheduleStore(patient.client, KeyLayout(), ahead).set(
+    await ScheduleStore(patient.client, Places(), ahead).set(
         Schedule("tick", Job("f"), Every(60_000))
     )
     (told,) = await patient.told()
@@ -288,7 +288,7 @@ async def test_a_schedule_that_is_settled_far_beyond_now_is_told() -> None:
 @in_loop
 async def test_a_schedule_that_did_not_fire_is_told() -> None:
     patient = await _well()
-    schedules = ScheduleStore(patient.client, KeyLayout(), patient.timer)
+    schedules = ScheduleStore(patient.client, Places(), patient.timer)
     await schedules.set(Schedule("tick", Job("f"), Every(60_000)))
     assert await patient.told() == []
     patient.timer.advance(180_000)
@@ -299,7 +299,7 @@ async def test_a_schedule_that_did_not_fire_is_told() -> None:
 @in_loop
 async def test_a_limit_with_room_that_lets_nobody_pass_is_told() -> None:
     patient = await _well()
-    limits = LimitStore(patient.client, KeyLayout(), patient.timer)
+    limits = LimitStore(patient.client, Places(), patient.timer)
     await limits.set("few", Rule(concurrency=2))
     await patient.store.enqueue("q", Job("f", limits=("few",)))
     assert (await patient.store.counts("q"))[State.PARKED] == 1
@@ -309,10 +309,10 @@ async def test_a_limit_with_room_that_lets_nobody_pass_is_told() -> None:
 @in_loop
 async def test_a_limit_that_is_full_is_in_order() -> None:
     patient = await _well()
-    limits = LimitStore(patient.client, KeyLayout(), patient.timer)
+    limits = LimitStore(patient.client, Places(), patient.timer)
     await limits.set("few", Rule(concurrency=1))
     await patient.store.enqueue("q", Job("f", limits=("few",)))
-    admitted = KeyLayout().admitted("few") + b"q:500000000000000010000"
+    admitted = Places().admitted("few") + b"q:500000000000000010000"
     await patient.client.txn(success=[ops.put(admitted)])
     assert await patient.told() == ["note limit few: is full; 1 job is waiting for it"]
 

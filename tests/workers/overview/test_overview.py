@@ -11,7 +11,7 @@ from coord.errors import Unavailable
 from coord.protocol.requests import MembersReply, MemberState, RangeReply
 from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready, status
 from coord.testing.local import LocalClient, LocalCluster, in_loop
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.facts import find_facts

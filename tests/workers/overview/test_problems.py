@@ -24,8 +24,7 @@ from coord.workers import (
     Signal,
     Waited,
 )
-from coord.workers.jobs.format_level import announcing
-from coord.workers.jobs.intervals import Cause, Interval
+from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS
 from coord.workers.overview.acknowledgements import Acknowledgement
@@ -33,6 +32,7 @@ from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.findings import Severity, findings
 from coord.workers.overview.reader import read_overview
 from coord.workers.schedules.schedule import Cron
+from coord.workers.timetable.intervals import Cause, Interval
 
 pytest.importorskip("starlette")
 GOLDEN = Path(__file__).parents[2] / "golden" / "problems-1.jsonl"

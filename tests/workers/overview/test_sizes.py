@@ -13,13 +13,13 @@ from coord.workers import Every, Gate, Limit, Pipeline, Schedule, Signal, Stage
 from coord.workers.flows.records import Kind, Record, Status, encode_record
 from coord.workers.gates.conditions import Drained
 from coord.workers.gates.store import GateStore
-from coord.workers.jobs.durable import RECORDS, FlowKeys, Mark, marked
-from coord.workers.jobs.error_groups import KINDS_MAX, error_groups
 from coord.workers.jobs.job import DAY_MS, Attempt, Job, JobOutcome
-from coord.workers.jobs.queues import views
+from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys, Mark, marked
+from coord.workers.jobs.lifecycle.transitions import end_waiting
+from coord.workers.jobs.queries.error_groups import KINDS_MAX, error_groups
+from coord.workers.jobs.queries.queues import views
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import end_waiting
 from coord.workers.limits.store import LimitStore
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.overview.facts import find_facts, quick_facts

@@ -10,10 +10,15 @@ from coord.workers.errors import UnknownJob
 from coord.workers.gates.conditions import AllOf, Signal, Time
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
-from coord.workers.jobs.functions import KnownFunctions, Parameters, encode_functions, wanted_by
+from coord.workers.jobs.fleet.functions import (
+    KnownFunctions,
+    Parameters,
+    encode_functions,
+    wanted_by,
+)
 from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.lifecycle.transitions import announce_left, leave
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import announce_left, leave
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.job_explanation import explain_job

@@ -8,8 +8,8 @@ from attrs import evolve
 
 from coord.protocol.model import KeyValue
 from coord.workers.gates.conditions import AnyOf, Ended, Signal, SignalRecord, Size, Time
-from coord.workers.jobs.durable import STOPPED
 from coord.workers.jobs.job import JobOutcome, encode_ending
+from coord.workers.jobs.lifecycle.durable import STOPPED
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.plan import (
     EndJobs,

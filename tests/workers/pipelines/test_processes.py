@@ -20,7 +20,7 @@ from coord.workers.blocking import GateStore, PipelineStore
 from coord.workers.gates.conditions import QueueSize
 from coord.workers.gates.gate import Gate
 from coord.workers.jobs.job import decode_job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.run import RunState
 from tests.workers.pipelines.piped_app import squares
 
@@ -103,7 +103,7 @@ def _stand_for_steward(client: coord.Client, count: int) -> bool:
 
 def _held_by(client: coord.Client, worker: str) -> set[str]:
     """Return what the jobs that a worker has in its hands note when they run."""
-    keys = client.get(KeyLayout().queue("default").held_by(worker), prefix=True).kvs
+    keys = client.get(Places().queue("default").held_by(worker), prefix=True).kvs
     jobs = [job for job in (decode_job(kv.value) for kv in keys) if job is not None]
     assert {job.name for job in jobs} <= {"scan", "parse", "note"}
     return {

@@ -21,8 +21,8 @@ from coord.testing.local import in_loop, settle
 from coord.workers.errors import NothingToRetry, PipelineEnded, PipelineRuns
 from coord.workers.gates.conditions import Signal
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.lifecycle.transitions import enqueue
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import enqueue
 from coord.workers.pipelines import release
 from coord.workers.pipelines.keys import stage_of
 from coord.workers.pipelines.run import RunState, StageState

@@ -8,10 +8,9 @@ import pytest
 
 from coord.workers.gates.gate import GateState
 from coord.workers.gates.windows import Mark, Opening
-from coord.workers.jobs.intervals import Cause, Interval
+from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job import JobOutcome
 from coord.workers.jobs.states import State
-from coord.workers.jobs.unknown_fields import decode_as
 from coord.workers.pipelines.run import (
     OptionChange,
     Run,
@@ -21,6 +20,7 @@ from coord.workers.pipelines.run import (
     encode_run,
 )
 from coord.workers.pipelines.spec import JobTemplate
+from coord.workers.timetable.intervals import Cause, Interval
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "repairs-level-2.json"
 REPAIRED = StageRun(

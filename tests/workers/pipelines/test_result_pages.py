@@ -31,10 +31,10 @@ from coord.workers import (
 from coord.workers.child_protocol import Finished
 from coord.workers.jobs.job import NOT_INLINE, RESULT_BYTES_MAX, decode_ending, decode_job
 from coord.workers.pipelines import result_pages
-from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.result_pages import LIST_BYTES_MAX, LIST_ITEMS_MAX, paginate
 from coord.workers.pipelines.spec import JobTemplate
-from coord.workers.worker.committer import Committer
+from coord.workers.worker.committing.committer import Committer
 from coord.workers.worker.held_job import HeldJob, Settled, judge
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "result-pages-1.json"
@@ -72,7 +72,7 @@ class _Files:
         return made
 
     def pages(self, kit: Kit, made: str) -> int:
-        prefix = PipelineKeys(self.app.places).jobs(made)
+        prefix = PipelinePlaces(self.app.places).jobs(made)
         return int(kit.client.get(prefix, prefix=True, count_only=True).count)
 
 
@@ -222,7 +222,7 @@ class _Scanner:
 
 
 async def _pages(world: PipelineWorld, made: str) -> int:
-    return await world.count(PipelineKeys(world.places).jobs(made))
+    return await world.count(PipelinePlaces(world.places).jobs(made))
 
 
 async def _enqueued(world: PipelineWorld) -> list[object]:
@@ -290,7 +290,7 @@ async def test_a_missing_page_fails_the_stage() -> None:
         made = await world.store.start(FAN_OUT)
         scanner = await _Scanner.claim(world)
     await scanner.finish(LONG)
-    await world.client.delete(PipelineKeys(world.places).jobs(made), prefix=True)
+    await world.client.delete(PipelinePlaces(world.places).jobs(made), prefix=True)
     async with world.steward():
         assert "deleted or damaged" in (await world.store.wait(made)).cause
 

@@ -12,8 +12,8 @@ from coord.testing.local import in_loop
 from coord.workers import App, NoRetry, Pipeline, Stage, listed
 from coord.workers.pipelines import explanation as counting
 from coord.workers.testing.inline_children import InlineChildPool
-from coord.workers.worker import dispatcher
-from coord.workers.worker.child_pool import RunTimes
+from coord.workers.worker.children.child_pool import RunTimes
+from coord.workers.worker.running import dispatcher
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker

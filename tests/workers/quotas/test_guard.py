@@ -21,9 +21,9 @@ from coord.workers import (
     QuotaStore,
     WhenTaken,
 )
-from coord.workers.jobs.order import Order, with_order
+from coord.workers.jobs.admission.quota_usage import read_quotas, read_report, refuse_if_full
+from coord.workers.jobs.calls.order import Order, with_order
 from coord.workers.jobs.quota import Usage
-from coord.workers.jobs.quota_usage import read_quotas, read_report, refuse_if_full
 from coord.workers.outbox.receipts import enqueue_rows
 from coord.workers.outbox.rows import Row
 from coord.workers.quotas.chore import QuotaChore

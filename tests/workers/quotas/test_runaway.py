@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.client.tasks import first_of
+from coord.client.concurrency.tasks import first_of
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import (
     App,
@@ -22,9 +22,9 @@ from coord.workers import (
 )
 from coord.workers.child_protocol import Spawned
 from coord.workers.jobs.job import encode_job
-from coord.workers.jobs.spawns import spawning
-from coord.workers.worker.runaway_guard import RunawayGuard
-from tests.workers.worker.test_committer import claimed
+from coord.workers.jobs.operations.spawns import spawning
+from coord.workers.worker.committing.runaway_guard import RunawayGuard
+from tests.workers.worker.committing.test_committer import claimed
 
 app = App()
 
@@ -161,7 +161,7 @@ def test_a_quota_anywhere_in_a_cycle_stops_it():
 
 
 def test_recursion_is_still_stopped_when_the_graph_is_too_large_to_keep(monkeypatch):
-    monkeypatch.setattr("coord.workers.worker.runaway_guard.EDGES_MAX", 0)
+    monkeypatch.setattr("coord.workers.worker.committing.runaway_guard.EDGES_MAX", 0)
     with Kit(app) as kit:
         app.quotas.set("space", Quota(max_jobs=5))
         tree.enqueue(8)

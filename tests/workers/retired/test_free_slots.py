@@ -8,12 +8,12 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import LeaseRevoke, PutReply
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.job import Job, encode_job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import Move, enqueue
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import Move, enqueue
 from coord.workers.retired.free_slots import HANDED_BYTES_MAX, Slot, assign, slot_of
 from coord.workers.retired.offers import assignment_key, handed, slot_key
 
-PLACES = KeyLayout()
+PLACES = Places()
 AT = PLACES.queue("q")
 JOB = Job("f", {"n": 1})
 NOW = 1_000

@@ -11,14 +11,14 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.parts.claims import Claimer
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import enqueue
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import enqueue
 from coord.workers.retired.fetcher import QueueFetcher
 from coord.workers.retired.free_slots import assign, slot_of
 from coord.workers.retired.offers import OFFERS_MAX, Offers
 from coord.workers.worker.held_job import Claim, claim_of
 
-PLACES = KeyLayout()
+PLACES = Places()
 AT = PLACES.queue("q")
 
 

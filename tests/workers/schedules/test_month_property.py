@@ -15,7 +15,7 @@ import pytest
 
 from coord.workers import App, Backoff, Context, Kit
 from coord.workers.errors import NothingToUndo
-from coord.workers.schedules.history import version_before
+from coord.workers.schedules.changes.history import version_before
 
 START = datetime(2027, 3, 1, 7, 30, tzinfo=UTC)
 DAYS = 30

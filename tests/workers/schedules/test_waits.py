@@ -24,7 +24,7 @@ from coord.workers import (
 )
 from coord.workers.gates import counts
 from coord.workers.gates.run_reads import RunHistory
-from coord.workers.schedules import chore
+from coord.workers.schedules.starting import chore
 
 app = App()
 broken: set[str] = set()

@@ -14,12 +14,12 @@ from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, in_loop, settle
 from coord.workers.jobs.job import Job, decode_ending
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.steward import due as due_module
 from coord.workers.steward.due import DueChore
 
-PLACES = KeyLayout()
+PLACES = Places()
 Q = PLACES.queue("q")
 
 

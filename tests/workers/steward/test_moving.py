@@ -11,8 +11,8 @@ from coord.recipes.errors import NotLeader
 from coord.recipes.parts.paging import READS_MAX, read_keys
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, in_loop
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import Move
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.steward import chore as moving
 from coord.workers.steward.chore import make_moves
 
@@ -46,9 +46,9 @@ def _move(number: int, value: bytes = b"") -> Move:
 @in_loop
 async def test_each_move_is_taken_or_not_by_itself_and_told_in_order() -> None:
     client = _Counting(LocalCluster())
-    term = await new_term(client, KeyLayout())
+    tenure = await new_term(client, Places())
     await client.put("made/0003")
-    taken = await make_moves(term, [_move(number) for number in range(100)])
+    taken = await make_moves(tenure, [_move(number) for number in range(100)])
     assert [number for number, each in enumerate(taken) if not each] == [3]
     assert (await client.get("made/", prefix=True)).count == 100
 
@@ -56,35 +56,35 @@ async def test_each_move_is_taken_or_not_by_itself_and_told_in_order() -> None:
 @in_loop
 async def test_moves_are_parted_by_number_and_by_size() -> None:
     client = _Counting(LocalCluster())
-    term = await new_term(client, KeyLayout())
+    tenure = await new_term(client, Places())
     client.sizes.clear()
-    await make_moves(term, [_move(number) for number in range(moving.MOVES_MAX * 2 + 1)])
+    await make_moves(tenure, [_move(number) for number in range(moving.MOVES_MAX * 2 + 1)])
     assert client.sizes == [moving.MOVES_MAX, moving.MOVES_MAX, 1]
     client.sizes.clear()
     large = b"x" * (moving.MOVES_BYTES // 2 + 1)
-    await make_moves(term, [_move(1_000 + number, large) for number in range(5)])
+    await make_moves(tenure, [_move(1_000 + number, large) for number in range(5)])
     assert client.sizes == [2, 2, 1]
 
 
 @in_loop
 async def test_what_goes_beside_is_written_once_also_where_nothing_moves() -> None:
     client = _Counting(LocalCluster())
-    term = await new_term(client, KeyLayout())
-    assert await make_moves(term, [], ops.put("beside")) == []
-    await make_moves(term, [_move(number) for number in range(100)], ops.put("beside"))
+    tenure = await new_term(client, Places())
+    assert await make_moves(tenure, [], ops.put("beside")) == []
+    await make_moves(tenure, [_move(number) for number in range(100)], ops.put("beside"))
     assert (await client.get("beside")).kvs[0].version == 2
     client.sizes.clear()
-    assert await make_moves(term, []) == []
+    assert await make_moves(tenure, []) == []
     assert client.sizes == []
 
 
 @in_loop
 async def test_out_of_office_nothing_is_moved() -> None:
     client = LocalCluster().client()
-    term = await new_term(client, KeyLayout())
-    await new_term(client, KeyLayout())
+    tenure = await new_term(client, Places())
+    await new_term(client, Places())
     with pytest.raises(NotLeader):
-        await make_moves(term, [_move(1)], ops.put("beside"))
+        await make_moves(tenure, [_move(1)], ops.put("beside"))
     assert (await client.get("made/", prefix=True)).count == 0
     assert (await client.get("beside")).count == 0
 

@@ -12,13 +12,13 @@ from coord.protocol.requests import TxnReply
 from coord.recipes.parts.timer import Timer
 from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.steward import steward as steward_module
 from coord.workers.steward.chore import Chore, Tenure
 from coord.workers.steward.steward import PAUSE_MS_MIN, Steward
 from coord.workers.testing.hand_timer import HandTimer
 
-PLACES = KeyLayout()
+PLACES = Places()
 
 
 @define
@@ -30,8 +30,8 @@ class _Diary:
     running: int = 0
     do: Callable[[], None] = field(default=lambda: None)
 
-    async def run(self, term: Tenure) -> None:
-        self.runs.append(term)
+    async def run(self, tenure: Tenure) -> None:
+        self.runs.append(tenure)
         self.running += 1
         try:
             self.do()
@@ -59,8 +59,8 @@ class _Candidate:
         await settle()
 
 
-async def _allowed(term: Tenure) -> bool:
-    reply = await term.client.txn([term.guard()], [ops.put("proof")])
+async def _allowed(tenure: Tenure) -> bool:
+    reply = await tenure.client.txn([tenure.guard()], [ops.put("proof")])
     return reply.succeeded
 
 

@@ -234,7 +234,7 @@ def test_no_call_starts_in_a_queue_that_was_paused_during_its_wait() -> None:
 
 
 def test_a_worker_gathers_a_bounded_amount(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("coord.workers.worker.pending_batches.OPEN_BYTES_MAX", 25_000)
+    monkeypatch.setattr("coord.workers.worker.running.pending_batches.OPEN_BYTES_MAX", 25_000)
     table = Table("def")
     put = table.declare()
     with Kit(table.app) as kit:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.workers.jobs.bad_arguments import BadArguments
-from coord.workers.jobs.tracebacks import short_headline
+from coord.workers.jobs.fields.bad_arguments import BadArguments
+from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.views.redaction import redacted, restored
 
 

@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 from coord.recipes.parts.timer import WallTimer
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import App
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
@@ -47,7 +47,7 @@ async def test_a_worker_works_in_the_space_of_its_application_unless_told_otherw
 
     logs = await run_once(cluster, app)
     assert {each["space"] for each in logs if each["event"] == "application loaded"} == {"shop/"}
-    await run_once(cluster, app, places=KeyLayout(b"shop/"))
+    await run_once(cluster, app, places=Places(b"shop/"))
 
 
 @in_loop

@@ -5,13 +5,13 @@ import asyncio
 import pytest
 
 from coord.testing.local import in_loop
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.new_job import NewJob
 from coord.workers.testing.running_worker import ended, working
-from coord.workers.worker.child_pool import LOOKAHEAD, RunTimes
-from coord.workers.worker.claimer import CLAIM_MAX
-from coord.workers.worker.committer import IN_FLIGHT_MAX
-from coord.workers.worker.dispatcher import Dispatcher
+from coord.workers.worker.children.child_pool import LOOKAHEAD, RunTimes
+from coord.workers.worker.claiming.claimer import CLAIM_MAX
+from coord.workers.worker.committing.committer import IN_FLIGHT_MAX
+from coord.workers.worker.running.dispatcher import Dispatcher
 
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("app")]
 APP, ONE_PROCESS = "preload_app:app", {"processes": 1, "preload": True}

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from coord.cli.jobs.until_empty import end_when_empty
+from coord.cli.jobs.workers.until_empty import end_when_empty
 from coord.errors import Refused
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import Job, JobStore, State

@@ -21,16 +21,17 @@ from coord.simulation.jobs.loss_rules import LossRules
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, Context, Job, JobId, JobStore, Limit, LimitStore, Snooze, State
 from coord.workers.gates.released import Release
-from coord.workers.jobs import attempts, losses
-from coord.workers.jobs.functions import wanted_by
+from coord.workers.jobs.fleet.functions import wanted_by
 from coord.workers.jobs.job import Attempt, decode_job
-from coord.workers.jobs.transitions import announce_left, leave, revoke
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.transitions import announce_left, leave, revoke
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
-from coord.workers.worker import claim_records, isolation
-from coord.workers.worker.child_pool import RunTimes
+from coord.workers.worker.children.child_pool import RunTimes
+from coord.workers.worker.claiming import losses
 from coord.workers.worker.held_job import HeldJob
-from coord.workers.worker.isolation import Suspects
+from coord.workers.worker.running import claim_records, isolation
+from coord.workers.worker.running.isolation import Suspects
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.worker import Worker
 

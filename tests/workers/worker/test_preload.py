@@ -10,10 +10,10 @@ import structlog
 
 from coord.testing.local import in_loop
 from coord.workers.errors import AppNotLoaded
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.new_job import NewJob
 from coord.workers.testing.running_worker import ended, result, working
-from coord.workers.worker.child_pool import RunTimes
+from coord.workers.worker.children.child_pool import RunTimes
 from tests import shifted_clock
 from tests.processes import is_gone
 
@@ -90,7 +90,7 @@ async def test_an_application_that_cannot_be_forked_is_imported(
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setenv("AT_IMPORT", left)
     monkeypatch.setattr(
-        "coord.workers.worker.fork_servers.log", log := structlog.testing.CapturingLogger()
+        "coord.workers.worker.children.fork_servers.log", log := structlog.testing.CapturingLogger()
     )
     async with working(store.client, APP, crew=PRELOAD):
         imported_in, ran_in, _ = await origin(store)

@@ -27,7 +27,7 @@ from tests.processes import runs
 pytestmark = pytest.mark.integration
 
 START = (
-    "from coord.cli.jobs.worker import worker; from coord.cli.main import main;"
+    "from coord.cli.jobs.workers.worker import worker; from coord.cli.main import main;"
     " main.add_command(worker); main()"
 )
 HERE = Path(__file__).parent

@@ -13,7 +13,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, shows, working
-from coord.workers.worker import loop_watch
+from coord.workers.worker.children import loop_watch
 from coord.workers.worker.held_job import INTERRUPTED
 from coord.workers.worker.shutdown import Urgency
 from tests.processes import is_gone

@@ -17,7 +17,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChild, InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
-from coord.workers.worker import claimer
+from coord.workers.worker.claiming import claimer
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker

@@ -15,7 +15,7 @@ from coord.testing.local import in_loop
 from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.job import Job
 from coord.workers.testing.running_worker import ended, working
-from coord.workers.worker.child_pool import ChildPool, RunTimes
+from coord.workers.worker.children.child_pool import ChildPool, RunTimes
 from coord.workers.worker.settings import PoolSettings
 from tests import shifted_clock
 from tests.processes import is_gone
@@ -95,7 +95,7 @@ async def test_what_an_agent_has_opened_is_not_shared(births, monkeypatch, tmp_p
 
 @in_loop
 async def test_children_are_programs_where_they_cannot_be_adopted(births, monkeypatch):
-    monkeypatch.setattr("coord.workers.worker.fork_servers.adopting_orphans", nullcontext)
+    monkeypatch.setattr("coord.workers.worker.children.fork_servers.adopting_orphans", nullcontext)
     async with started():
         assert sorted(births().values()) == [["0", os.getpid(), False], ["1", os.getpid(), False]]
 

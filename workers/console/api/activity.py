@@ -12,8 +12,8 @@ from coord.workers.console.operation import (
     operation,
 )
 from coord.workers.jobs.activity import Activity
-from coord.workers.schedules.action_records import find_action
-from coord.workers.schedules.history import pauses_in_force
+from coord.workers.schedules.changes.history import pauses_in_force
+from coord.workers.schedules.many.action_records import find_action
 
 PAGE_RECORDS = 100
 MARKS_MAX = 200

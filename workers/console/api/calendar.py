@@ -8,8 +8,8 @@ from starlette.requests import Request
 
 from coord.workers.console.console import console_of
 from coord.workers.console.operation import After, JsonObject, operation
-from coord.workers.schedules.day_list import PAGE_DUE_TIMES, DayPage
-from coord.workers.schedules.due_times import Outcome
+from coord.workers.schedules.lists.day_list import PAGE_DUE_TIMES, DayPage
+from coord.workers.schedules.lists.due_times import Outcome
 from coord.workers.schedules.schedule import Rule
 from coord.workers.timetable.days import due_days, first_dues, month_of
 

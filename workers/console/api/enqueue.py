@@ -22,18 +22,18 @@ from coord.workers.console.operation import (
     operation,
 )
 from coord.workers.console.responses import catalog_of
-from coord.workers.jobs import new_job
 from coord.workers.jobs.activity import is_person
-from coord.workers.jobs.bad_arguments import BadArguments
-from coord.workers.jobs.encoded import split_encoded
-from coord.workers.jobs.enqueue import enqueuing
-from coord.workers.jobs.functions import KnownFunctions
+from coord.workers.jobs.calls import new_job
+from coord.workers.jobs.calls.options import options_from_data
+from coord.workers.jobs.calls.order import split_order
+from coord.workers.jobs.fields.bad_arguments import BadArguments
+from coord.workers.jobs.fields.encoded import split_encoded
+from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.jobs.job import NOT_KEPT, JobId, plain_value
-from coord.workers.jobs.lookup import JobStatus, find_surely
-from coord.workers.jobs.options import options_from_data
-from coord.workers.jobs.order import split_order
-from coord.workers.jobs.queue_patterns import best_match
-from coord.workers.jobs.receipts import created_id
+from coord.workers.jobs.operations.enqueue import enqueuing
+from coord.workers.jobs.operations.receipts import created_id
+from coord.workers.jobs.queries.lookup import JobStatus, find_surely
+from coord.workers.jobs.queries.queue_patterns import best_match
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.reconcile.merge import same

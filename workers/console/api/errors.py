@@ -10,11 +10,16 @@ from coord.workers.console.api.jobs import ACT_JOBS, CHANGED, Action, change_job
 from coord.workers.console.console import console_of
 from coord.workers.console.operation import JsonObject, Operation, operation
 from coord.workers.flows.suspensions import suspended_groups
-from coord.workers.jobs.encoded import described
-from coord.workers.jobs.error_groups import KINDS_MAX, checked_groups, counts_between, jobs_of
-from coord.workers.jobs.error_kinds import last_failure
+from coord.workers.jobs.fields.encoded import described
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import find
+from coord.workers.jobs.lifecycle.error_kinds import last_failure
+from coord.workers.jobs.queries.error_groups import (
+    KINDS_MAX,
+    checked_groups,
+    counts_between,
+    jobs_of,
+)
+from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.states import State
 
 BARS = 24

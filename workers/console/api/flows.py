@@ -18,7 +18,7 @@ from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
 from coord.workers.flows.store import FlowStore, FlowView
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.signals import is_awaited, signal_warning
+from coord.workers.jobs.operations.signals import is_awaited, signal_warning
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.flow_text import journal_json
 from coord.workers.views.redaction import redacted

@@ -22,21 +22,21 @@ from coord.workers.console.responses import (
     event_stream,
     server_event,
 )
-from coord.workers.jobs.cancellation import WAITING
-from coord.workers.jobs.checks import UNIX_MS_MAX
+from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.durable import FlowKeys
-from coord.workers.jobs.encoded import described_args
-from coord.workers.jobs.headers import RUN
+from coord.workers.jobs.fields.encoded import described_args
+from coord.workers.jobs.fields.headers import RUN
+from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.listing import Page
+from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.logs import follow_log
-from coord.workers.jobs.lookup import JobStatus, find, find_all, find_surely
-from coord.workers.jobs.newest import SearchPage, search_newest
-from coord.workers.jobs.purge import CHUNK_JOBS
+from coord.workers.jobs.operations.cancellation import WAITING
+from coord.workers.jobs.operations.purge import CHUNK_JOBS
+from coord.workers.jobs.queries.listing import Page
+from coord.workers.jobs.queries.lookup import JobStatus, find, find_all, find_surely
+from coord.workers.jobs.queries.newest import SearchPage, search_newest
+from coord.workers.jobs.queries.search import search
 from coord.workers.jobs.run_info import run_of
-from coord.workers.jobs.search import search
-from coord.workers.jobs.secret_patterns import hide_url_secrets
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import why_in_short
 from coord.workers.pipelines.job_explanation import explain_job

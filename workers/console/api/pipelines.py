@@ -24,7 +24,7 @@ from coord.workers.console.operation import (
 )
 from coord.workers.console.responses import catalog_of
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.receipts import created_id
+from coord.workers.jobs.operations.receipts import created_id
 from coord.workers.jobs.run_info import local_time
 from coord.workers.pipelines.run import RUN_ENDED, RunState, StageState
 from coord.workers.pipelines.store import PipelineStore

@@ -9,8 +9,8 @@ from coord.workers.app.json_form import as_json
 from coord.workers.console.console import console_of
 from coord.workers.console.operation import JsonObject, operation
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.queue_patterns import check_queue_or_pattern, queues_with_jobs
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.queries.queue_patterns import check_queue_or_pattern, queues_with_jobs
+from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Limit, check_rule_name
 from coord.workers.limits.store import LimitView

@@ -20,8 +20,8 @@ from coord.workers.console.operation import (
 from coord.workers.console.responses import rounding_warnings
 from coord.workers.console.run_grid import read_grid
 from coord.workers.interfaces import JobClient
-from coord.workers.schedules.manual_runs import starting_anew
-from coord.workers.schedules.stored_form import decode_backfill
+from coord.workers.schedules.changes.manual_runs import starting_anew
+from coord.workers.schedules.starting.stored_form import decode_backfill
 from coord.workers.timetable.days import date_of, days_from
 from coord.workers.views.redaction import redacted
 from coord.workers.views.run_text import backfill_text, due_lines, record_json

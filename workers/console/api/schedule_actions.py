@@ -20,13 +20,13 @@ from coord.workers.console.idempotency import IdempotencyKey
 from coord.workers.console.operation import After, Body, JsonObject, operation
 from coord.workers.console.responses import Failure
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.schedules.action_plans import ManyAction, Planned
-from coord.workers.schedules.actions import SCHEDULES_MAX, ActionResult
-from coord.workers.schedules.gaps import paused_until, skipped_dues
-from coord.workers.schedules.listing import PAGE_SCHEDULES
+from coord.workers.schedules.lists.listing import PAGE_SCHEDULES
+from coord.workers.schedules.many.action_plans import ManyAction, Planned
+from coord.workers.schedules.many.actions import SCHEDULES_MAX, ActionResult
 from coord.workers.schedules.message import details_of, text_of
+from coord.workers.schedules.pauses.gaps import paused_until, skipped_dues
 from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.unended import StoppedRuns
+from coord.workers.schedules.starting.unended import StoppedRuns
 from coord.workers.views.run_text import record_json
 from coord.workers.views.schedule_text import rule_words
 

@@ -33,21 +33,22 @@ from coord.workers.console.responses import (
 )
 from coord.workers.errors import NothingToUndo, ScheduleChanged, UnknownSchedule
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.encoded import marks_of, split_encoded
+from coord.workers.jobs.fields.encoded import marks_of, split_encoded
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.run_info import RunStatus
 from coord.workers.reconcile.merge import same
-from coord.workers.schedules.checks import as_meant, check_schedule
-from coord.workers.schedules.edits import there
-from coord.workers.schedules.gaps import copy_of
-from coord.workers.schedules.history import (
+from coord.workers.schedules.changes.edits import there
+from coord.workers.schedules.changes.history import (
     last_schedule,
     pauses_in_force,
     settings_versions,
     version_before,
 )
-from coord.workers.schedules.listing import PAGE_SCHEDULES, SortBy
+from coord.workers.schedules.checks import as_meant, check_schedule
+from coord.workers.schedules.lists.listing import PAGE_SCHEDULES, SortBy
 from coord.workers.schedules.message import details_of, text_of
+from coord.workers.schedules.pauses.gaps import copy_of
+from coord.workers.schedules.pauses.stops import with_stops_of
 from coord.workers.schedules.schedule import CatchUp, Edit, Overlap, Rule, Schedule
 from coord.workers.schedules.settings import (
     MAPPINGS,
@@ -56,7 +57,6 @@ from coord.workers.schedules.settings import (
     with_entries,
     with_settings,
 )
-from coord.workers.schedules.stops import with_stops_of
 from coord.workers.schedules.store import Listed, ScheduleStore, Summary
 from coord.workers.timetable.days import due_days, month_of
 from coord.workers.timetable.times import dues, iso

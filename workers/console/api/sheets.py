@@ -11,7 +11,7 @@ from coord.errors import Refused
 from coord.workers.console.api.schedules import Name
 from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.operation import Body, JsonObject, operation
-from coord.workers.schedules.action_work import Progress
+from coord.workers.schedules.many.action_work import Progress
 from coord.workers.schedules.sheets.cells import DateOrder
 from coord.workers.schedules.sheets.changes import BadRow, ChangePlan, RowChange
 from coord.workers.schedules.sheets.csv_file import ROWS_MAX, Separator

@@ -16,9 +16,9 @@ from coord.workers.console.console import Console, console_of
 from coord.workers.console.operation import After, JsonObject, operation
 from coord.workers.errors import UnknownJob
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.encoded import described_args
+from coord.workers.jobs.fields.encoded import described_args
 from coord.workers.jobs.job import JobId, plain_result
-from coord.workers.jobs.lookup import JobStatus, ended, find, range_replies
+from coord.workers.jobs.queries.lookup import JobStatus, ended, find, range_replies
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import group_of
 from coord.workers.views.job_text import attempts_of

@@ -10,8 +10,8 @@ import msgspec
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.line import lease_name
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.secret_patterns import HIDDEN, mentions_secret
+from coord.workers.jobs.fields.secret_patterns import HIDDEN, mentions_secret
+from coord.workers.jobs.keys import Places
 from coord.workers.views.redaction import redacted
 
 # Searching longer values for secrets would hold up other requests.
@@ -38,7 +38,7 @@ def lease_text(lease: int) -> str:
     return lease_name(lease).decode() if lease else ""
 
 
-def key_json(kv: KeyValue, places: KeyLayout, *, full: bool = False) -> dict[str, Any]:
+def key_json(kv: KeyValue, places: Places, *, full: bool = False) -> dict[str, Any]:
     """Return one version of a key; without `full`, only the beginning of its value."""
     form, text = _value_text(kv, places, VALUE_BYTES_MAX if full else LISTED_BYTES_MAX)
     if full and form == "json":
@@ -63,7 +63,7 @@ def without_secrets(value: object) -> Any:
     return _hide_texts(redacted(value, full=True))
 
 
-def _value_text(kv: KeyValue, places: KeyLayout, bytes_max: int) -> tuple[str, str]:
+def _value_text(kv: KeyValue, places: Places, bytes_max: int) -> tuple[str, str]:
     """Return "json" or "text" with the value, or else the reason why it is not shown."""
     if kv.key.startswith(places.space) and not kv.key.startswith((places.steward, places.waker)):
         return "internal", ""  # only the pages of jobs know where their secrets are

@@ -14,7 +14,7 @@ from coord.client import ops
 from coord.client.client import Client
 from coord.protocol.model import KeyValue
 from coord.workers.interfaces import permissions_of, user_of
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 
 Span = tuple[bytes, bytes]
@@ -32,7 +32,7 @@ class KeySpace:
 
     client: Client
     rights: Rights
-    places: KeyLayout
+    places: Places
 
     @classmethod
     async def of(cls, jobs: JobStore) -> Self:

@@ -37,7 +37,7 @@ export function toJson(value, indent = 0, replace = (_name, each) => each) {
   return marked?.replace(new RegExp(`"${MARK}(-?\\d+)"`, "g"), "$1");
 }
 
-/** Whether codecs have encoded a value; see coord.workers.jobs.encoded. */
+/** Whether codecs have encoded a value; see coord.workers.jobs.fields.encoded. */
 export const isEncoded = (value) => typeof value === "string" && /^@encoded\([\w. -]*\)[\w+/=]/.test(value);
 
 /** JSON for people: without the bytes of encoded values, and without the marks of their codecs. */

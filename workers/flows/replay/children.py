@@ -30,11 +30,11 @@ from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import calling_line
 from coord.workers.flows.steps import BadValue, decode_value, encode_value
 from coord.workers.flows.values import type_by_fields
-from coord.workers.jobs.durable import NOTES
-from coord.workers.jobs.encoded import is_marked
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.calls.order import order_limit
+from coord.workers.jobs.fields.encoded import is_marked
 from coord.workers.jobs.job import JobId, JobOutcome, decode_ending, encode_job, is_done
-from coord.workers.jobs.new_job import NewJob
-from coord.workers.jobs.order import order_limit
+from coord.workers.jobs.lifecycle.durable import NOTES
 
 CHILDREN_AT_ONCE = 1_000  # per record of their ids, and per request for their endings
 CHILDREN_BYTES_MAX = 32 * 1024 * 1024  # in one message

@@ -21,6 +21,7 @@ from coord.workers.flows.records import (
     Kind,
     Record,
     Status,
+    is_inserted,
 )
 from coord.workers.flows.replay import legacy
 from coord.workers.flows.replay.calls import ENQUEUE_LABEL, Call, Strand
@@ -258,7 +259,7 @@ class Rule:
         """Tell whether a call may do its work before the end of the journal."""
         if call.kind is Kind.POSITION:  # which forgets records
             return False
-        if call.is_added or (call.position % 1 and call.name in self._matcher.entries):
+        if call.is_added or (is_inserted(call.position) and call.name in self._matcher.entries):
             return True
         place = resolution_name(call.label, call.line, "").rpartition(".")[0]
         new = [n for n, e in self.decisions.items() if n.startswith(place) and e.note == "new"]

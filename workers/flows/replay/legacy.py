@@ -19,7 +19,7 @@ from coord.workers.flows.records import RESOLUTIONS, Kind, Record, Status
 from coord.workers.flows.replay.calls import Call
 from coord.workers.flows.source import callers, calling_frame, is_library, short_hash
 from coord.workers.flows.steps import Step, closure_of, decode_value, is_immutable
-from coord.workers.jobs.encoded import described_args
+from coord.workers.jobs.fields.encoded import described_args
 
 T = TypeVar("T")
 Calls = list[tuple[str, dict[str, Any]]]

@@ -39,8 +39,16 @@ from coord.workers.flows.replay.timers import Timers
 from coord.workers.flows.source import line_text
 from coord.workers.flows.steps import BadValue
 from coord.workers.flows.values import UNREADABLE_VALUE
-from coord.workers.jobs.durable import ACTS, DEAD, NOTES, RECORDS, STREAM_ENDS, Mark, decode_act
 from coord.workers.jobs.job import JOURNAL_FORMAT
+from coord.workers.jobs.lifecycle.durable import (
+    ACTS,
+    DEAD,
+    NOTES,
+    RECORDS,
+    STREAM_ENDS,
+    Mark,
+    decode_act,
+)
 
 
 class Exit(Enum):

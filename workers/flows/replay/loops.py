@@ -24,8 +24,8 @@ from coord.workers.flows.replay.effects import BEGIN, FLUSH, Effects, Wait
 from coord.workers.flows.replay.run import Checked, Run
 from coord.workers.flows.source import callers, calling_frame, is_result_dropped, short_hash
 from coord.workers.flows.steps import BadValue
-from coord.workers.jobs.durable import RECORDS
-from coord.workers.jobs.stored_fields import Since
+from coord.workers.jobs.fields.stored_fields import Since
+from coord.workers.jobs.lifecycle.durable import RECORDS
 
 OPENING_CALLS = 8
 T = TypeVar("T")

@@ -5,6 +5,7 @@ from collections import deque
 import msgspec
 
 from coord.workers.app.context import NoRetry
+from coord.workers.app.publications import StreamItem, item_name
 from coord.workers.codecs.sealing import seal, unseal
 from coord.workers.flows.errors import Unkeepable
 from coord.workers.flows.messages import APPEND_BYTES_MAX, APPEND_CHANGES_MAX, Append, Change, Edit
@@ -13,9 +14,8 @@ from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import calling_line
 from coord.workers.flows.steps import BadValue, encode_value
-from coord.workers.jobs.durable import STATES, STREAM_ENDS
-from coord.workers.jobs.names import check_name
-from coord.workers.jobs.published import StreamItem, item_name
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.lifecycle.durable import STATES, STREAM_ENDS
 
 VALUE_BYTES_MAX = 256 * 1024  # of a state, which is also in its record, and of an item
 STREAMS_BYTES_MAX = 64 * 1024 * 1024  # per job; every member stores them

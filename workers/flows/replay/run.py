@@ -37,6 +37,7 @@ from coord.workers.flows.records import (
     Kind,
     Record,
     Status,
+    is_inserted,
     short_name,
 )
 from coord.workers.flows.replay.calls import Call, Strand, is_added_here
@@ -63,11 +64,11 @@ from coord.workers.flows.source import (
 )
 from coord.workers.flows.steps import BadValue, encode_value, message_of
 from coord.workers.flows.values import UNREADABLE_VALUE, Values
-from coord.workers.jobs.checks import TIME_MS_MAX
-from coord.workers.jobs.durable import mark_of
+from coord.workers.jobs.calls.checks import TIME_MS_MAX
+from coord.workers.jobs.fields.names import FLOW_GROUPS
+from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
 from coord.workers.jobs.job import JOURNAL_FORMAT
-from coord.workers.jobs.names import FLOW_GROUPS
-from coord.workers.jobs.stored_fields import OLDEST_LEVEL
+from coord.workers.jobs.lifecycle.durable import mark_of
 
 LINGER_MS = 1_000
 STORAGE_AGAIN_MS = 2_000
@@ -419,7 +420,7 @@ class Run:
         if call.kind is Kind.ENQUEUE:
             return True  # the child would run on, while the wait for it is cancelled
         # Only a step that a release has added may stand between the function and its undos.
-        return not (call.position % 1 and self.unreached_undos())
+        return not (is_inserted(call.position) and self.unreached_undos())
 
     def begin(self, call: Call, *, is_lazy: bool = False) -> Effects[None]:
         """Wait until new work may be done."""

@@ -18,7 +18,7 @@ from coord.workers.flows.replay.effects import Effects, Race
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import BadValue
 from coord.workers.flows.values import UNREADABLE_VALUE, Values
-from coord.workers.jobs.durable import SentSignal, decode_signal
+from coord.workers.jobs.lifecycle.durable import SentSignal, decode_signal
 
 
 @frozen

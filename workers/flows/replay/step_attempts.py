@@ -46,8 +46,8 @@ from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import callers, calling_frame, is_library
 from coord.workers.flows.steps import BadValue, Step, trace_of
 from coord.workers.flows.values import can_be_kept
+from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import Attempt, wait_ms
-from coord.workers.jobs.tracebacks import short_headline
 
 LARGE_VALUE_BYTES = 1000 * 1024  # a record with such a value has no room for details
 

@@ -22,7 +22,7 @@ from coord.workers.flows.replay.run import Run
 from coord.workers.flows.replay.step_attempts import StepAttempts
 from coord.workers.flows.source import short_hash
 from coord.workers.flows.steps import Step
-from coord.workers.jobs.tracebacks import headline
+from coord.workers.jobs.fields.tracebacks import headline
 
 OBJECTS_MAX = 1_000
 

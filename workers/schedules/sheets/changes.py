@@ -12,12 +12,12 @@ from attrs import Factory, evolve, field, frozen
 from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
 from coord.workers.jobs.concurrently import AT_ONCE
-from coord.workers.jobs.encoded import split_encoded
-from coord.workers.jobs.names import check_name
-from coord.workers.jobs.secret_patterns import HIDDEN
-from coord.workers.schedules.action_plans import Planned
-from coord.workers.schedules.action_work import Progress
-from coord.workers.schedules.edits import Change, there
+from coord.workers.jobs.fields.encoded import split_encoded
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fields.secret_patterns import HIDDEN
+from coord.workers.schedules.changes.edits import Change, there
+from coord.workers.schedules.many.action_plans import Planned
+from coord.workers.schedules.many.action_work import Progress
 from coord.workers.schedules.message import has_secret
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.sheets.cells import DateOrder, date_order

@@ -21,8 +21,8 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog, guess
 from coord.workers.app.json_form import as_json
 from coord.workers.app.shapes import ANY, shape_of
-from coord.workers.jobs.encoded import SEAL, split_encoded
-from coord.workers.jobs.secret_patterns import HIDDEN
+from coord.workers.jobs.fields.encoded import SEAL, split_encoded
+from coord.workers.jobs.fields.secret_patterns import HIDDEN
 from coord.workers.reconcile.merge import ABSENT, same
 from coord.workers.schedules.job_settings import readable_args
 from coord.workers.schedules.message import has_secret

@@ -11,7 +11,6 @@ from pathlib import Path
 import click
 import msgspec
 
-from coord.cli.console_process import check_installed
 from coord.cli.demo.index.corpus import default_root, has_text
 from coord.cli.demo.index.director import QUERIES, VICTIMS, DemoSettings, Director
 from coord.cli.demo.index.display import make_display
@@ -19,6 +18,7 @@ from coord.cli.demo.index.full_text import has_full_text
 from coord.cli.demo.index.keys import Root
 from coord.cli.demo.index.summary import Summary, summary_lines
 from coord.cli.exits import ExitCode
+from coord.cli.nodes.console_process import check_installed
 
 
 @click.command(name="index")

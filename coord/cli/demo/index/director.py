@@ -16,7 +16,6 @@ from attrs import Factory, define, field, frozen
 from attrs.validators import ge, in_
 
 from coord import aio
-from coord.cli.console_process import ConsoleProcess
 from coord.cli.demo.index import keys
 from coord.cli.demo.index.app import app
 from coord.cli.demo.index.count import DirectCount
@@ -28,7 +27,8 @@ from coord.cli.demo.index.processes import Node, Processes, node_programs, worke
 from coord.cli.demo.index.search import search
 from coord.cli.demo.index.summary import Answer, Summary
 from coord.cli.demo.index.view import Build, View, admitted, view_of
-from coord.client.tasks import first_of, unless
+from coord.cli.nodes.console_process import ConsoleProcess
+from coord.client.concurrency.tasks import first_of, unless
 from coord.errors import CoordError, Misuse
 from coord.recipes.mirror import Mirror
 from coord.workers.jobs.job import Job, JobId

@@ -18,10 +18,13 @@ from coord import aio
 from coord.cli.demo.index import keys
 from coord.cli.demo.index.app import app
 from coord.cli.demo.index.elected_build import take_part_in_build
-from coord.cli.demo.index.receipts import report_copy
+from coord.cli.demo.index.files import digest_of
 from coord.errors import MaybeDone, Unavailable
 from coord.process.parent_death import die_with_parent
+from coord.recipes.build import Built
 from coord.recipes.errors import SessionLost, session_ends
+from coord.recipes.mirror import Mirror
+from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency, shut_down_on_signals
 from coord.workers.worker.telemetry import WorkerCounters
@@ -76,6 +79,34 @@ async def _take_part(client: aio.Client, name: str, directory: Path, tally: Work
             continue
         except (Unavailable, MaybeDone):
             await asyncio.sleep(PAUSE_S)
+
+
+async def report_copy(client: KeyStore, name: str, built: Built, tally: WorkerCounters) -> None:
+    """Report the copy of an index when that is published; nothing if a later one already is."""
+    assert built.path is not None
+    digest = await asyncio.to_thread(digest_of, built.path)
+    published = await _published(client, built.revision)
+    if published.revision == built.revision:
+        received = keys.Received(
+            build=published.build,
+            path=str(built.path),
+            digest=digest,
+            verified=digest == published.digest,
+            done=tally.done,
+            stale=tally.stale,
+        )
+        await client.put(keys.RECEIVED + name.encode(), msgspec.json.encode(received))
+
+
+async def _published(client: KeyStore, revision: int) -> keys.Published:
+    """Wait until the index that was built at `revision` is published, or a later one."""
+    async with Mirror(client, keys.PUBLISHED, prefix=False) as mirror:
+        while True:
+            if found := mirror.keys.get(keys.PUBLISHED):
+                published = msgspec.json.decode(found.value, type=keys.Published)
+                if published.revision >= revision:
+                    return published
+            await mirror.change()
 
 
 if __name__ == "__main__":

@@ -14,15 +14,15 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.progress import Progress
 from coord.workers.jobs.job import JobId, JobOutcome, decode_ending
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.keys import PipelineKeys, group_of
+from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.results import result_of
 from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, decode_run
 
 T = TypeVar("T")
-_PLACES = KeyLayout(keys.ROOT)
-_PIPELINES = PipelineKeys(_PLACES)
+_PLACES = Places(keys.ROOT)
+_PIPELINES = PipelinePlaces(_PLACES)
 
 
 @frozen

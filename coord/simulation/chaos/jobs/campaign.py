@@ -22,7 +22,7 @@ from coord.simulation.chaos.jobs.observer import Witness, check_pace
 from coord.simulation.chaos.jobs.plan import FEW, PACED, Kind, Plan, draw_kind, make_call
 from coord.simulation.jobs.job_rules import Gone
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import ENDED
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import QUEUE
@@ -72,7 +72,7 @@ class Campaign:
         self._cluster = cluster
         self._fleet = fleet
         self._say = say
-        self._places = KeyLayout()
+        self._places = Places()
         self._witness = Witness(self._places, PACED_LIMIT)
         self._enqueued: list[Enqueued] = []
         self._unknown = self._refused = 0

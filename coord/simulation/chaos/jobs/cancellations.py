@@ -21,9 +21,9 @@ from coord.simulation.jobs.job_rules import Entry
 from coord.workers.app.call import Call
 from coord.workers.app.stages import listed
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.keys import PipelineKeys, stage_of
+from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.stops import read_notice
 from coord.workers.pipelines.store import PipelineStore
@@ -45,10 +45,10 @@ class _Claim:
 class StopLog:
     """All claims, and the stops of jobs and pipelines by their ids."""
 
-    def __init__(self, places: KeyLayout) -> None:
+    def __init__(self, places: Places) -> None:
         self.live: set[str] = set()
         """Pipelines that have not ended."""
-        self._places = PipelineKeys(places)
+        self._places = PipelinePlaces(places)
         self._acknowledged: list[str] = []
         self._ended: set[str] = set()
         self._claims: dict[JobId, list[_Claim]] = defaultdict(list)

@@ -10,11 +10,11 @@ from coord.simulation.chaos.jobs.jobs import NO_NUMBER, PARTS, STEPS
 from coord.simulation.chaos.jobs.plan import Kind
 from coord.simulation.jobs.flow_rules import FlowRules
 from coord.simulation.jobs.job_rules import Entry
-from coord.workers.jobs.attempts import LOST, LOST_IN_COMPANY
 from coord.workers.jobs.job import JobId, plain_result
+from coord.workers.jobs.lifecycle.attempts import LOST, LOST_IN_COMPANY
 from coord.workers.jobs.states import State
 from coord.workers.worker.held_job import INTERRUPTED, NOT_COUNTED
-from coord.workers.worker.outage import IN_DOUBT
+from coord.workers.worker.running.outage import IN_DOUBT
 
 
 @frozen

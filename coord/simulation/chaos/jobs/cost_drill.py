@@ -33,7 +33,7 @@ from coord.simulation.jobs.costs.scenarios import (
     Scenario,
     report,
 )
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import ENDED
 from coord.workers.jobs.store import JobStore
 
@@ -45,7 +45,7 @@ class _Drill:
         self._scenario = scenario
         self._fleet = fleet
         self._reports = reports
-        self._witness = Witness(KeyLayout(), PACED_LIMIT)
+        self._witness = Witness(Places(), PACED_LIMIT)
         self._meter = Meter()
         self._faults = list(scenario.faults)
         self._sick = SICK if scenario.has_sick_worker else ""

@@ -18,8 +18,8 @@ from coord.simulation.chaos.jobs.fleet import Fleet
 from coord.simulation.chaos.jobs.observer import Witness
 from coord.simulation.chaos.jobs.plan import FEW, Plan
 from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
@@ -49,7 +49,7 @@ class Drill:
     """Enqueues a backlog in as many parts as there are faults; each fault strikes amid its part."""
 
     def __init__(self, plan: Plan, nodes: NodeFleet, fleet: Fleet, outage_s: float) -> None:
-        self.witness = Witness(KeyLayout(), PACED_LIMIT)
+        self.witness = Witness(Places(), PACED_LIMIT)
         self._plan = plan
         self._nodes = nodes
         self._fleet = fleet

@@ -16,7 +16,7 @@ from coord.recipes.election import Election
 from coord.simulation.chaos.cluster.campaign import Cluster
 from coord.simulation.chaos.jobs.fleet import Fleet, Member
 from coord.simulation.chaos.jobs.plan import Plan
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 
 LEADER_PAUSE_S = 2.0
 _LOOK_S = 0.1
@@ -138,7 +138,7 @@ class Nemesis:
     async def _steward(self) -> Member | None:
         leader = None
         with contextlib.suppress(CoordError):
-            leader = await Election(self._client, KeyLayout().steward).leader()
+            leader = await Election(self._client, Places().steward).leader()
         if leader is None:
             return None
         name = leader.value.decode()

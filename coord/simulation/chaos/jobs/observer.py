@@ -13,7 +13,7 @@ from coord.simulation.jobs.job_keys import Kind, Spot, spot_of
 from coord.simulation.jobs.job_rules import JobRules
 from coord.simulation.jobs.loss_rules import LossRules
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.limits.ledger import bucket_in
 from coord.workers.limits.rule import Rule
 
@@ -21,7 +21,7 @@ from coord.workers.limits.rule import Rule
 class Witness:
     """Follows the whole job space from the first revision."""
 
-    def __init__(self, places: KeyLayout, paced_limit: str) -> None:
+    def __init__(self, places: Places, paced_limit: str) -> None:
         self.rules = JobRules(places)
         self.flows = FlowRules(places)
         self.losses = LossRules(places)

@@ -8,7 +8,7 @@ from attrs import frozen
 
 from coord.simulation.chaos.jobs import jobs
 from coord.workers.app.call import Call
-from coord.workers.jobs.options import JobOptions
+from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.limits.rule import Rule
 
 DELAY_MS_MAX = 3_000

@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterable
 
 import attrs
 
-from coord.client.core import ClientCore
-from coord.client.credentials import Credentials
-from coord.client.settings import ReadFrom, Settings
-from coord.client.watches import BatchReceipt
+from coord.client.config.credentials import Credentials
+from coord.client.config.settings import ReadFrom, Settings
+from coord.client.sans_io.core import ClientCore
+from coord.client.sans_io.watches import BatchReceipt
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.codec import client_frames, node_frames
 from coord.protocol.frames import (

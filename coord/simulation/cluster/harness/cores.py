@@ -41,8 +41,8 @@ from coord.raft.messages import (
     Written,
 )
 from coord.raft.settings import RaftSettings, Restored
-from coord.simulation.cluster.invariants import RaftChecks
-from coord.simulation.cluster.log_image import EMPTY, chain
+from coord.simulation.cluster.checks.invariants import RaftChecks
+from coord.simulation.cluster.checks.log_image import EMPTY, chain
 from coord.simulation.cluster.violation import Violation
 from coord.wal.interfaces import Recovered
 

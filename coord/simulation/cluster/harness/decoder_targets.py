@@ -17,8 +17,8 @@ from coord.protocol.codec import Codec, client_frames, decode_batch, encode_batc
 from coord.protocol.frames import Hello, HelloReply, WriteFrame
 from coord.protocol.requests import Put
 from coord.raft.messages import Append, Entry, EntryKind, HardState, SnapshotMeta
-from coord.simulation.cluster.disk import SimulatedDisk
 from coord.simulation.cluster.harness.logs import OWNER, TINY_FILES
+from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.transport import zmtp_wire
 from coord.wal import items, record
 from coord.wal.identity import IDENTITY_NAME, decode_identity, encode_identity

@@ -5,8 +5,8 @@ from typing import Any
 from coord.protocol.frames import Batch, Budget, WriteFrame
 from coord.protocol.requests import ErrorReply, Reply, WriteOp
 from coord.store.dedup import INTERNAL_WRITER
+from coord.store.loading.restore import SnapshotLoader
 from coord.store.machine import Applied, Store
-from coord.store.restore import SnapshotLoader
 
 
 class Feed:

@@ -7,7 +7,6 @@ have been written. `settled` lists the allowed states, and `check` opens the dir
 import attrs
 
 from coord.raft.messages import ChunkReceived, Entry, SnapshotMeta, Write
-from coord.simulation.cluster.disk import SimulatedDisk
 from coord.simulation.cluster.harness.logs import (
     OWNER,
     TINY_FILES,
@@ -17,6 +16,7 @@ from coord.simulation.cluster.harness.logs import (
     state_of,
     write,
 )
+from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.wal.interfaces import SnapshotSaved
 from coord.wal.jobs import PutMark, SaveChunk, do_file_job, put_mark
 from coord.wal.snapshot import SnapshotWriter, read_chunks

@@ -4,7 +4,7 @@ import attrs
 
 from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Entry, EntryKind, HardState, Membership, SnapshotMeta, Write
-from coord.simulation.cluster.disk import SimulatedDisk
+from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.wal.identity import Identity
 from coord.wal.interfaces import Recovered
 from coord.wal.jobs import PutMark, SaveChunk, do_file_job, put_mark

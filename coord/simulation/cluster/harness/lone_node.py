@@ -22,8 +22,8 @@ from coord.raft.messages import (
     Write,
     Written,
 )
-from coord.simulation.cluster.disk import SimulatedDisk
 from coord.simulation.cluster.harness.listener import RecordingListener
+from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.wal.interfaces import Completion, Recovered, SnapshotSaved
 from coord.wal.part_files import NewPartFiles
 

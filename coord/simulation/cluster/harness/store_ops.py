@@ -25,7 +25,7 @@ from coord.protocol.requests import (
     SortTarget,
     Txn,
 )
-from coord.simulation.cluster.reference_store import DumbStore
+from coord.simulation.cluster.checks.reference_store import DumbStore
 
 KEYS = [
     b"a", b"a\0", b"ab", b"b", b"c/1", b"c/2", b"q/1", b"q/2", b"q/3", b"q/4", b"r/1", b"r/2",

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any
 
-from coord.simulation.cluster.loop_process import LoopProcess
+from coord.simulation.cluster.actors.loop_process import LoopProcess
 from coord.simulation.jobs.combinations.features import JobFeature
 from coord.simulation.jobs.combinations.plan import FAULTS_END_MS, LATE_QUEUE, SIGNAL, Function
 from coord.simulation.jobs.combinations.record import Fate, Record, Request, Start, Way
@@ -20,8 +20,8 @@ from coord.workers.errors import DuplicateJob
 from coord.workers.facade.app import App
 from coord.workers.flows.async_flow import AsyncFlow
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.calls.order import Order
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Backoff, JobId
-from coord.workers.jobs.order import Order
 
 FAR_MS = 86_400_000  # a delay that outlasts the run
 _BACKOFF = Backoff(base_ms=30, max_ms=300)

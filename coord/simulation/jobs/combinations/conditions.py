@@ -26,10 +26,10 @@ from coord.workers.gates.conditions import (
     Waited,
 )
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.keys import PipelineKeys, group_of
+from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.run import Run, RunState, StageState, decode_run
 
-PIPELINES = PipelineKeys(PLACES)
+PIPELINES = PipelinePlaces(PLACES)
 _STATES = {"claimable": (State.READY,)}
 
 

@@ -18,7 +18,7 @@ from coord.workers.app.catalog import Catalog
 from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.reconcile.kind import Definition, decode_record, record_key
-from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Edit, Every, Schedule, decode
 from coord.workers.schedules.settings import settings_of
 from coord.workers.schedules.store import ScheduleStore
@@ -76,7 +76,7 @@ def check_deployments(record: Record) -> None:
     Raises:
         Violation: one has not.
     """
-    history, records = ScheduleKeys(PLACES).histories, record_key(PLACES, "schedule")
+    history, records = SchedulePlaces(PLACES).histories, record_key(PLACES, "schedule")
     stored: Settings | None = None
     base: Settings | None = None
     for revision, events in record.cluster.log.items():

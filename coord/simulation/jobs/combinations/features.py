@@ -9,8 +9,8 @@ from coord.simulation.cluster.violation import Violation
 from coord.workers.app.stages import listed
 from coord.workers.facade.app import App
 from coord.workers.flows.async_flow import AsyncFlow
-from coord.workers.jobs.new_job import WhenTaken
-from coord.workers.jobs.options import Unique
+from coord.workers.jobs.calls.new_job import WhenTaken
+from coord.workers.jobs.calls.options import Unique
 from coord.workers.schedules.checks import check_schedule
 from coord.workers.schedules.schedule import Every, schedule_for
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
-from coord.simulation.cluster.loop_process import LoopProcess
+from coord.simulation.cluster.actors.loop_process import LoopProcess
 from coord.simulation.jobs.combinations.application import Application
 from coord.simulation.jobs.combinations.links import LinkedClient
 from coord.simulation.jobs.combinations.plan import Blow, Fault
@@ -14,7 +14,7 @@ from coord.simulation.jobs.combinations.record import Life, Record
 from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.simulation.jobs.workers import FixedPaceWorker
 from coord.workers.facade.app import App
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
@@ -47,7 +47,7 @@ class _Machine:
         crew = PoolSettings("inline:app", slots=seat.slots, cancel_grace_ms=150)
         settings = WorkerSettings(
             name, crew, seat.queues, seat.fair, seat.ttl_ms,
-            grace_s=0.1, places=KeyLayout(), hand_back_s=0.5, cleanup_s=0.1,
+            grace_s=0.1, places=Places(), hand_back_s=0.5, cleanup_s=0.1,
         )  # fmt: skip
 
         async def work() -> None:

@@ -30,7 +30,7 @@ from coord.workers.pipelines.run import (
     decode_run,
 )
 from coord.workers.pipelines.spec import Pipeline, Stage
-from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Overlap
 
 GATE = "gate-"
@@ -217,7 +217,7 @@ def _is_past(record: Record, run: Run, stage: Stage, revision: int) -> bool:
     if not (run.schedule and run.info):
         return False
     due = run.info.due_unix_ms
-    set_at, _ = record.history.changes(ScheduleKeys(PLACES).spec(run.schedule))[0]
+    set_at, _ = record.history.changes(SchedulePlaces(PLACES).spec(run.schedule))[0]
     is_behind = run_ms(due) < record.cluster.seen_ms[set_at]
     for other in runs(record.history, revision).values():
         if other.schedule == run.schedule and other.info and (at := other.stages.get(stage.name)):

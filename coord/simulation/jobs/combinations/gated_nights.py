@@ -35,8 +35,8 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.spec import ForEach, JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
-from coord.workers.schedules.intervals import FAILED
 from coord.workers.schedules.schedule import Every, Overlap, Schedule
+from coord.workers.schedules.starting.intervals import FAILED
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.times import iso
 

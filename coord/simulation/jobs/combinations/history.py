@@ -12,14 +12,14 @@ from attrs import Factory, define, evolve, frozen
 
 from coord.protocol.model import Event, EventKind
 from coord.simulation.jobs.schedule_programs import START_UNIX_MS
-from coord.workers.gates.gate import Gate, GateKeys, GateState, decode
+from coord.workers.gates.gate import Gate, GatePlaces, GateState, decode
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.limits.rule import Limit, decode_rule
 
-PLACES = KeyLayout()
-GATES = GateKeys(PLACES)
+PLACES = Places()
+GATES = GatePlaces(PLACES)
 IN_LINE = (State.READY, State.PARKED)
 _KEPT = (b"gate/now/", b"pipeline/", b"schedule/spec/", b"signal/")  # besides queues and rules
 

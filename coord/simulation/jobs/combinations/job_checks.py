@@ -9,11 +9,11 @@ from coord.simulation.jobs.combinations.history import PLACES, Stay, Trail, run_
 from coord.simulation.jobs.combinations.links import DELAY_MS_MAX
 from coord.simulation.jobs.combinations.plan import TENANT
 from coord.simulation.jobs.combinations.record import Fate, Record, Request, Start, Way
-from coord.workers.jobs.attempts import MAY_HAVE_BEGUN
+from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.job import JobOutcome
-from coord.workers.jobs.new_job import WhenTaken
+from coord.workers.jobs.lifecycle.attempts import MAY_HAVE_BEGUN
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.keys import PipelineKeys, stage_of
+from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 
 ROUNDING_MS = 2  # clocks show whole milliseconds
 
@@ -288,7 +288,7 @@ def _is_cancelled(record: Record, trail: Trail, stay: Stay) -> bool:
     if request.way is Way.SCHEDULE or any(each.job == trail.id for each in record.cancels):
         return True
     if family := stage_of(stay.job.group):
-        return bool(record.history.keys(PipelineKeys(PLACES).stops_of(family[0])))
+        return bool(record.history.keys(PipelinePlaces(PLACES).stops_of(family[0])))
     parents = (start.job for start in record.starts if trail.id in (start.awaits or ()))
     return stay.job.has_parent or any(each.job in parents for each in record.cancels)
 

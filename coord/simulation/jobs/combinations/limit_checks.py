@@ -10,8 +10,8 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.history import Trail
 from coord.simulation.jobs.combinations.job_checks import ROUNDING_MS
 from coord.simulation.jobs.combinations.record import Record, Start, Way
+from coord.workers.jobs.lifecycle.transitions import queue_limit
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import queue_limit
 from coord.workers.limits.rule import Limit
 
 

@@ -14,8 +14,8 @@ from typing import Any, TypeVar
 from attrs import frozen
 
 from coord.client import ops
-from coord.client.claims import ClaimSink
 from coord.client.ops import Text
+from coord.client.sans_io.claims import ClaimSink
 from coord.client.session import Lost
 from coord.client.waiting_claim import Carrier
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable, error_from
@@ -42,7 +42,7 @@ from coord.protocol.requests import (
     TxnReply,
     WriteOp,
 )
-from coord.simulation.cluster.loop_process import LoopProcess
+from coord.simulation.cluster.actors.loop_process import LoopProcess
 from coord.simulation.cluster.schedule import Alarm, Schedule
 from coord.testing.local import LocalCluster, LocalWatch
 from coord.testing.local_claims import Link

@@ -28,9 +28,9 @@ from coord.simulation.jobs.combinations.record import Record
 from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.workers.flows.records import UNDOING
 from coord.workers.gates.conditions import Evaluation
-from coord.workers.jobs.checks import UNIX_MS_MAX
-from coord.workers.jobs.durable import RECORDS, FlowKeys
-from coord.workers.jobs.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.job_explanation import JobExplanation, explain_job
 from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED, Run, StageState

@@ -24,9 +24,9 @@ from coord.workers.gates.conditions import (
     Waited,
 )
 from coord.workers.gates.gate import Gate
-from coord.workers.jobs.new_job import WhenTaken
-from coord.workers.jobs.options import Unique
-from coord.workers.jobs.transitions import queue_limit
+from coord.workers.jobs.calls.new_job import WhenTaken
+from coord.workers.jobs.calls.options import Unique
+from coord.workers.jobs.lifecycle.transitions import queue_limit
 from coord.workers.limits.rule import Limit
 from coord.workers.schedules.schedule import Overlap
 

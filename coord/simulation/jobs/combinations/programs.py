@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from coord.errors import MaybeDone, Misuse, Refused, Unavailable
 from coord.recipes.errors import Contended
-from coord.simulation.cluster.loop_process import LoopProcess
+from coord.simulation.cluster.actors.loop_process import LoopProcess
 from coord.simulation.jobs.combinations.application import Application
 from coord.simulation.jobs.combinations.deployments import Deployments
 from coord.simulation.jobs.combinations.features import JobFeature
@@ -44,7 +44,7 @@ from coord.workers.errors import (
 from coord.workers.gates.conditions import Condition, Signal, Size
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import JobId, encode_ending
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
@@ -85,7 +85,7 @@ class User:
             record.cluster, record.schedule, self.process, record.schedule.stream("user's link")
         )
         self._application = Application(record, self.process, client)
-        site = client, KeyLayout(), LoopTimer()
+        site = client, Places(), LoopTimer()
         self._jobs, self._limits, self._gates = JobStore(*site), LimitStore(*site), GateStore(*site)
         self._pipelines, self._schedules = PipelineStore(*site), ScheduleStore(*site)
         self._started: list[str] = []

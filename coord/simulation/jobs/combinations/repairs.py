@@ -13,8 +13,8 @@ import attrs
 from structlog.testing import capture_logs
 
 from coord.protocol.model import Event
+from coord.simulation.cluster.actors.loop_process import LoopProcess
 from coord.simulation.cluster.campaign import Outcome
-from coord.simulation.cluster.loop_process import LoopProcess
 from coord.simulation.cluster.schedule import Schedule, Trace
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.fleet import Fleet

@@ -13,8 +13,8 @@ from unittest import mock
 import structlog
 
 from coord.protocol.model import Event
+from coord.simulation.cluster.actors.loop_process import LoopProcess
 from coord.simulation.cluster.campaign import Outcome
-from coord.simulation.cluster.loop_process import LoopProcess
 from coord.simulation.cluster.schedule import Schedule, Trace
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.checks import JobLog
@@ -38,7 +38,7 @@ from coord.simulation.jobs.schedule_rules import check_books
 from coord.simulation.recipes.hold_checks import Told
 from coord.workers.limits import chore
 from coord.workers.schedules.schedule import Overlap
-from coord.workers.worker import committer
+from coord.workers.worker.committing import committer
 
 _QUIET_MS = 1_000  # without a change; then all may be at rest
 _PATIENCE_MS = 10_000  # without a change; then what waits without a reason is stuck

@@ -15,12 +15,11 @@ from coord.simulation.jobs.combinations.conditions import runs as pipelines_at
 from coord.simulation.jobs.combinations.features import JobFeature
 from coord.simulation.jobs.combinations.history import PLACES, Trail, run_ms
 from coord.simulation.jobs.combinations.record import Record
-from coord.workers.jobs.intervals import decode_fired
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.run_info import RunOutcome, run_of
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.keys import PipelineKeys, group_of
-from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import (
     Backfill,
     Cause,
@@ -30,10 +29,11 @@ from coord.workers.schedules.schedule import (
     ScheduleState,
     decode,
 )
-from coord.workers.schedules.stored_form import decode_backfill
+from coord.workers.schedules.starting.stored_form import decode_backfill
+from coord.workers.timetable.intervals import decode_fired
 from coord.workers.timetable.times import dues
 
-_KEYS = ScheduleKeys(PLACES)
+_KEYS = SchedulePlaces(PLACES)
 
 
 @frozen
@@ -104,7 +104,7 @@ class ScheduleLog:
                 self._outcomes[key] = changed[key]
             elif key.startswith(_KEYS.deadlines) and key.endswith(f"/{name}".encode()):
                 self._change_deadline(key, changed[key], _KEYS.missed_deadline(name) in changed)
-            elif key.startswith(PipelineKeys(PLACES).ended) and not (changed[key] or is_fired):
+            elif key.startswith(PipelinePlaces(PLACES).ended) and not (changed[key] or is_fired):
                 self._check_retry(key.rpartition(b"/")[2].decode())
         self._note_cancels(changed)
         is_edit = _KEYS.spec(name) in changed

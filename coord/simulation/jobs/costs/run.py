@@ -8,7 +8,7 @@ from typing import Any, cast
 
 import structlog
 
-from coord.client.leases import RENEW_FRACTION
+from coord.client.sans_io.leases import RENEW_FRACTION
 from coord.client.session import LeaseClient, Session
 from coord.protocol.requests import (
     LeaseKeepAlive,
@@ -16,7 +16,7 @@ from coord.protocol.requests import (
     LeaseRevoke,
     LeaseRevokeReply,
 )
-from coord.simulation.cluster.loop_process import LoopProcess
+from coord.simulation.cluster.actors.loop_process import LoopProcess
 from coord.simulation.cluster.schedule import Schedule
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.links import LinkedClient, TimedCluster
@@ -35,9 +35,9 @@ from coord.simulation.jobs.schedule_programs import START_UNIX_MS, LoopTimer
 from coord.simulation.jobs.workers import FixedPaceWorker
 from coord.workers.app.context import Context
 from coord.workers.facade.app import App
-from coord.workers.jobs import transitions
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import transitions
 from coord.workers.jobs.states import ENDED
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
@@ -125,7 +125,7 @@ class _Machine:
 
 class _Run:
     def __init__(self, scenario: Scenario, seed: int) -> None:
-        self.scenario, self.schedule, self.places = scenario, Schedule(seed), KeyLayout()
+        self.scenario, self.schedule, self.places = scenario, Schedule(seed), Places()
         self.meter, self.rules = Meter(), JobRules(self.places)
         self.cluster = TimedCluster(self.schedule, self.rules.feed)
         self.machines: list[_Machine] = []

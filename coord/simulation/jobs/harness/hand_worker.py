@@ -14,11 +14,11 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.gates.released import read_access
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome, decode_job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import Move, end_held, unchanged_since
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import Move, end_held, unchanged_since
 from coord.workers.limits.handover import Freed, Handover
-from coord.workers.worker.job_requests import Requests
+from coord.workers.worker.running.job_requests import Requests
 
 LEASE_MS = 60_000
 _NOTHING = msgspec.Raw(b"null")
@@ -40,14 +40,14 @@ class HandWorker:
         self,
         client: JobClient,
         lease: int,
-        places: KeyLayout | None = None,
+        places: Places | None = None,
         name: str = "w",
         handover: Handover | None = None,
     ) -> None:
         self._handover = handover
         self._client = client
         self._lease = lease
-        self._places = places or KeyLayout()
+        self._places = places or Places()
         self._name = name
 
     async def take(self, queue: str = "default", limit: int = 1000) -> list[Held]:
@@ -125,7 +125,7 @@ async def passing_slots(
     client: JobClient, timer: Timer, name: str = "w"
 ) -> AsyncIterator[HandWorker]:
     """Yield a worker that follows the steward's permits, as `complete_all` requires."""
-    places = KeyLayout()
+    places = Places()
     lease = (await client.grant(LEASE_MS)).lease
     async with Requests(client, places.permits) as permits:
         following = asyncio.create_task(permits.run())

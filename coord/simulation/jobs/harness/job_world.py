@@ -15,11 +15,18 @@ from coord.protocol.requests import PutReply, TxnReply
 from coord.recipes.parts.timer import Timer
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, settle
-from coord.workers.jobs import attempts
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome, decode_job, encode_job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.transitions import (
+    Move,
+    end_held,
+    enqueue,
+    queue_limit,
+    report_start,
+    retry,
+)
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import Move, end_held, enqueue, queue_limit, report_start, retry
 from coord.workers.steward.chore import Chore
 from coord.workers.testing.hand_timer import HandTimer
 
@@ -33,7 +40,7 @@ class JobWorld:
         self.cluster = LocalCluster()
         self.client = self.cluster.client()
         self.timer = HandTimer()
-        self.places = KeyLayout()
+        self.places = Places()
         self.q = self.places.queue("q")
         self.sessions: dict[str, LocalSession] = {}
 
@@ -110,7 +117,7 @@ class JobWorld:
         return [kv.key.rpartition(b"/")[2].decode() for kv in reply.kvs]
 
 
-def read_held(places: KeyLayout, held: KeyValue) -> tuple[JobId, str, Job]:
+def read_held(places: Places, held: KeyValue) -> tuple[JobId, str, Job]:
     """Return the job id, worker and job of a key under held/."""
     queue, _, worker, item = held.key.removeprefix(places.queues).decode().split("/")
     job = decode_job(held.value)
@@ -124,8 +131,8 @@ async def at_work(
 ) -> AsyncIterator[JobWorld]:
     """Run chores in one term within a block; they must not end before it."""
     client = client or world.cluster.client()
-    term = await new_term(client, world.places)
-    running = [asyncio.create_task(chore(world.timer).run(term)) for chore in chores]
+    tenure = await new_term(client, world.places)
+    running = [asyncio.create_task(chore(world.timer).run(tenure)) for chore in chores]
     await settle()
     try:
         yield world

@@ -9,7 +9,7 @@ from attrs import define, evolve, field
 from coord.simulation.jobs.harness.hand_worker import HandWorker, Held
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, settle
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.run import Run
@@ -25,7 +25,7 @@ class PipelineWorld:
 
     cluster: LocalCluster = field(factory=LocalCluster)
     timer: HandTimer = field(factory=HandTimer)
-    places: KeyLayout = field(factory=KeyLayout)
+    places: Places = field(factory=Places)
     ran: list[str] = field(factory=list)
     """Names of the successful jobs, in order."""
 
@@ -42,10 +42,10 @@ class PipelineWorld:
     @asynccontextmanager
     async def steward(self, client: LocalClient | None = None) -> AsyncIterator[asyncio.Task[None]]:
         """Run the chore within a block; an earlier steward then loses its office."""
-        term = await new_term(self.client, self.places)
+        tenure = await new_term(self.client, self.places)
         if client is not None:
-            term = evolve(term, client=client)
-        running = asyncio.create_task(PipelineChore(self.timer).run(term))
+            tenure = evolve(tenure, client=client)
+        running = asyncio.create_task(PipelineChore(self.timer).run(tenure))
         await settle()
         try:
             yield running

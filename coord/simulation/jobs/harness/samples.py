@@ -7,7 +7,7 @@ from coord.recipes.parts.line import lease_name
 from coord.testing.local import LocalClient
 from coord.version import VERSION
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.worker_registry import CurrentJob, WorkerEntry
 
@@ -23,13 +23,13 @@ def entry(name: str = "w", *queues: str, jobs: tuple[CurrentJob, ...] = ()) -> W
 
 async def on_the_roll(client: LocalClient, worker: WorkerEntry) -> None:
     """Register a worker."""
-    await client.put(KeyLayout().workers + worker.name.encode(), msgspec.json.encode(worker))
+    await client.put(Places().workers + worker.name.encode(), msgspec.json.encode(worker))
 
 
 async def in_office(client: LocalClient, name: str = "w") -> None:
     """Create a steward."""
     lease = (await client.grant(ttl=3600)).lease
-    await client.put(KeyLayout().steward + lease_name(lease), name, lease=lease)
+    await client.put(Places().steward + lease_name(lease), name, lease=lease)
 
 
 async def ready(store: JobStore, name: str = "f", queue: str = "q", waited_ms: int = 0) -> None:

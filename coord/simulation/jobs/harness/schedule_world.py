@@ -15,19 +15,19 @@ from coord.simulation.jobs.harness.faulty_client import FaultyClient
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, settle
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import end_held
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import end_held
-from coord.workers.schedules.chore import ScheduleChore
-from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Cron, Overlap, Schedule
+from coord.workers.schedules.starting.chore import ScheduleChore
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.steward.chore import Tenure
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.timetable.times import parse_time
 
-PLACES = KeyLayout()
+PLACES = Places()
 START_UNIX_MS = parse_time("2026-11-22T10:00:30")
 MINUTE_MS = 60_000
 MINUTELY = Schedule("s", Job("f", {"n": 1}), Cron("* * * * *"), overlap=Overlap.ALLOW)
@@ -42,20 +42,20 @@ class ScheduleWorld:
         self.timer = HandTimer(START_UNIX_MS)
         self.schedules = ScheduleStore(self.client, PLACES, self.timer)
         self.jobs = JobStore(self.client, PLACES, self.timer)
-        self.places = ScheduleKeys(PLACES)
+        self.places = SchedulePlaces(PLACES)
         self._stewards: dict[asyncio.Task[None], None] = {}
 
     async def steward(
         self,
         client: LocalClient | None = None,
-        term: Tenure | None = None,
+        tenure: Tenure | None = None,
         timer: Timer | None = None,
     ) -> asyncio.Task[None]:
         """Start a steward, in a new term unless one is given; earlier ones lose their office."""
-        term = term or await new_term(self.client, PLACES)
-        term = evolve(term, client=client or self.cluster.client())
+        tenure = tenure or await new_term(self.client, PLACES)
+        tenure = evolve(tenure, client=client or self.cluster.client())
         chore = ScheduleChore(timer or self.timer)
-        task = asyncio.create_task(chore.run(term))
+        task = asyncio.create_task(chore.run(tenure))
         self._stewards[task] = None
         await settle()
         return task

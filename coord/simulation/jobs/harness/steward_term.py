@@ -3,7 +3,7 @@
 from coord.client import ops
 from coord.protocol.requests import Compare
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.steward.chore import Tenure
 
 
@@ -19,7 +19,7 @@ class HeldOffice:
         return ops.created(self.key, "==", self._token)
 
 
-async def new_term(client: JobClient, places: KeyLayout) -> Tenure:
+async def new_term(client: JobClient, places: Places) -> Tenure:
     """Start a term; an earlier term in the same space ends."""
     key = places.steward + b"test"
     await client.txn(success=[ops.delete(key)])

@@ -11,18 +11,18 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from coord.cli.jobs.activity import activity
-from coord.cli.jobs.apply import apply, export
-from coord.cli.jobs.doctor import doctor
-from coord.cli.jobs.errors import errors
-from coord.cli.jobs.gate import gate
+from coord.cli.jobs.declarations.apply import apply, export
+from coord.cli.jobs.health.activity import activity
+from coord.cli.jobs.health.doctor import doctor
+from coord.cli.jobs.health.errors import errors
+from coord.cli.jobs.health.top import top
 from coord.cli.jobs.job import job
-from coord.cli.jobs.limit import limit
-from coord.cli.jobs.pipeline import pipeline
-from coord.cli.jobs.queue import queue
-from coord.cli.jobs.quota import quota
-from coord.cli.jobs.schedule import schedule
-from coord.cli.jobs.top import top
+from coord.cli.jobs.pipelines.pipeline import pipeline
+from coord.cli.jobs.queues.gate import gate
+from coord.cli.jobs.queues.limit import limit
+from coord.cli.jobs.queues.queue import queue
+from coord.cli.jobs.queues.quota import quota
+from coord.cli.jobs.schedules.schedule import schedule
 from coord.cli.main import CommandLine
 from coord.cli.recipes.connection import AioConnector
 from coord.client.ops import Text

@@ -10,7 +10,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from coord.cli.jobs.store_declarations import store_declarations
+from coord.cli.jobs.workers.store_declarations import store_declarations
 from coord.cli.main import main
 from coord.cli.own_store import warn_own_store
 from coord.workers import Job, NewJob

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from coord.workers import App, AsyncFlow, Flow, Kit, NoRetry, State
-from coord.workers.jobs.lookup import FIND_JOBS
+from coord.workers.jobs.queries.lookup import FIND_JOBS
 
 JOBS = 3
 

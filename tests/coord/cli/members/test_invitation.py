@@ -13,7 +13,7 @@ from coord.auth import tokens
 from coord.cli.members import invitation
 from coord.cli.members.invitation import Invitation, Parcel, deposit, opened, parse
 from coord.errors import Misuse, Refused
-from coord.simulation.cluster.users import ROOT_PASSWORD, apply_change, users_on
+from coord.simulation.cluster.actors.users import ROOT_PASSWORD, apply_change, users_on
 from coord.testing.local_cluster import started_cluster
 
 SAMPLE = Invitation(("tls://10.0.0.1:7412",), bytes(range(32)), "token")

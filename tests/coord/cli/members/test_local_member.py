@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from coord.cli.member import member as command
 from coord.cli.members.local_member import LocalMember, edited, for_another
+from coord.cli.members.member import member as command
 from coord.errors import Corruption, Misuse
 from coord.machine.layout import Machine
 

@@ -3,7 +3,7 @@
 from coord.protocol.frames import ReadFrame, ReadReply, WriteFrame
 from coord.protocol.requests import Put, Range, RangeReply
 from coord.store.dedup import INTERNAL_WRITER
-from coord.store.packer import PackingSettings
+from coord.store.mvcc.packer import PackingSettings
 from tests.coord.node.one_of_three import ROUTE, Leader
 
 

@@ -10,8 +10,8 @@ from coord.node.data_folder.folder import Folder
 from coord.node.settings import NodeSettings
 from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Member
-from coord.simulation.cluster.disk import SimulatedCrash, SimulatedDisk
-from coord.simulation.cluster.storage import SMALL_FILES
+from coord.simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
+from coord.simulation.cluster.machines.storage import SMALL_FILES
 from coord.wal.identity import Identity
 from coord.wal.wal import Wal
 

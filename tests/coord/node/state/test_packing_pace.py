@@ -15,9 +15,9 @@ from coord.protocol.requests import Compact, DeleteRange, LeaseGrant, Put, Write
 from coord.raft.messages import Membership, SnapshotMeta
 from coord.simulation.cluster.harness.feed import Feed, load
 from coord.simulation.cluster.harness.lone_node import InstantStorage
-from coord.store.blocks import MAGIC, PACKED_MAGIC, PARTS_MAGIC
 from coord.store.dedup import INTERNAL_WRITER
-from coord.store.packer import PackingSettings
+from coord.store.mvcc.packer import PackingSettings
+from coord.store.snapshots.blocks import MAGIC, PACKED_MAGIC, PARTS_MAGIC
 from tests.coord.node.one_of_three import Leader, OneOfThree
 
 _PUTS = tuple(Put(b"k%04d" % number, b"v") for number in range(2_000))

@@ -19,7 +19,7 @@ from coord.simulation.cluster.faults import (
     Shape,
     Swarm,
 )
-from coord.simulation.cluster.host import peer_address
+from coord.simulation.cluster.machines.host import peer_address
 from coord.simulation.cluster.world import World
 from coord.store.machine import Store
 

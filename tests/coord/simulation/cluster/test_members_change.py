@@ -3,9 +3,9 @@
 import pytest
 
 from coord.raft.messages import Member, Membership
+from coord.simulation.cluster.checks.invariants import RaftChecks
+from coord.simulation.cluster.checks.member_checks import PromotionChecks, count_changes
 from coord.simulation.cluster.faults import ChangeWish, Fault, MemberWish, PowerLoss, Swarm, Wipe
-from coord.simulation.cluster.invariants import RaftChecks
-from coord.simulation.cluster.member_checks import PromotionChecks, count_changes
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.world import World
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-import coord.client.leases
-import coord.client.packets
+import coord.client.sans_io.leases
+import coord.client.sans_io.packets
 import coord.node.clients.streams
 import coord.node.log.reads
 import coord.raft.leader
@@ -19,10 +19,10 @@ import coord.raft.promises
 import coord.raft.quorum
 import coord.raft.reads
 import coord.raft.state
-import coord.simulation.cluster.disk
-import coord.simulation.cluster.storage
+import coord.simulation.cluster.machines.disk
+import coord.simulation.cluster.machines.storage
 import coord.store.dedup
-import coord.store.leases
+import coord.store.mvcc.leases
 from coord.protocol.ids import LogIndex
 from coord.raft.messages import Membership, Message, Written
 from coord.simulation.cluster.campaign import Outcome, run_seed
@@ -62,7 +62,7 @@ def test_entries_acknowledged_before_they_are_durable_are_noticed(
 def test_a_disk_that_says_durable_before_it_is_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    storage = coord.simulation.cluster.storage.SimulatedStorage
+    storage = coord.simulation.cluster.machines.storage.SimulatedStorage
     write = storage.write
 
     def hasty(self: Any, asked: Any) -> None:
@@ -77,7 +77,7 @@ def test_a_sync_left_out_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def sync(self: Any) -> None:
         self._disk.enter("sync", self._name, self._life)
 
-    monkeypatch.setattr(coord.simulation.cluster.disk.SimulatedFile, "sync", sync)
+    monkeypatch.setattr(coord.simulation.cluster.machines.disk.SimulatedFile, "sync", sync)
     _notices(_whole, 20)
 
 
@@ -97,7 +97,7 @@ def test_a_renewal_without_effect_is_noticed(monkeypatch: pytest.MonkeyPatch) ->
         lease = self.table.get(lease_id)
         return lease.ttl_ms if lease else 0
 
-    monkeypatch.setattr(coord.store.leases.Leases, "renew", renew)
+    monkeypatch.setattr(coord.store.mvcc.leases.Leases, "renew", renew)
     _notices(_whole, 20)
 
 
@@ -115,20 +115,20 @@ def test_a_client_that_says_not_done_when_it_cannot_know_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     never = property(lambda _: False)
-    monkeypatch.setattr(coord.client.packets.Packet, "maybe_done", never)
+    monkeypatch.setattr(coord.client.sans_io.packets.Packet, "maybe_done", never)
     _notices(_whole, 20, "not done")
 
 
 def test_a_client_that_trusts_its_lease_for_twice_its_time_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    renewed = coord.client.leases.LeaseKeeper.renewed
+    renewed = coord.client.sans_io.leases.LeaseKeeper.renewed
 
     def late(self: Any, kept: Any, sent_ms: float, ttl_ms: float) -> None:
         renewed(self, kept, sent_ms, ttl_ms)
         kept.ends_ms += ttl_ms
 
-    monkeypatch.setattr(coord.client.leases.LeaseKeeper, "renewed", late)
+    monkeypatch.setattr(coord.client.sans_io.leases.LeaseKeeper, "renewed", late)
     _notices(run_seed, 500, "session", first=9_000_190)
 
 

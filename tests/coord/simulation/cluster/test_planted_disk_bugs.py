@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.simulation.cluster.checks.minority import BEGIN_MS, END_MS, MINORITY
 from coord.simulation.cluster.faults import (
     LEADER,
     Damage,
@@ -14,7 +15,6 @@ from coord.simulation.cluster.faults import (
     SlowDisk,
     Swarm,
 )
-from coord.simulation.cluster.minority import BEGIN_MS, END_MS, MINORITY
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.world import World
 from coord.wal.log import Log

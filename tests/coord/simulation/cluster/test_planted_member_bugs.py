@@ -18,9 +18,9 @@ from coord.config import member_id
 from coord.node.membership.bootstrap import Bootstrap
 from coord.raft.membership import all_nodes
 from coord.raft.messages import Member, Membership
-from coord.simulation.cluster.disk import SimulatedDisk
 from coord.simulation.cluster.faults import draw_plan, draw_swarm
-from coord.simulation.cluster.host import peer_address
+from coord.simulation.cluster.machines.disk import SimulatedDisk
+from coord.simulation.cluster.machines.host import peer_address
 from coord.simulation.cluster.schedule import Schedule
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.world import World

@@ -7,8 +7,8 @@ import pytest
 from coord.simulation.cluster.faults import Crash, Fault, Swarm
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.world import World
+from coord.store.mvcc.packer import PackingSettings
 from coord.store.packed.table import PackedKeys
-from coord.store.packer import PackingSettings
 
 _FORGETFUL = Swarm(
     fault_ms=2_500.0, history_revisions=8, snapshot_log_bytes=6 * 1024, think_ms=8.0, packs=True

@@ -5,8 +5,8 @@ import re
 import pytest
 
 from coord.simulation.cluster.campaign import run_seed
-from coord.store.compares import holds
-from coord.store.keyspace import Keyspace
+from coord.store.mvcc.keyspace import Keyspace
+from coord.store.operations.compares import holds
 from coord.store.selection import Selection
 from tests.seeds import find_seed
 

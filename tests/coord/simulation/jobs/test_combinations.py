@@ -14,7 +14,7 @@ from coord.simulation.jobs.combinations.coverage import pair_name, table, uncove
 from coord.simulation.jobs.combinations.features import REFUSED, JobFeature, Pair, check_refused
 from coord.simulation.jobs.combinations.plan import draw_plan
 from coord.simulation.jobs.combinations.run import run_seed
-from coord.workers.worker.claimer import JobClaimer
+from coord.workers.worker.claiming.claimer import JobClaimer
 
 
 def test_a_few_seeds_keep_every_promise() -> None:

@@ -4,7 +4,8 @@ import pytest
 
 from coord.simulation.jobs.costs.run import simulate
 from coord.simulation.jobs.costs.scenarios import SCENARIOS, Scenario
-from coord.workers.worker import circuit_breaker, isolation, reclaim
+from coord.workers.worker.claiming import circuit_breaker, reclaim
+from coord.workers.worker.running import isolation
 
 BY_NAME = {each.name: each for each in SCENARIOS}
 

@@ -9,7 +9,7 @@ from coord.simulation.cluster.faults import Fault, PowerLoss, Swarm
 from coord.simulation.jobs.campaign import run_seed
 from coord.simulation.recipes import campaign
 from coord.simulation.recipes.player import Manners
-from coord.workers.jobs import attempts
+from coord.workers.jobs.lifecycle import attempts
 from coord.workers.worker import worker
 
 pytestmark = pytest.mark.long

@@ -6,15 +6,15 @@ from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.pipelines import PipelineLog
 from coord.workers.jobs.job import Ending, encode_ending
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.keys import PipelineKeys, group_of
+from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.run import Run, encode, encode_run
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.stops import Stop
 
-SPACE = KeyLayout(b"jobs/")
-PLACES = PipelineKeys(SPACE)
+SPACE = Places(b"jobs/")
+PLACES = PipelinePlaces(SPACE)
 JOB = "default:500000000000002c70001"
 
 

@@ -11,16 +11,16 @@ from coord.simulation.jobs.combinations.plan import draw_plan
 from coord.simulation.jobs.combinations.run import run_seed
 from coord.workers.gates import chore, condition_reads, released
 from coord.workers.gates.conditions import QueueSize
-from coord.workers.jobs import order
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import Move, admit_if
+from coord.workers.jobs.calls import order
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import Move, admit_if
 from coord.workers.limits import chore as admission
 from coord.workers.limits import queue_access
 from coord.workers.limits.revoker import Revoker
 from coord.workers.pipelines import job_explanation
-from coord.workers.schedules import deadlines
-from coord.workers.schedules import plan as schedule_plan
-from coord.workers.schedules.edits import EditContext
+from coord.workers.schedules.changes.edits import EditContext
+from coord.workers.schedules.starting import deadlines
+from coord.workers.schedules.starting import plan as schedule_plan
 from coord.workers.worker.held_job import HeldJob
 from tests.seeds import find_seed
 
@@ -42,7 +42,7 @@ def _parked_jobs_do_not_count(patch: pytest.MonkeyPatch) -> None:
     """A gate waits for a size that a limit never lets the ready jobs reach."""
     honest = condition_reads.counted_prefixes
 
-    def counted(places: KeyLayout, leaf: Any) -> tuple[bytes, ...]:
+    def counted(places: Places, leaf: Any) -> tuple[bytes, ...]:
         is_size = isinstance(leaf, QueueSize) and leaf.place == "ready"
         return honest(places, leaf)[: 1 if is_size else None]
 
@@ -87,7 +87,7 @@ def _restart_needs_no_token(patch: pytest.MonkeyPatch) -> None:
 def _closed_queue_keeps_its_slots(patch: pytest.MonkeyPatch) -> None:
     """Jobs that cannot start are admitted, and keep others from a limit."""
 
-    async def always_open(client: Any, places: KeyLayout, queue: str) -> released.Access:
+    async def always_open(client: Any, places: Places, queue: str) -> released.Access:
         found = await released.read_access(client, places, queue)
         return released.Access(found.revision, released.EVERY_REVISION)
 

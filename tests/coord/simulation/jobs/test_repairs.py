@@ -9,11 +9,12 @@ import pytest
 
 from coord.simulation.jobs.combinations.repairs import run_gated, run_repairs
 from coord.workers.child.attempt import Execution
-from coord.workers.gates import condition_reads, gate_windows, windows
-from coord.workers.jobs import durable, transitions
+from coord.workers.gates import condition_reads, windows
+from coord.workers.gates import evaluation as gate_windows
+from coord.workers.jobs.lifecycle import durable, transitions
 from coord.workers.pipelines import journals, retry_plan
-from coord.workers.schedules import firing, plan, repairs
 from coord.workers.schedules.schedule import Cause
+from coord.workers.schedules.starting import firing, plan, repairs
 
 pytestmark = pytest.mark.long
 _SEEDS = 600  # searched if the known seed of a mistake no longer finds it

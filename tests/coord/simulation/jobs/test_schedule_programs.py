@@ -7,10 +7,11 @@ import pytest
 from coord.protocol.requests import Compare
 from coord.simulation.jobs.schedule_programs import SCHEDULES
 from coord.simulation.recipes.campaign import run_seed
-from coord.workers.schedules import edits, firing, plan
-from coord.workers.schedules.firing import ScheduleSnapshot
-from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.schedules.changes import edits
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Schedule, ScheduleState
+from coord.workers.schedules.starting import firing, plan
+from coord.workers.schedules.starting.firing import ScheduleSnapshot
 from tests.seeds import find_seed
 
 _SEEDS = range(4)
@@ -40,7 +41,7 @@ def _finds(words: str) -> None:
 def test_it_finds_steps_that_do_not_look_whether_the_state_is_as_it_was(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def unguarded(places: ScheduleKeys, known: ScheduleSnapshot) -> tuple[Compare, ...]:
+    def unguarded(places: SchedulePlaces, known: ScheduleSnapshot) -> tuple[Compare, ...]:
         return ()
 
     monkeypatch.setattr(firing, "unchanged", unguarded)

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
-import coord.workers.jobs.enqueue
+import coord.workers.jobs.operations.enqueue
 from coord.client import ops
 from coord.errors import MaybeDone
 from coord.protocol import waiting_claims
@@ -25,14 +25,14 @@ from coord.workers.flows import recorder
 from coord.workers.flows.records import Status, decode_record, encode_record
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.waker import _Waker
-from coord.workers.jobs.bulk_transitions import end_many
-from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.transitions import Move, end_held
+from coord.workers.jobs.lifecycle.bulk_transitions import end_many
+from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.jobs.lifecycle.transitions import Move, end_held
 from coord.workers.limits.chore import WorkQueue
 from coord.workers.limits.usage import Usage
 from coord.workers.steward.due import DueChore
-from coord.workers.worker import committer, settlement
+from coord.workers.worker.committing import committer, settlement
 from tests.seeds import find_seed
 
 _SEEDS = (7, 10)  # quick ones
@@ -145,7 +145,7 @@ def test_a_steward_that_forgets_when_to_look_again_is_noticed(
 def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    honest = coord.workers.jobs.enqueue.enqueue
+    honest = coord.workers.jobs.operations.enqueue.enqueue
 
     async def repeat(*args: Any) -> JobId:
         while True:
@@ -154,7 +154,7 @@ def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
             except MaybeDone:
                 continue
 
-    monkeypatch.setattr(coord.workers.jobs.enqueue, "enqueue", repeat)
+    monkeypatch.setattr(coord.workers.jobs.operations.enqueue, "enqueue", repeat)
     _notices("was made twice", "jobs", 20)
 
 

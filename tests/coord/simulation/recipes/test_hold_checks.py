@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import pytest
 
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
-from coord.simulation.cluster.lease_checks import SessionRecord
+from coord.simulation.cluster.checks.lease_checks import SessionRecord
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.recipes.hold_checks import LINES, Told, check_holders
 from coord.simulation.recipes.journal import Guarded, Journal, Tenure

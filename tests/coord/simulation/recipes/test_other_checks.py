@@ -11,7 +11,7 @@ from coord.recipes.gates.gate import Opening
 from coord.recipes.monitor import ChangeKind, KeyChange
 from coord.recipes.progress import Progress
 from coord.recipes.registry import Instance
-from coord.simulation.cluster.lease_checks import SessionRecord
+from coord.simulation.cluster.checks.lease_checks import SessionRecord
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.recipes import (
     barriers,

@@ -11,7 +11,7 @@ from typing import Any
 import attrs
 import pytest
 
-import coord.client.leases
+import coord.client.sans_io.leases
 import coord.recipes.barrier
 import coord.recipes.config
 import coord.recipes.election
@@ -169,12 +169,12 @@ def test_writes_without_the_guard_are_noticed(monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_a_session_believed_in_too_long_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    renewed = coord.client.leases.LeaseKeeper.renewed
+    renewed = coord.client.sans_io.leases.LeaseKeeper.renewed
 
     def believe(self: Any, kept: Any, sent_ms: float, ttl_ms: float) -> None:
         renewed(self, kept, sent_ms + 500.0, ttl_ms)
 
-    monkeypatch.setattr(coord.client.leases.LeaseKeeper, "renewed", believe)
+    monkeypatch.setattr(coord.client.sans_io.leases.LeaseKeeper, "renewed", believe)
     _notices("session", "lock", 30)
 
 

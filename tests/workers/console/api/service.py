@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from decimal import Decimal
 
 import coord
-from coord.client.credentials import Access
-from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
+from coord.client.config.credentials import Access
+from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Encryption, Flow, roles
 from examples.typescript import orders

@@ -18,16 +18,16 @@ from coord.auth.places import token_key
 from coord.errors import MaybeDone
 from coord.testing.local_cluster import wait_for
 from coord.workers import Quota, QuotaStore
-from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.options import OPTIONS
-from coord.workers.jobs.quota_guard import QuotaGuard
+from coord.workers.jobs.admission.quota_guard import QuotaGuard
+from coord.workers.jobs.calls.options import OPTIONS
+from coord.workers.jobs.keys import Places
 from tests.workers.console.api.service import SPACE, app, console, running
 from tests.workers.console.conftest import browse, reaching
 from tests.workers.console.test_proxy import DOCS, nginx
 
 pytestmark = pytest.mark.integration
 EXAMPLE = Path(__file__).parents[4] / "examples/typescript"
-PLACES = KeyLayout(SPACE.encode())
+PLACES = Places(SPACE.encode())
 
 
 class Api:

@@ -15,8 +15,8 @@ from coord.cli.demo.index.elected_build import merge_partials, request_merge, ta
 from coord.cli.demo.index.files import digest_of
 from coord.cli.demo.index.full_text import index_size, term_counts
 from coord.cli.demo.index.keys import Listed, MergeRequest, Partial, Published, Root
+from coord.cli.demo.index.member import report_copy
 from coord.cli.demo.index.pipeline import index_pipeline
-from coord.cli.demo.index.receipts import report_copy
 from coord.cli.demo.index.search import search
 from coord.cli.demo.index.view import view_of
 from coord.recipes.build import Built

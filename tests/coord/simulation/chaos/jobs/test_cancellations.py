@@ -8,7 +8,7 @@ from coord.simulation.chaos.jobs.checks import Effects
 from coord.simulation.jobs.job_keys import spot_of
 from coord.simulation.jobs.job_rules import Entry
 from coord.workers.jobs.job import Job, JobId, encode_job
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 
 ID, JOB = JobId("q", "5" + "0" * 20), Job("work", group="pipeline.7.work")
@@ -21,17 +21,17 @@ ID, JOB = JobId("q", "5" + "0" * 20), Job("work", group="pipeline.7.work")
 def test_only_a_job_claimed_before_the_stop_may_begin_and_only_until_its_worker_hears(
     claim_revision: int, late_ms: int, frozen: tuple[str, ...], errors: int
 ) -> None:
-    log, held = StopLog(KeyLayout()), f"coord/queue/q/held/w/{ID.item}".encode()
+    log, held = StopLog(Places()), f"coord/queue/q/held/w/{ID.item}".encode()
     for kv in (
         KeyValue(held, encode_job(JOB), claim_revision, claim_revision, 1, claims=1),
         KeyValue(b"coord/pipeline/stop/7//", b"enough", 10, 10, 1),
     ):
-        log.take(Event(EventKind.PUT, Cause.WRITTEN, kv), spot_of(KeyLayout(), kv.key), 100)
+        log.take(Event(EventKind.PUT, Cause.WRITTEN, kv), spot_of(Places(), kv.key), 100)
     _, wrong = log.judge({ID: Entry(State.DONE, JOB)}, Effects({ID: [(1, 100 + late_ms)]}), frozen)
     assert len(wrong) == errors
 
 
 def test_an_acknowledged_pipeline_that_never_ends_is_told() -> None:
-    log = StopLog(KeyLayout())
+    log = StopLog(Places())
     log.started("7")
     assert log.judge({}, Effects(), ())[1] == ["7 has not ended"]

@@ -1,0 +1,360 @@
+"""`coord backup`: keep a continuous backup, check it, and copy keys out of it."""
+
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import attrs
+import click
+
+import coord
+from coord.backup import replay
+from coord.backup.catalog import time_text
+from coord.backup.check import check, check_with_cluster, publish_check
+from coord.backup.description import Listing
+from coord.backup.follower import Follower
+from coord.backup.keeper import Wishes
+from coord.backup.prefix_copy import copy_prefix
+from coord.cli.arguments import BYTES, SECONDS
+from coord.cli.backups.backup_source import (
+    key_option,
+    open_archive,
+    point_options,
+    point_text,
+    restore_point,
+)
+from coord.cli.connection import Connector, cluster_options, with_client
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import Corruption, MaybeDone, Unavailable
+from coord.node.server.logging import echo, make_log, report_to
+from coord.process.clock import SystemClock
+from coord.workers.jobs.fleet.holds import RESTORE, hold_text
+from coord.workers.jobs.keys import SPACE_DEFAULT, Places
+
+_RETRY_MS = 1_000
+_ONCE_MERGE_S = 30.0  # somebody waits for the command, and the next one goes on
+_DAY_MS = 86_400_000
+_RETENTION_MS_MIN = 600_000
+
+
+@click.group(name="backup")
+def backup() -> None:
+    """Keep a continuous backup, which can be restored to any time or revision.
+
+    PLACE is a folder, or a URL such as s3://bucket/coord. To create a new cluster from it, use
+    `coord snapshot restore PLACE --until TIME`.
+
+    \b
+    Example:
+        coord backup follow backups --once
+        coord backup verify backups
+    """
+
+
+@backup.command(name="follow")
+@click.argument("place")
+@click.option(
+    "--interval", "interval_ms", type=SECONDS, default="5s", show_default=True,
+    help="Time between two copies of the new writes.",
+)  # fmt: skip
+@click.option(
+    "--retention", "retention_ms", type=SECONDS,
+    help="How far back a restore must be possible, with a unit. Older objects are deleted. The "
+    "backup remembers it. Default: what it has, and 7d for a new one.",
+)  # fmt: skip
+@click.option("--once", is_flag=True, help="Exit when everything written so far is saved.")
+@click.option(
+    "--take-over", is_flag=True,
+    help="Make this cluster the writer of the backup, although another one has written to it too.",
+)  # fmt: skip
+@click.option(
+    "--accept-loss", is_flag=True,
+    help="Save a new snapshot, and let `verify` pass over the gaps and the damage before it.",
+)  # fmt: skip
+@key_option
+@with_client
+def follow(
+    client: coord.Client,
+    place: str,
+    interval_ms: int,
+    retention_ms: int | None,
+    once: bool,
+    take_over: bool,
+    accept_loss: bool,
+    encryption_key_file: Path | None,
+) -> None:
+    """Save a snapshot and then every write to PLACE, until stopped.
+
+    The command continues where the backup ends, and waits out failures of the cluster and the
+    storage. It refuses the backup of another cluster. If there are users, it must run as root.
+
+    \b
+    Example:
+        coord backup follow backups --retention 14d --once
+    """
+    # "30" was hardly meant as seconds.
+    if retention_ms is not None and retention_ms < _RETENTION_MS_MIN:
+        raise click.UsageError("--retention: at least 10m; write days as in 30d")
+    archive = open_archive(place, encryption_key_file, may_be_new=True)
+    archive.set_up()
+    report = report_to(make_log("backup", "info", "console"), SystemClock())
+    click.get_current_context().call_on_close(echo.finish)
+    follower = Follower(client, archive, Wishes(retention_ms, take_over, accept_loss), report)
+    if once:
+        click.echo(f"saved up to {time_text(follower.step().unix_ms)} in {archive.place}")
+        follower.tidy(_ONCE_MERGE_S)
+        if follower.fork:
+            raise Corruption(f"{archive.place} has a second writer: {follower.fork}")
+        return
+    while True:
+        try:
+            follower.step()
+            follower.start_tidying()
+            time.sleep(interval_ms / 1000)
+        except (Unavailable, MaybeDone) as error:
+            report("backup interrupted", {"reason": str(error)})
+            time.sleep(max(interval_ms, _RETRY_MS) / 1000)
+
+
+@backup.command(name="status")
+@click.argument("place")
+@write_out()
+def status(place: str, form: Format) -> None:
+    """Print the times and revisions that PLACE covers, its retention, its writer and its gaps.
+
+    Only the names of the objects are read, so neither a cluster nor the key is needed.
+
+    \b
+    Example:
+        coord backup status backups -w table
+    """
+    archive = open_archive(place, None)
+    replay.list_spans(archive, listing := archive.listing())
+    _print_spans(listing, list(listing.faults()), form)
+
+
+@backup.command(name="verify")
+@click.argument("place")
+@point_options
+@click.option(
+    "--publish", is_flag=True,
+    help="Also check that the backup reaches as far as the cluster was told, and store the result "
+    "there, for its metrics.",
+)  # fmt: skip
+@write_out()
+@cluster_options
+def verify(
+    place: str,
+    until: str | None,
+    revision: int | None,
+    cluster: int | None,
+    encryption_key_file: Path | None,
+    publish: bool,
+    form: Format,
+    endpoints: str | None,
+    timeout_ms: int,
+) -> None:
+    """Replay PLACE, and name every gap, damaged object and second writer.
+
+    The exit code is 1 if there is any. With --until or --revision, only that point is checked, and
+    the hash of its keys is printed. Only --publish needs the cluster.
+
+    \b
+    Example:
+        coord backup verify backups
+    """
+    archive = open_archive(place, encryption_key_file)
+    if (until, revision, cluster) != (None, None, None):
+        if publish:
+            raise click.UsageError("--publish is for the whole backup; give no point")
+        point = restore_point(archive, until, revision, cluster)
+        store, digest = point.store, replay.keys_hash(point.store).hex()
+        fields = {"revision": store.revision, "totalKey": store.key_count, "hash": digest}
+        _print(fields, f"{point_text(point)}: {store.key_count} keys, hash {digest}", form)
+        return
+    unpublished: coord.CoordError | None = None
+    if publish:
+        connector = click.get_current_context().find_object(Connector) or Connector()
+        with connector.connect(endpoints, timeout_ms) as client:
+            listing, faults = check_with_cluster(archive, client)
+            try:
+                publish_check(archive, client, faults)
+            except coord.CoordError as error:
+                # In an incident, the verdict matters more than its metric.
+                click.echo("warning: the cluster has not stored the result of this check", err=True)
+                unpublished = error
+    else:
+        listing, faults = check(archive)
+    _print_spans(listing, faults, form)
+    if faults:
+        raise Corruption(
+            f"{archive.place} cannot be restored to every point. Put lost objects back, "
+            "or go on without them: `coord backup follow PLACE --once --accept-loss`"
+            if faults != [listing.fork]
+            else f"{archive.place} has a second writer"
+        )
+    if form is not Format.JSON:
+        accepted_ms = listing.settings.accepted_unix_ms
+        since = f" since {time_text(accepted_ms)}" if accepted_ms else ""
+        click.echo(f"verified: no gap and no damage{since}")
+    if unpublished is not None:
+        raise unpublished
+
+
+@backup.command(name="copy")
+@click.argument("place")
+@click.option("--prefix", type=BYTES, required=True, help="Copy the keys that begin with this.")
+@point_options
+@click.option("--overwrite", is_flag=True, help="Also replace keys that exist in the cluster.")
+@click.option(
+    "--rewind", is_flag=True, help="Also replace keys, and delete those created after the point."
+)
+@click.option(
+    "--other-cluster",
+    is_flag=True,
+    help="Allow a cluster that is not in the backup. Keys with a lease are then left out.",
+)
+@click.option(
+    "--no-hold",
+    is_flag=True,
+    help="Copy into a job space while its workers run. They may act on a part of the keys.",
+)
+@click.option("--dry-run", is_flag=True, help="Only count the keys.")
+@write_out()
+@with_client
+def copy(
+    client: coord.Client,
+    place: str,
+    prefix: bytes,
+    until: str | None,
+    revision: int | None,
+    cluster: int | None,
+    encryption_key_file: Path | None,
+    overwrite: bool,
+    rewind: bool,
+    other_cluster: bool,
+    no_hold: bool,
+    dry_run: bool,
+    form: Format,
+) -> None:
+    """Copy the missing keys of a prefix from PLACE into the running cluster.
+
+    To undo a delete, choose a point before it with --until or --revision. The keys get new
+    revisions, and only --rewind deletes any. An interrupted copy can be repeated.
+
+    A copy into a job space is refused while one of its workers runs. Workers that start meanwhile
+    wait until the copy is complete, also if it is killed and repeated.
+
+    \b
+    Example:
+        coord backup copy backups --prefix config/ --dry-run
+    """
+    if rewind and until is None and revision is None:
+        raise click.UsageError("--rewind needs --until or --revision")
+    archive = open_archive(place, encryption_key_file)
+    listing = archive.listing()
+    clusters = {span.end.cluster for span in replay.list_spans(archive, listing)}
+    is_known = client.status().cluster in clusters
+    if not (is_known or other_cluster):
+        raise click.UsageError(
+            f"{archive.place} is not a backup of this cluster; check the endpoints. If it has "
+            "replaced the saved one, as after a salvage, let the follower save it first. For "
+            "a drill or any other cluster, confirm with --other-cluster"
+        )
+    point = restore_point(archive, until, revision, cluster, listing)
+    snapshot = point.store.snapshot(has_history=False)
+    copied = copy_prefix(
+        snapshot,
+        client,
+        prefix,
+        overwrite=overwrite,
+        rewind=rewind,
+        dry_run=dry_run,
+        is_same_cluster=is_known,
+        holds_spaces=not no_hold,
+    )
+    if not any(attrs.astuple(copied)):
+        raise coord.NotDone(
+            f"{point_text(point)} has no key with this prefix; check it, or choose an earlier "
+            "point with --until or --revision"
+        )
+    text = (
+        f"{point_text(point)}: {copied.written} keys {'to copy' if dry_run else 'copied'}, "
+        f"{copied.existing} exist already, {copied.expired} left out because their lease has ended"
+    )
+    if copied.moved:
+        text += f", {copied.moved} jobs left out because they have another state now (see --rewind)"
+    if rewind:
+        text += f", {copied.deleted} newer keys {'to delete' if dry_run else 'deleted'}"
+    if not copied.written and until is None and revision is None:
+        text += "; this is the end of the backup, so choose a point before the loss with --until"
+    _print({"revision": point.store.revision, **attrs.asdict(copied)}, text, form)
+    if copied.jobs:
+        effect = "they run, also those that have ended since that point and left no result"
+        click.echo(f"note: {copied.jobs} of these keys are unfinished jobs; {effect}", err=True)
+    if copied.leased:
+        effect = "a lock among them that was released since is held again until its session ends"
+        click.echo(f"note: {copied.leased} of these keys have a lease; {effect}", err=True)
+
+
+@backup.command(name="release")
+@click.option(
+    "--space", type=BYTES, default=SPACE_DEFAULT.decode(), envvar="COORD_SPACE", show_default=True,
+    help="The prefix of the job space.",
+)  # fmt: skip
+@click.option("--force", is_flag=True, help="Also end the hold of a copy that has not finished.")
+@with_client
+def release(client: coord.Client, space: bytes, force: bool) -> None:
+    """Let workers enter a job space that `coord snapshot restore --hold` has held.
+
+    \b
+    Example:
+        coord backup release
+    """
+    places = Places(space)
+    key = places.holds if force else places.holds + RESTORE
+    deleted = client.delete(key, prefix=force).deleted
+    if left := client.get(places.holds, prefix=True, limit=1).kvs:
+        why = hold_text(places, left[0].key)
+        raise coord.NotDone(f"the space is still held: {why}, or give it up with --force")
+    name = space.decode(errors="replace")
+    click.echo(f"released {name}" if deleted else f"{name} is not held")
+
+
+def _print(fields: Mapping[str, object], text: str, form: Format) -> None:
+    if form is Format.JSON:
+        print_json(fields)
+    elif form is Format.TABLE:
+        print_table(fields, [fields.values()])
+    else:
+        click.echo(text)
+
+
+def _print_spans(listing: Listing, faults: Sequence[str], form: Format) -> None:
+    spans, writer, retention_ms = listing.spans, listing.writer, listing.settings.retention_ms
+    rows = [
+        {
+            "from": time_text(span.start.unix_ms),
+            "until": time_text(span.end.unix_ms),
+            "firstRevision": span.start.revision,
+            "lastRevision": span.last_revision,
+            "snapshots": len(span.snapshots),
+            "cluster": f"{span.end.cluster:016x}",
+        }
+        for span in spans
+    ]
+    parent = f"{writer.parent:016x}" if writer.parent else None
+    if form is Format.JSON:
+        about = {"writer": f"{writer.cluster:016x}", "parent": parent}
+        print_json({"spans": rows, "faults": faults, "retentionMs": retention_ms or None, **about})
+        return
+    if form is Format.TABLE:
+        columns = ("from", "until", "first revision", "last revision", "snapshots", "cluster")
+        print_table(columns, (row.values() for row in rows))
+    else:
+        click.echo("\n".join(map(str, spans)))
+    kept = f"retention {retention_ms / _DAY_MS:g}d" if retention_ms else "no recorded retention"
+    after = f", after {parent}" if parent else ""
+    click.echo(f"{kept}; written by cluster {writer.cluster:016x}{after}")
+    for fault in faults:
+        click.echo(fault)

@@ -1,0 +1,157 @@
+"""`coord embedded`: show, stop or restore the embedded store."""
+
+import contextlib
+import os
+import shutil
+import signal
+import time
+from typing import Any
+
+import click
+
+from coord.cli.backups import snapshot
+from coord.cli.backups.backup_source import PathOrUrl, point_options
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.client.config.embedded import NAME, EmbeddedPlace, place_of
+from coord.errors import MaybeDone, NotDone
+from coord.process.directory_sync import sync_directory_at
+from coord.process.exits import wait_for_exit
+
+STOP_S = 10.0
+
+
+@click.group(name="embedded")
+def embedded() -> None:
+    """Show, stop or restore the embedded store of this machine.
+
+    Programs that name no endpoint share this store. The first of them starts it, and it keeps
+    running. Its data are kept when it is stopped.
+
+    \b
+    Example:
+        coord embedded status
+        coord embedded stop
+    """
+
+
+@embedded.command(name="status")
+@write_out()
+def status(form: Format) -> None:
+    """Print whether the embedded store is running, and its folder.
+
+    \b
+    Example:
+        coord embedded status -w json
+    """
+    place = place_of(os.environ)
+    pid = running_pid(place)
+    if form is Format.JSON:
+        print_json({"running": pid is not None, "pid": pid, "home": str(place.home)})
+    elif form is Format.TABLE:
+        print_table(("running", "pid", "home"), [(pid is not None, pid or "", str(place.home))])
+    else:
+        click.echo(f"running as process {pid}" if pid else "not running")
+        click.echo(str(place.home))
+
+
+@embedded.command(name="stop")
+def stop() -> None:
+    """Stop the embedded store. Its data are kept, and the next program starts it again.
+
+    Programs that are still connected also start it again when they need it: stop them first.
+    Running requests end as "maybe done", or are repeated once it is back. The exit code is 0 also
+    if the store was not running, and 3 if it is still running after ten seconds.
+
+    \b
+    Example:
+        coord embedded stop
+    """
+    place = place_of(os.environ)
+    pid = running_pid(place)
+    if pid is None:
+        click.echo("not running")
+        return
+    end_store(pid)
+    click.echo(f"stopped process {pid}")
+
+
+@embedded.command(name="restore")
+@click.argument("source", required=False, type=PathOrUrl(exists=True, allow_dash=True))
+@click.option("--salvage", is_flag=True, help="Keep what is readable in its own damaged folder.")
+@click.option(
+    "--hold", is_flag=True, help="Let no worker start a job until `coord backup release`."
+)
+@point_options
+def restore(source: str | None, salvage: bool, **options: Any) -> None:
+    """Replace the data of the embedded store by a backup, or salvage them.
+
+    SOURCE is a file of `coord snapshot save`, or the place of `coord backup follow`. Stop the
+    programs that use the store first. The old data are kept beside the new ones, and stay in place
+    if the restore fails.
+
+    \b
+    Example:
+        coord embedded restore /var/backups/embedded.snap
+    """
+    import fcntl  # not on Windows, which has no embedded store
+
+    if salvage == (source is not None):
+        raise click.UsageError("give a backup to restore, or --salvage")
+    place = place_of(os.environ)
+    data, new = place.home / "data", place.home / "restored"
+    if salvage and not data.is_dir():
+        raise NotDone(f"{data} is missing, so there is nothing to salvage")
+    if (pid := running_pid(place)) is not None:
+        end_store(pid)
+    # With the lock, no program starts the store meanwhile.
+    with open(os.open(place.home / "lock", os.O_RDWR | os.O_CREAT, 0o600), "r+") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise NotDone("a program has started the store again; stop it first") from None
+        lock.truncate(0)
+        shutil.rmtree(new, ignore_errors=True)  # of a restore that was killed
+        click.get_current_context().invoke(
+            snapshot.restore,
+            source=source or str(data),
+            name=NAME,
+            data_dir=new,
+            initial_cluster=f"{NAME}={place.peer_address}",
+            salvage=salvage,
+            **options,
+        )
+        if data.exists():
+            aside = place.home / f"before-{time.time_ns() // 1_000_000}"
+            click.echo(f"the old data are kept in {data.rename(aside)}")
+        new.rename(data)
+        sync_directory_at(place.home)
+    click.echo(f"restored {data}; the next program starts the store")
+
+
+def running_pid(place: EmbeddedPlace) -> int | None:
+    """Return the process id of the embedded node; None if it does not run.
+
+    The lock is decisive, not the stored process id: it is held exactly as long as the node runs.
+    """
+    path = place.home / "lock"
+    if not path.exists():
+        return None
+    import fcntl  # not on Windows, which has no embedded store
+
+    with path.open("r+") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            text = lock.read().strip()
+            return int(text) if text.isdecimal() else None
+    return None
+
+
+def end_store(pid: int) -> None:
+    """Send TERM and wait for the end."""
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGTERM)
+    if not wait_for_exit(pid, STOP_S):
+        raise MaybeDone(
+            f"process {pid} was asked to stop and is still running after {STOP_S:.0f} s"
+        )

@@ -1,0 +1,372 @@
+"""`coord snapshot`: save the store, inspect a snapshot, create a cluster from it."""
+
+import contextlib
+import os
+import shlex
+import sys
+from collections.abc import Callable, Collection, Iterator
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+import coord
+from coord.auth.places import password_key
+from coord.auth.records import ROOT
+from coord.cli.backups.backup_source import (
+    PathOrUrl,
+    is_continuous,
+    open_archive,
+    point_options,
+    point_text,
+    restore_point,
+)
+from coord.cli.backups.snapshot_file import (
+    is_standard_output,
+    open_backup,
+    pieces_of,
+    read_pieces,
+    save_pieces,
+)
+from coord.cli.backups.snapshot_folder import (
+    check_alone,
+    log_ins_to_keep,
+    print_offline,
+    read_folder,
+    requires_log_ins,
+    what_is_lost,
+    what_is_taken,
+)
+from coord.cli.connection import with_client
+from coord.cli.option_help import OlderOption
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.client.auth import kept_password
+from coord.client.config.credentials import read_password
+from coord.client.snapshot_parts import snapshot_parts
+from coord.config import NodeConfig, parse_initial_cluster
+from coord.errors import Corruption, ProtocolError, Refused
+from coord.process.clock import unix_ms
+from coord.store.snapshots.restart import (
+    REVISION_BUMP,
+    SnapshotSummary,
+    clock_revision,
+    restarted,
+    start_revision,
+    survey,
+)
+
+if TYPE_CHECKING:
+    from coord.node.data_folder.offline import OfflineMember
+
+
+@click.group(name="snapshot")
+def snapshot() -> None:
+    """Save the store to a file, inspect it, and create a new cluster from it.
+
+    \b
+    Example:
+        coord snapshot save backup.snap
+        coord snapshot status backup.snap
+    """
+
+
+@snapshot.command(name="save")
+@click.argument(
+    "file", type=click.Path(path_type=Path, dir_okay=False, readable=False, allow_dash=True)
+)
+@write_out()
+@with_client
+def save(client: coord.Client, form: Format, file: Path) -> None:
+    """Save the store to FILE, at one revision.
+
+    The snapshot contains everything written before the command started: keys with their history,
+    leases, claims and cluster time. The node continues to serve requests. FILE appears when it is
+    complete, checked and durable, and only its owner can read it.
+
+    FILE may be a named pipe, or - for the standard output. The summary then goes to the standard
+    error, and only the exit code tells whether the snapshot is complete.
+
+    \b
+    Example:
+        coord snapshot save backup.snap
+        coord snapshot save - | gzip > backup.snap.gz
+    """
+    is_piped = is_standard_output(file)
+    found = save_pieces(file, (part.chunk for part in snapshot_parts(client)))
+    with contextlib.redirect_stdout(sys.stderr if is_piped else sys.stdout):
+        if form is Format.SIMPLE:
+            where = "" if is_piped else f" at {file}"
+            click.echo(f"snapshot of revision {found.revision} saved{where}")
+        else:
+            _print_survey(found, form)
+
+
+@snapshot.command(name="status")
+@click.argument("file", type=click.Path(path_type=Path, exists=True, allow_dash=True))
+@write_out()
+def status(file: Path, form: Format) -> None:
+    """Verify FILE, and print its hash, revision, number of keys and size.
+
+    FILE may also be the data folder of a stopped member. Then this prints the end of its log, to
+    compare it with that of others. The folder is not changed, and no cluster is needed. The exit
+    code is 1 if the file or folder is damaged. FILE - is the standard input.
+
+    \b
+    Example:
+        coord snapshot status backup.snap -w table
+        coord snapshot status /var/lib/coord/n3
+    """
+    if is_continuous(str(file)):
+        raise click.UsageError(f"{file} is a continuous backup: use `coord backup verify`")
+    if file.is_dir():
+        print_offline(read_folder(file), form)
+    else:
+        _print_survey(_survey(file, read_pieces(file)), form)
+
+
+@snapshot.command(name="restore")
+@click.argument("source", metavar="FILE", type=PathOrUrl(exists=True, allow_dash=True))
+@click.option(
+    "--name", required=True, help="Name of the member, one of those in --initial-cluster."
+)
+@click.option(
+    "--data-dir",
+    required=True,
+    type=click.Path(path_type=Path),
+    help="Folder of the member: missing, empty, or the root of a new volume.",
+)
+@click.option(
+    "--initial-cluster",
+    required=True,
+    help="All members of the new cluster: n1=tcp://host:port,n2=tcp://host:port.",
+)
+@click.option(
+    "--cluster-token",
+    default="coord",
+    show_default=True,
+    help="The value that `coord serve` will use.",
+)
+@click.option(
+    "--bump-revision",
+    cls=OlderOption,
+    type=click.IntRange(1, 2**53),
+    help="Start exactly this far above the saved revision, instead of at a revision taken from "
+    "the clock. After an earlier restore, revisions can then go back.",
+)
+@click.option(
+    "--majority-lost",
+    is_flag=True,
+    help="Confirm that a majority of the members is lost for good. Required if FILE is the "
+    "folder of a member.",
+)
+@click.option(
+    "--salvage",
+    is_flag=True,
+    help="FILE is a damaged data folder: take everything up to the first lost entry, without the "
+    "keys of damaged blocks.",
+)
+@click.option(
+    "--new-root-password-file",
+    metavar="FILE",
+    help="Set the password of root to the one in this file, if it is lost.",
+)
+@click.option(
+    "--keep-log-ins",
+    metavar="FOLDER",
+    type=click.Path(path_type=Path, exists=True, file_okay=False),
+    help="If FILE requires no log-ins and this data folder of a stopped member does, add the "
+    "folder's users and roles, and require log-ins.",
+)
+@click.option(
+    "--hold",
+    is_flag=True,
+    help="Let no worker start a job or be the steward until `coord backup release`.",
+)
+@point_options
+def restore(
+    source: str,
+    name: str,
+    data_dir: Path,
+    initial_cluster: str,
+    cluster_token: str,
+    bump_revision: int | None,
+    majority_lost: bool,
+    salvage: bool,
+    hold: bool,
+    new_root_password_file: str | None,
+    keep_log_ins: Path | None,
+    until: str | None,
+    revision: int | None,
+    cluster: int | None,
+    encryption_key_file: Path | None,
+    if_open: Callable[[], None] | None = None,  # for commands that invoke this one
+) -> None:
+    """Create the data folder of one member of a new cluster from FILE.
+
+    Run this for every member, with the same FILE and options except the name and the folder. Then
+    start the members with `coord serve` and the same --initial-cluster. The cluster starts once all
+    of them are running, and refuses members of the old one. Alternatively, restore only one member,
+    and let the others join with `coord serve --join`.
+
+    FILE may be the folder or URL of `coord backup follow`. --until or --revision then chooses the
+    point to restore; the default is the newest.
+
+    If a majority of the members is lost for good, FILE is the data folder of a remaining member,
+    which must be stopped. The folder is not changed. All entries of its log are used, and the
+    command prints what may be missing. A damaged folder needs --salvage.
+
+    The history is compacted and the revision is raised to the time in microseconds, which is above
+    all earlier revisions, also those of earlier restores. Running programs notice, and read again.
+    FILE may be a pipe, or - for the standard input.
+
+    \b
+    Example, for the first of three:
+        coord snapshot restore backup.snap --name n1 --data-dir /var/lib/coord-2/n1 \\
+            --cluster-token after-the-fire --initial-cluster \\
+            n1=tcp://127.0.0.1:7411,n2=tcp://127.0.0.1:7421,n3=tcp://127.0.0.1:7431
+
+    \b
+    Example, n3 being all that is left:
+        coord snapshot restore /var/lib/coord/n3 --majority-lost --name n3 \\
+            --data-dir /var/lib/coord-2/n3 --initial-cluster n3=tcp://127.0.0.1:7431
+    """
+    # Imported here, so that other snapshot commands need not load a node.
+    from coord.node.data_folder.restore import restore_member
+
+    members = parse_initial_cluster(initial_cluster)
+    config = _config(name, data_dir, members, cluster_token)
+    file, offline = Path(source), None
+    pieces: Callable[[], Iterator[bytes]]
+    # Beside the data: a container may have no other place to write.
+    scratch = next(each for each in (data_dir, *data_dir.absolute().parents) if each.is_dir())
+    if is_continuous(source):
+        if bump_revision:
+            raise click.UsageError("--bump-revision could repeat revisions of a continuous backup")
+        archive = open_archive(source, encryption_key_file)
+        point = restore_point(archive, until, revision, cluster, scratch=scratch)
+        click.echo(f"restoring {point_text(point)}")
+        pieces = partial(point.store.snapshot, has_history=False)
+        index = int(point.store.applied_index)
+        revision = point.highest_revision
+        lineage = point.lineage(cluster_token)
+    elif (until, revision, cluster) != (None, None, None):
+        raise click.UsageError(
+            "--cluster, --until and --revision need a backup of `coord backup follow`"
+        )
+    elif not file.is_dir():
+        backup = click.get_current_context().with_resource(open_backup(file, scratch))
+        found = _survey(file, pieces_of(backup), cluster_token)
+        pieces, revision, index = partial(pieces_of, backup), found.revision, found.applied_index
+        lineage = found.lineage
+    else:
+        offline = read_folder(file, salvage)
+        # A damaged folder may not name its members any more.
+        if not majority_lost and (offline.voters or not salvage):
+            check_alone(offline, file)
+        store = offline.store
+        pieces = partial(store.snapshot, has_history=False)
+        revision, index = int(store.revision), offline.last_index
+        lineage = offline.lineage if offline.token in ("", cluster_token) else 0
+    # Files of version 0.1.0 do not contain the cluster id; it is derived from names and token.
+    lineage = lineage or config.cluster
+    values = log_ins_to_keep(keep_log_ins, pieces()) if keep_log_ins else {}
+    if if_open is not None and not values and not requires_log_ins(pieces()):
+        if_open()
+    added = list(values)
+    if new_root_password_file is not None:
+        values[password_key(ROOT)] = kept_password(read_password(new_root_password_file))
+    holds, sessions = _holds(pieces()) if hold else ({}, ())
+    chunks = restarted(pieces(), bump_revision or REVISION_BUMP, values, [*added, *holds], sessions)
+    now_ms = unix_ms()
+    lowest = 0 if bump_revision else start_revision(revision, now_ms)
+    try:
+        restore_member(config, chunks, max(index, 1), lineage, lowest)
+    except Refused as error:
+        raise Refused(f"{source} has no user root with a password", error.code) from None
+    except OSError as error:
+        raise coord.CoordError(f"{data_dir}: {error}") from error
+    start = revision + bump_revision if bump_revision else f"{lowest} or above"
+    click.echo(f"{name} starts at revision {start} in {data_dir}")
+    click.echo("".join(f"{text}\n" for text in holds.values()), nl=False)
+    if lowest != clock_revision(now_ms):
+        why = "--bump-revision is given" if bump_revision else "the clock is behind the backup"
+        risk = "revisions can go back if the cluster was restored since this backup was saved"
+        click.echo(f"warning: {why}, so {risk}", err=True)
+    if offline is None:
+        click.echo(_what_goes_back(is_held=hold), err=True)
+    else:
+        _tell_of_folder(offline, salvage=salvage, majority_lost=majority_lost)
+
+
+def _tell_of_folder(offline: "OfflineMember", *, salvage: bool, majority_lost: bool) -> None:
+    if salvage:
+        click.echo(what_is_lost(offline))
+    if majority_lost or not salvage:
+        click.echo(what_is_taken(offline))
+
+
+def _what_goes_back(*, is_held: bool) -> str:
+    """Name the effects of restoring a backup that nothing reports later."""
+    when = "after `coord backup release`" if is_held else "at once, unless you restore with --hold"
+    return (
+        f"note: jobs and steps that have run since this backup run again {when}\n"
+        "note: jobs that were created since, as by a schedule or a pipeline, get another id and "
+        "`flow.key`, so a service that knows them by these will repeat their work\n"
+        "note: tokens and passwords that were revoked or changed since are valid again"
+    )
+
+
+def _holds(pieces: Iterator[bytes]) -> tuple[dict[bytes, str], Collection[int]]:
+    """Return the keys that hold all job spaces with a line for each, and the workers' leases."""
+    from coord.backup.job_spaces import spaces_of  # slow to import
+    from coord.workers.jobs.fleet.holds import RESTORE
+    from coord.workers.jobs.keys import Places
+
+    spaces, holds = spaces_of(pieces), {}
+    for space in sorted(spaces.found):
+        release = shlex.join(["coord", "backup", "release", "--space", os.fsdecode(space)])
+        holds[Places(space).holds + RESTORE] = f"jobs are held until `{release}`"
+    return holds, spaces.sessions
+
+
+def _config(name: str, data_dir: Path, members: dict[str, str], token: str) -> NodeConfig:
+    peer = members.get(name, next(iter(members.values())))
+    return NodeConfig(
+        name=name,
+        data_dir=data_dir,
+        # The addresses are unknown here and not stored; any valid address passes the check.
+        listen_peer="ipc://no-peers",
+        listen_client="ipc://no-clients",
+        advertise_peer=peer,
+        initial_cluster=members,
+        cluster_token=token,
+    )
+
+
+def _survey(file: Path, pieces: Iterator[bytes], token: str = "") -> SnapshotSummary:
+    try:
+        return survey(pieces, token)
+    except ProtocolError as error:
+        raise Corruption(f"{file}: {error}") from error
+
+
+def _print_survey(found: SnapshotSummary, form: Format) -> None:
+    digest = found.digest.hex()
+    if form is Format.JSON:
+        print_json(
+            {
+                "hash": digest,
+                "revision": found.revision,
+                "compactRevision": found.compact_revision,
+                "totalKey": found.keys,
+                "totalLease": found.leases,
+                "totalSize": found.size_bytes,
+            }
+        )
+    elif form is Format.TABLE:
+        columns = ("hash", "revision", "keys", "leases", "bytes")
+        row = (digest, found.revision, found.keys, found.leases, found.size_bytes)
+        print_table(columns, [row])
+    else:
+        click.echo(f"{digest}, {found.revision}, {found.keys}, {found.size_bytes}")

@@ -1,0 +1,174 @@
+"""Reads and describes the data folder of a stopped member for `coord snapshot`."""
+
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from coord.auth.places import STAMP
+from coord.auth.records import stamps
+from coord.cli.output import Format, print_json, print_table
+from coord.errors import Corruption, ErrorCode, Misuse
+from coord.protocol.model import KeyValue
+from coord.protocol.parts import DamagedPart
+from coord.store.snapshots.blocks import KeyRows
+from coord.store.snapshots.blockstream import BlockReader
+
+if TYPE_CHECKING:
+    from coord.node.data_folder.offline import OfflineMember
+
+
+def read_folder(folder: Path, salvage: bool = False) -> "OfflineMember":
+    """Read a stopped member's data folder without changing it; with `salvage`, a damaged one.
+
+    Raises:
+        CoordError: those of coord.node.data_folder.offline.read_offline; for damage, the message
+            also names the folder.
+    """
+    # Imported here, so that other snapshot commands need not load a node.
+    from coord.node.data_folder.offline import read_offline, salvage_offline
+
+    try:
+        return salvage_offline(folder) if salvage else read_offline(folder)
+    except (Corruption, DamagedPart) as error:
+        helps = "" if salvage else "; `coord snapshot restore --salvage` takes what is readable"
+        raise Corruption(f"{folder}: {error}{helps}") from error
+
+
+def log_ins_to_keep(folder: Path, pieces: Iterable[bytes]) -> dict[bytes, bytes]:
+    """Return the keys of a folder's users and roles, if only the folder requires log-ins.
+
+    Args:
+        folder: of a stopped member; it may be damaged.
+        pieces: of the snapshot that takes its place.
+
+    Raises:
+        CoordError: as in `read_folder`.
+    """
+    from coord.node.clients.guard import kept_in  # see read_folder
+
+    if requires_log_ins(pieces):
+        return {}
+    try:
+        kept = kept_in(read_folder(folder).store)
+    except Corruption:
+        kept = kept_in(read_folder(folder, salvage=True).store)
+    if not _requires_log_ins(kept):
+        return {}
+    click.echo(f"note: the backup requires no log-ins, so the users of {folder} stay", err=True)
+    return {kv.key: kv.value for kv in kept}
+
+
+def requires_log_ins(pieces: Iterable[bytes]) -> bool:
+    """Tell whether the store in the pieces of a snapshot requires log-ins."""
+    reader = BlockReader()
+    blocks = (block for piece in pieces for block in reader.feed(piece))
+    return _requires_log_ins(kv for block in blocks if type(block) is KeyRows for kv in block.rows)
+
+
+def _requires_log_ins(kvs: Iterable[KeyValue]) -> bool:
+    return any(kv.key == STAMP and stamps.decode(kv.value).enabled for kv in kvs)
+
+
+def check_alone(found: "OfflineMember", folder: Path) -> None:
+    """Refuse to create a new cluster from a member whose old cluster may still be alive.
+
+    Raises:
+        Misuse: its cluster has other voters; the message names them and says what to do.
+    """
+    if len(found.voters) == 1:
+        return
+    who = ", ".join(found.voters) or "others"
+    raise Misuse(
+        f"{folder} belongs to a cluster of {who}. If a majority of them can still be "
+        "started, start them: nothing is lost then. If they are lost for good, confirm "
+        "it with --majority-lost",
+        ErrorCode.INVALID_OPTION,
+    )
+
+
+def what_is_taken(found: "OfflineMember") -> str:
+    """Describe what the new cluster contains, and what may be missing."""
+    uncertain = found.last_index - found.commit_index
+    return (
+        f"included: all entries up to {found.last_index} of term {found.last_term}; "
+        f"{uncertain} of them may never have been acknowledged\nmissing: writes that the "
+        "others acknowledged after that entry without this member, whose log was last "
+        f"written at {_written(found)}"
+    )
+
+
+def what_is_lost(found: "OfflineMember") -> str:
+    """Describe what the damage of a folder has cost."""
+    lines = [f"salvaged: all entries up to {found.last_index}"]
+    if found.lost_entries:
+        first, last = found.last_index + 1, found.last_index + found.lost_entries
+        lines.append(f"lost: entries {first} to {last}, with writes that were acknowledged")
+    else:
+        lines[0] += "; there is no trace of later ones"
+    for keys in found.lost_keys:
+        low, high = _key_text(keys.first, "the start"), _key_text(keys.last, "the end")
+        where = (
+            f"some keys between {low} and"
+            if keys.count is None
+            else f"{keys.count} keys from {low} to"
+        )
+        lines.append(f"lost: {where} {high}")
+    if found.lost_keys:
+        # Without the revision, a copy would take the new cluster's state, which lacks the keys too.
+        lines.append(
+            "to bring them back from a continuous backup, start the member, and run `coord backup "
+            "follow PLACE --once` and then `coord backup copy PLACE --prefix PREFIX --revision "
+            f"{found.store.revision}`"
+        )
+    elif not found.lost_entries:
+        lines.append("no key of these entries is lost")
+    return "\n".join(lines)
+
+
+def _key_text(key: bytes | None, otherwise: str) -> str:
+    return repr(key)[1:] if key else otherwise
+
+
+def print_offline(found: "OfflineMember", form: Format) -> None:
+    """Print the end of a member's log and a summary of its store."""
+    store = found.store
+    if form is Format.JSON:
+        print_json(
+            {
+                "member": found.name,
+                "voters": list(found.voters),
+                "lastTerm": found.last_term,
+                "lastIndex": found.last_index,
+                "commitIndex": found.commit_index,
+                "lastWrite": _written(found),
+                "hash": store.digest().hex(),
+                "revision": int(store.revision),
+                "compactRevision": int(store.compact_revision),
+                "totalKey": store.key_count,
+                "totalLease": store.lease_count,
+            }
+        )
+    elif form is Format.TABLE:
+        columns = (
+            "member", "last term", "last index", "commit index", "last write", "revision", "keys",
+        )  # fmt: skip
+        row = (
+            found.name, found.last_term, found.last_index, found.commit_index, _written(found),
+            store.revision, store.key_count,
+        )  # fmt: skip
+        print_table(columns, [row])
+    else:
+        click.echo(
+            f"{found.name or 'a member'}: last entry {found.last_index} of term "
+            f"{found.last_term}, known to be committed up to {found.commit_index}, last "
+            f"written {_written(found)}, revision {store.revision}, {store.key_count} "
+            "keys\nOf several members, use the one with the highest term, then the "
+            "highest entry."
+        )
+
+
+def _written(found: "OfflineMember") -> str:
+    return datetime.fromtimestamp(found.written_s, UTC).isoformat(timespec="seconds")

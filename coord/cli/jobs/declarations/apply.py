@@ -1,0 +1,159 @@
+"""`coord apply`, `coord diff` and `coord export`: schedules, gates and limits from one source."""
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import nullcontext
+from typing import Any
+
+import click
+
+from coord.cli.exits import ExitCode
+from coord.cli.jobs.declarations.apply_source import read_sources
+from coord.cli.jobs.parts.application import check_option, using_catalog
+from coord.cli.jobs.parts.confirmation import YES, confirm, write_file
+from coord.cli.jobs.parts.data_files import data_text, form_of
+from coord.cli.jobs.parts.job_store import with_job_store
+from coord.cli.jobs.parts.schedule_store import signed
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import NotDone
+from coord.workers.jobs.store import JobStore
+from coord.workers.manifest.document import manifest_as_data
+from coord.workers.manifest.store import ManifestStore
+from coord.workers.reconcile.plan import Change
+from coord.workers.views.change_text import change_json, change_lines
+
+NAMES_SHOWN = 10
+
+
+def _source_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    for option in (
+        check_option,
+        click.option(
+            "--overwrite", is_flag=True, help="Also undo the edits of people, except for pauses."
+        ),
+        click.option(
+            "--prune/--no-prune",
+            default=True,
+            help="Whether to remove what has left the source. Default: remove it.",
+        ),
+        click.option(
+            "--source",
+            "name",
+            metavar="NAME",
+            help="Name of the source. Default: `source` in the file, else the name of the file "
+            "without its extension, or that of the module.",
+        ),
+        click.option("-f", "--file", "named", hidden=True),
+        click.argument("file", required=False),
+    ):
+        command = option(command)
+    return command
+
+
+@click.command(name="apply")
+@_source_options
+@YES
+@signed
+@write_out()
+@with_job_store
+async def apply(store: JobStore, form: Format, checks: bool, yes: bool, **given: Any) -> None:
+    """Add, change and remove schedules, gates, limits and quotas, as a source declares them.
+
+    FILE is YAML, TOML or JSON, - for standard input, or module:function. Without it, the source is
+    what the application in -A declares when it is imported. An invalid source changes nothing.
+
+    Only what has changed in the source is changed, so the edits of people stay. Where both have
+    changed the same setting, the edit stays, the rest is applied, and the exit code is 1.
+
+    \b
+    Example:
+        coord apply shop.yaml
+        coord apply -A shop.jobs:app --yes --why "release 42"
+    """
+    async with using_catalog(store.client, store.places, checks=checks) as catalog:
+        manifests = ManifestStore(store, catalog)
+        sources = await read_sources(manifests, **given)
+    gone = [each for source in sources for each in source.changes if each.action == "remove"]
+    if gone:
+        names = ", ".join(f"{each.kind} {each.name}" for each in gone[:NAMES_SHOWN])
+        more = f" and {len(gone) - NAMES_SHOWN} more" if gone[NAMES_SHOWN:] else ""
+        confirm(f"remove {names}{more}", yes)
+    changes = []
+    for source in sources:
+        async with source.release.applying() if source.release else nullcontext():
+            changes += await manifests.reconciler.apply(source.name, source.definitions)
+    _print(changes, form, "{add} added, {change} changed, {remove} removed, {keep} unchanged")
+    if any(each.drift.conflicts for each in changes):
+        raise NotDone("conflicts remain: copy the edits into the source, or apply with --overwrite")
+
+
+@click.command(name="diff")
+@_source_options
+@write_out()
+@with_job_store
+async def diff(store: JobStore, form: Format, checks: bool, **given: Any) -> None:
+    """Show what `coord apply` would do, and the edits that it would keep. Nothing is changed.
+
+    The exit code is 1 if there is something to apply, or a conflict.
+
+    \b
+    Example:
+        coord diff shop.yaml
+        coord diff -A shop.jobs:app -w json
+    """
+    async with using_catalog(store.client, store.places, checks=checks) as catalog:
+        sources = await read_sources(ManifestStore(store, catalog), **given)
+    changes = [each for source in sources for each in source.changes]
+    _print(changes, form, "{add} to add, {change} to change, {remove} to remove, {keep} unchanged")
+    if any(each.action != "keep" or each.drift.conflicts for each in changes):
+        raise click.exceptions.Exit(ExitCode.NOT_DONE)
+
+
+@click.command(name="export")
+@click.argument("file", default="-")
+@click.option("--source", metavar="NAME", help="Only what this source has applied. Default: all.")
+@click.option(
+    "-w",
+    "--write-out",
+    "--format",
+    "form",
+    type=click.Choice(["YAML", "TOML", "JSON"], case_sensitive=False),
+    help="Format. Default: by the extension of FILE, else YAML.",
+)
+@YES
+@with_job_store
+async def export(
+    store: JobStore, file: str, source: str | None, form: str | None, yes: bool
+) -> None:
+    """Print or save the stored schedules, gates, limits and quotas as a file for `coord apply`.
+
+    The file has the edits of people, and all arguments as they are stored, including secret ones.
+
+    \b
+    Example:
+        coord export shop.yaml
+        coord export --source shop -w json
+    """
+    async with using_catalog(store.client, store.places) as catalog:
+        manifests = ManifestStore(store, catalog)
+        stored = await manifests.stored(source)
+        data = manifest_as_data(stored, manifests)
+    if source is not None and not stored:
+        raise NotDone(f"nothing belongs to the source {source!r}")
+    text = data_text({"source": source, **data} if source else data, form or form_of(file, ""))
+    write_file(file, text.encode(), yes)
+
+
+def _print(changes: Sequence[Change], form: Format, summary: str) -> None:
+    if form is Format.JSON:
+        print_json([change_json(each) for each in changes])
+    elif form is Format.TABLE:
+        rows = [
+            (each.kind, each.name, each.action, len(each.drift.edits), len(each.drift.conflicts))
+            for each in changes
+        ]
+        print_table(("kind", "name", "action", "edits", "conflicts"), rows)
+    else:
+        for line in (line for each in changes for line in change_lines(each)):
+            click.echo(line)
+        click.echo(summary.format_map(Counter[str](each.action for each in changes)))

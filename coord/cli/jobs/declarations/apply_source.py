@@ -1,0 +1,128 @@
+"""Reads what `coord apply` is to apply from a file or from code, and finds what it changes."""
+
+import asyncio
+import inspect
+from pathlib import Path
+from typing import Any
+
+import click
+from attrs import evolve, frozen
+
+from coord.cli.jobs.parts.application import named_app
+from coord.cli.jobs.parts.data_files import DataFile
+from coord.cli.jobs.parts.pipeline_source import find_pipeline, imported, names_attribute
+from coord.errors import ErrorCode, Misuse
+from coord.workers.facade.app import App
+from coord.workers.manifest.document import InvalidEntry, at_entry, manifest_from
+from coord.workers.manifest.releases import Release
+from coord.workers.manifest.store import ManifestStore
+from coord.workers.pipelines.spec import Pipeline
+from coord.workers.reconcile.kind import Definition
+from coord.workers.reconcile.plan import Change
+from coord.workers.reconcile.reconciler import collecting, source_name
+
+
+@frozen
+class Source:
+    """The checked definitions of a source, with those that have left it, and what they change."""
+
+    name: str
+    definitions: list[Definition[Any]]
+    changes: list[Change]
+    release: Release | None = None
+    """For the declarations of an application, which its workers store too."""
+
+
+async def read_sources(
+    store: ManifestStore, file: str | None, named: str | None, name: str | None, **options: Any
+) -> list[Source]:
+    """Return the sources that the options of a command name; code may have several.
+
+    Raises:
+        Misuse, UsageError: a source is invalid; for a file, the message names the line.
+    """
+    if file and named:
+        raise click.UsageError("give one FILE")
+    file = file or named
+    if file and not names_attribute(file):
+        return [await _from_file(store, file, name, options)]
+    loaded = named_app()  # also for a function, because it gives the space and the codecs
+    if loaded is None:
+        raise click.UsageError("give a FILE, or name the application with -A")
+    path, declared = file or loaded.path, dict(loaded.declared.sources)
+    if file:  # on a thread, because it may use the blocking methods of its application
+        declared = await asyncio.get_running_loop().run_in_executor(None, _declared_by, file)
+    own = [] if file else await of_application(store, loaded.app, options)
+    if own and not declared and name is None:
+        return own
+    if not declared and name is None:
+        detail = f"{path} declares no schedules, gates or limits; if that is meant, give --source"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    if "" in declared or not declared:
+        name = name or file or path.partition(":")[0]
+        declared[name] = declared.pop("", []) + declared.get(name, [])
+    elif name is not None and list(declared) != [name]:
+        raise click.UsageError(f"{path} names its sources itself: {', '.join(declared)}")
+    return own + [await _compared(store, each, declared[each], {}, **options) for each in declared]
+
+
+async def of_application(store: ManifestStore, app: App, options: dict[str, Any]) -> list[Source]:
+    """Return the source of `periodic` and its like, unless the application has never had one."""
+    release = Release(store.client, store.reconciler.places, *app._release)
+    if not await release.has_work():
+        return []
+    source = await _compared(store, release.source, await app._definitions(store), {}, **options)
+    return [evolve(source, release=release)]
+
+
+async def _from_file(
+    store: ManifestStore, path: str, name: str | None, options: dict[str, Any]
+) -> Source:
+    def pipeline(source: str) -> Pipeline:
+        beside = source if names_attribute(source) else str(Path(path).parent / source)
+        try:
+            return find_pipeline(beside, store.schedules.catalog)
+        except (Misuse, click.BadParameter) as error:
+            raise Misuse(f"pipeline {source!r}: {error}", ErrorCode.INVALID_OPTION) from None
+
+    file = DataFile.read(path)
+    store.schedules.catalog.add_source(file.text)
+    try:
+        manifest = manifest_from(file.data, store, pipeline)
+        name = name or manifest.source or Path(path).stem
+        if name == "-":
+            raise click.UsageError("standard input needs --source, or `source` in its text")
+        places = {(each.kind.name, each.name): at for at, each in manifest.definitions.items()}
+        return await _compared(store, name, [*manifest.definitions.values()], places, **options)
+    except InvalidEntry as error:
+        fault = str(error)
+        line = file.line_of(fault.removeprefix(error.subject), error.path)
+        raise Misuse(f"{file.name}, line {line}: {fault}", ErrorCode.INVALID_OPTION) from None
+
+
+async def _compared(
+    store: ManifestStore,
+    name: str,
+    declared: list[Definition[Any]],
+    places: dict[tuple[str, str], tuple[str | int, ...]],
+    prune: bool,
+    **settings: Any,
+) -> Source:
+    name = source_name(name)
+    every = await store.reconciler.with_removals(name, declared, store.kinds, **settings)
+    every = [each for each in every if prune or each.value is not None]
+    changes = []
+    for each in every:
+        with at_entry(places.get((each.kind.name, each.name), ())):
+            changes += await store.reconciler.diff(name, [each])
+    return Source(name, every, changes)
+
+
+def _declared_by(function: str) -> dict[str, list[Definition[Any]]]:
+    found = imported(function)
+    if not callable(found):
+        raise click.UsageError(f"{function} is not a function; an application is named with -A")
+    with collecting() as collected:
+        if inspect.iscoroutine(result := found()):
+            asyncio.run(result)
+    return collected.sources

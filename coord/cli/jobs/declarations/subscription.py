@@ -1,0 +1,66 @@
+"""`coord subscription`: list and remove the subscriptions of event handlers."""
+
+import click
+
+from coord.cli.jobs.parts.job_store import with_job_store
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.workers.events.subscription import read_subscriptions, unsubscribe
+from coord.workers.jobs.store import JobStore
+
+
+@click.group(name="subscription")
+def subscription() -> None:
+    """Show which handlers get the events of jobs, pipelines and deadlines.
+
+    Applications declare handlers with @app.on_event and app.webhook, and their workers subscribe.
+
+    \b
+    Example:
+        coord subscription list
+        coord subscription remove page_on_call
+    """
+
+
+@subscription.command(name="list")
+@write_out(Format.TABLE)
+@with_job_store
+async def list_(store: JobStore, form: Format) -> None:
+    """List all handlers, with their event types and the queue of their jobs.
+
+    \b
+    Example:
+        coord subscription list -w json
+    """
+    found = sorted((await read_subscriptions(store.client, store.places)).items())
+    if form is Format.JSON:
+        print_json(
+            [
+                {"handler": name, "types": each.types, "only": each.names, "queue": each.queue}
+                for name, each in found
+            ]
+        )
+        return
+    rows = [(name, ",".join(each.types), ",".join(each.names), each.queue) for name, each in found]
+    if form is Format.TABLE:
+        print_table(("handler", "types", "only", "queue"), rows)
+    else:
+        for row in rows:
+            click.echo(" ".join(row))
+
+
+@subscription.command(name="remove")
+@click.argument("handler")
+@with_job_store
+async def remove(store: JobStore, handler: str) -> None:
+    """End the subscription of HANDLER, after it was deleted from the application.
+
+    Its waiting jobs stay. A worker that still declares the handler subscribes again. The exit code
+    is 1 if there is no such subscription.
+
+    \b
+    Example:
+        coord subscription remove page_on_call
+    """
+    if not await unsubscribe(store.client, store.places, handler.strip()):
+        raise click.ClickException(f"{handler} has no subscription; see `coord subscription list`")
+    click.echo(f"the subscription of {handler} is removed")

@@ -1,0 +1,64 @@
+"""`coord acknowledge`: say that a problem is known."""
+
+import click
+
+from coord.cli.arguments import SECONDS
+from coord.cli.jobs.parts.job_store import with_job_store
+from coord.cli.output import Format, print_json, write_out
+from coord.errors import Refused
+from coord.workers.jobs.store import JobStore
+from coord.workers.overview.problems import ProblemStore
+
+
+@click.command(name="acknowledge")
+@click.argument("kind")
+@click.argument("name", default="")
+@click.option("--reason", default="", help="Text for the others who see the problem.")
+@click.option(
+    "--for",
+    "duration_ms",
+    type=SECONDS,
+    help="How long at most. Default: a year for dead jobs, failed pipelines and lost runs, "
+    "and a day for problems that go on.",
+)
+@click.option("--withdraw", is_flag=True, help="Let acknowledged problems count again.")
+@write_out()
+@with_job_store
+async def acknowledge(
+    store: JobStore,
+    form: Format,
+    kind: str,
+    name: str,
+    reason: str,
+    duration_ms: int | None,
+    withdraw: bool,
+) -> None:
+    """Say that the problems of NAME are known, or those of all of a KIND.
+
+    KIND and NAME are as `coord doctor` prints them. The problems become notes and leave the
+    alerts, until they get worse or happen again.
+
+    \b
+    Example:
+        coord acknowledge queue mail --reason "the provider is down" --for 2h
+        coord acknowledge schedule
+    """
+    problems, subject = ProblemStore(store), f"{kind} {name}".strip()
+    chosen = [
+        each
+        for each in await problems.list()
+        if subject in (each.about, each.about.partition(" ")[0])
+        if bool(each.acknowledged_by) == withdraw
+    ]
+    if not chosen:
+        which = "acknowledged" if withdraw else "open"
+        raise Refused(f"{subject} has no {which} problem; see coord doctor")
+    if withdraw:
+        await problems.withdraw(chosen)
+    else:
+        await problems.acknowledge(chosen, reason, duration=duration_ms and duration_ms / 1000)
+    if form is Format.JSON:
+        print_json([{"about": each.about, "problem": each.problem} for each in chosen])
+        return
+    for each in chosen:
+        click.echo(f"{'withdrawn' if withdraw else 'acknowledged'}: {each.about}: {each.text}")

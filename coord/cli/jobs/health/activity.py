@@ -1,0 +1,58 @@
+"""`coord activity`: who has changed what."""
+
+from collections.abc import Sequence
+
+import click
+import msgspec
+
+from coord.cli.jobs.parts.job_store import with_job_store
+from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
+from coord.workers.jobs.activity import Activity
+from coord.workers.jobs.store import JobStore
+from coord.workers.views.job_text import when
+
+
+@click.command(name="activity")
+@click.argument("words", nargs=-1)
+@click.option(
+    "--limit",
+    type=click.IntRange(1),
+    default=50,
+    show_default=True,
+    help="Maximum number of records.",
+)
+@write_out(Format.TABLE)
+@with_job_store
+async def activity(store: JobStore, form: Format, words: Sequence[str], limit: int) -> None:
+    """List who has paused, retried, cancelled, approved or edited what, newest first.
+
+    With WORDS, only records that contain all of them. Records are kept for 30 days.
+
+    \b
+    Example:
+        coord activity
+        coord activity pause mail
+    """
+    records: list[Activity] = []
+    async for _, record in store.activity.newest():
+        records += [record] if record.has(" ".join(words)) else []
+        if len(records) > limit:
+            break
+    _print(records[:limit], form)
+    warn_cut(len(records) > limit, limit, "records")
+
+
+def _print(records: Sequence[Activity], form: Format) -> None:
+    if form is Format.JSON:
+        print_json(msgspec.to_builtins(records))
+        return
+    rows = [
+        (when(each.unix_ms), each.by, each.source, each.action, _what(each), each.detail)
+        for each in records
+    ]
+    print_table(("time", "by", "from", "action", "of", "detail"), rows)
+
+
+def _what(record: Activity) -> str:
+    others = f" and {record.count - 1} more" if record.count > 1 else ""
+    return f"{record.kind} {record.names[0]}{others}"

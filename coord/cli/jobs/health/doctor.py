@@ -1,0 +1,99 @@
+"""`coord doctor`: find problems, explain them, and write a report."""
+
+from pathlib import Path
+
+import attrs
+import click
+
+from coord.celery.overview import celery_holds
+from coord.cli.exits import ExitCode
+from coord.cli.jobs.declarations.apply_source import of_application
+from coord.cli.jobs.parts.application import named_app
+from coord.cli.jobs.parts.job_store import with_job_store
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.diagnostics.finding import Finding, Severity, warning
+from coord.errors import CoordError, NotDone
+from coord.workers.app.catalog import Catalog
+from coord.workers.jobs.store import JobStore
+from coord.workers.manifest.store import ManifestStore
+from coord.workers.overview.facts import find_facts
+from coord.workers.overview.findings import findings, is_healthy
+from coord.workers.overview.report import document, lines, write_archive
+
+
+@click.command(name="doctor")
+@click.option(
+    "--out",
+    type=click.Path(dir_okay=False, writable=True, path_type=Path),
+    help="Also write a report to this .tar.gz.",
+)
+@click.option(
+    "--with-values",
+    is_flag=True,
+    help="Include user data in the report: arguments and results of jobs, causes, messages, "
+    "reasons.",
+)
+@click.option(
+    "--compare",
+    is_flag=True,
+    help="Compare the contents of the members even with more than 200,000 keys.",
+)
+@write_out()
+@with_job_store
+async def doctor(
+    store: JobStore, form: Format, out: Path | None, with_values: bool, compare: bool
+) -> None:
+    """Check members, workers, queues, schedules, limits, roles and protections for problems.
+
+    The exit code is 0 if there are no errors or warnings, else 1. Changes nothing.
+
+    \b
+    Example:
+        coord doctor
+        coord doctor --out report.tar.gz
+    """
+    facts = await find_facts(store, compare_all=compare)
+    if facts.overview is not None:
+        of_celery = (
+            f"in Celery's space {prefix.decode()}, {why}"
+            for prefix, holds in (await celery_holds(store.client)).items()
+            for why in holds
+            if prefix != store.places.space
+        )
+        facts = attrs.evolve(facts, holds=(*facts.holds, *of_celery))
+    found = findings(facts)
+    if facts.overview is not None:
+        found += await _unstored(store)
+        found.sort(key=lambda each: list(Severity).index(each.severity))
+    endpoints = click.get_current_context().params.get("endpoints")
+    report = document(facts, found, endpoints, with_values=with_values)
+    if form is Format.JSON:
+        print_json(report)
+    elif form is Format.TABLE:
+        rows = ((each.severity.value, each.about, each.text) for each in found)
+        print_table(("severity", "about", "finding"), rows)
+    else:
+        for line in lines(found, with_values=with_values):
+            click.echo(line)
+    if out is not None:
+        try:
+            write_archive(out, list(lines(found, with_values=with_values)), report)
+        except OSError as error:
+            raise NotDone(f"{out} cannot be written: {error.strerror}") from None
+        click.echo(f"wrote {out}", err=True)
+    if not is_healthy(found):
+        raise click.exceptions.Exit(ExitCode.NOT_DONE)
+
+
+async def _unstored(store: JobStore) -> list[Finding]:
+    """Find what the application in -A declares, and neither a worker nor a person has stored."""
+    if (loaded := named_app()) is None:
+        return []
+    manifests = ManifestStore(store, Catalog(loaded.app))
+    try:
+        sources = await of_application(manifests, loaded.app, {"prune": True})
+    except CoordError as error:
+        return [warning("declarations", f"cannot be compared with the store: {error}")]
+    text = f"is not stored as {loaded.path} declares it; see coord diff -A {loaded.path}"
+    changes = (each for source in sources for each in source.changes if each.action != "keep")
+    return [warning(f"{each.kind} {each.name}", text) for each in changes]

@@ -1,0 +1,90 @@
+"""`coord errors`: dead and retrying jobs by their kind of error."""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+import click
+import msgspec
+
+from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.job_store import with_job_store
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import NotDone
+from coord.workers.flows.suspensions import as_error_group, suspended_groups
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.queries.error_groups import checked_groups, jobs_of
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+from coord.workers.views.job_text import when
+
+PAGE_JOBS = 1_000
+COLUMNS = ("id", "dead", "retrying", "suspended", "function", "error", "first", "last", "sample")
+
+
+@click.command(name="errors")
+@click.argument("queue", required=False)
+@click.option("--retry", metavar="ID", help="Run the dead jobs of this kind again.")
+@click.option("--discard", metavar="ID", help="Delete the dead jobs of this kind.")
+@click.option("--wake", metavar="ID", help="Run the jobs of this kind that wait for a retry now.")
+@YES
+@write_out(Format.TABLE)
+@with_job_store
+async def errors(
+    store: JobStore, form: Format, queue: str | None, retry: str, discard: str, wake: str, yes: bool
+) -> None:
+    """Count the dead, retrying and suspended jobs of QUEUE or of all queues by kind of error.
+
+    A kind is a function, the statement that raised the exception, and its message with # in place
+    of numbers, paths and quoted names. `coord job show` prints the traceback of its sample.
+    For suspended jobs, it tells what helps, such as `coord job resolve SAMPLE new --all`.
+
+    \b
+    Example:
+        coord errors
+        coord errors --retry mail:3f2a9c0d5e7b1a44 --yes
+    """
+    if sum(map(bool, (retry, discard, wake))) > 1:
+        raise click.UsageError("--retry, --discard and --wake are mutually exclusive")
+    chosen = retry or discard or wake
+    queue = chosen.partition(":")[0] if chosen else queue
+    queues = [queue] if queue else await store.queues()
+    groups = await checked_groups(store.site, queues)
+    if not chosen:
+        groups += map(as_error_group, await suspended_groups(store.site, queues))
+        rows = [
+            (each.id, each.dead, each.retrying, each.suspended, each.name, each.text,
+             when(each.first_unix_ms), when(each.last_unix_ms), each.sample)
+            for each in groups
+        ]  # fmt: skip
+        if form is Format.JSON:
+            print_json(msgspec.to_builtins(groups))
+        else:
+            print_table(COLUMNS, rows)
+        return
+    group = next((each for each in groups if each.id == chosen), None)
+    state, adjective = (State.LATER, "retrying") if wake else (State.DEAD, "dead")
+    if group is None or not (total := group.retrying if wake else group.dead):
+        is_retrying = group is not None and group.retrying
+        hint = (
+            "--wake runs those that wait for a retry"
+            if is_retrying
+            else "`coord errors` lists the ids"
+        )
+        raise NotDone(f"no job is {adjective} with the error {chosen}; {hint}")
+    change: Callable[[JobId], Awaitable[object]]
+    if discard:
+        verb, past, change = "delete", "deleted", partial(store.delete, only_dead=True)
+    else:
+        verb, past, change = "retry", "retried", store.wake if wake else store.replay
+    confirm(f"{verb} {total} {adjective} jobs of {group.name}", yes)
+    count, after = 0, ""
+    while after or not count:
+        ids, after = await jobs_of(
+            store.site, chosen, PAGE_JOBS, after, group.last_unix_ms, state=state
+        )
+        if not ids:
+            break
+        await with_each(ids, change)
+        count += len(ids)
+    click.echo(f"{past} {count} jobs")

@@ -1,0 +1,11 @@
+"""What the commands for jobs share.
+
+application, app_name                     the option `-A`
+job_store, schedule_store                 connect a command to its job space
+job_options, job_flags                    a job and its arguments as options
+run_params, removed_options               `--param`, and the options that say what was cleaned up
+data_files, data_lines, yaml_text         JSON, YAML and TOML files, and the line of a fault
+pipeline_source                           a pipeline from a file or a module
+confirmation, known_names, skipped_undos  questions and warnings
+redraw                                    `--watch`
+"""

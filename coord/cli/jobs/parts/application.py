@@ -1,0 +1,192 @@
+"""`-A package.module:attribute`: the application a command works with, and its job space."""
+
+import functools
+import inspect
+import os
+import sys
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager, redirect_stdout
+from typing import Any
+
+import click
+from attrs import frozen
+from click.core import ParameterSource
+
+from coord.cli.access import own_connection, use_connection
+from coord.cli.jobs.parts.app_name import checked_app_name
+from coord.cli.own_store import is_helper
+from coord.client.config.connection import split_warning
+from coord.client.config.settings import ENDPOINTS_VARIABLE
+from coord.client.ops import key_bytes
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.app.catalog import Catalog, read_catalog
+from coord.workers.codecs.chain import Codecs
+from coord.workers.facade.app import App
+from coord.workers.facade.load import load_app
+from coord.workers.facade.project import claim_space
+from coord.workers.jobs.keys import SPACE_DEFAULT, Places
+from coord.workers.reconcile.reconciler import Collected, collecting
+
+_LOADED = "coord.application"
+check_option = click.option(
+    "--check/--no-check",
+    "checks",
+    default=True,
+    help="Whether to refuse arguments that the function does not take. Default: refuse them.",
+)
+
+
+@frozen
+class LoadedApp:
+    """An application, and the schedules, gates and limits that it declared when it was imported."""
+
+    path: str
+    app: App
+    declared: Collected
+
+
+def load(path: str) -> LoadedApp:
+    """Import an application for a command, which must neither deploy it nor print its output."""
+    with collecting() as declared, redirect_stdout(sys.stderr):
+        return LoadedApp(path, load_app(path), declared)
+
+
+def named_app() -> LoadedApp | None:
+    """Return the application of the running command; see `job_space`."""
+    found: LoadedApp | None = click.get_current_context().meta.get(_LOADED)
+    return found
+
+
+def named_codecs() -> Codecs | None:
+    """Return the codecs of that application, if there are any."""
+    return loaded.app.codecs if (loaded := named_app()) else None
+
+
+@asynccontextmanager
+async def using_catalog(
+    client: KeyStore, places: Places, *, checks: bool = True
+) -> AsyncIterator[Catalog]:
+    """Yield the declarations for the running command; afterwards, warn of those it has missed."""
+    loaded = named_app()
+    catalog = await read_catalog(client, places, loaded.app if loaded else None, checks=checks)
+    yield catalog
+    for warning in sorted(catalog.warnings):
+        click.echo(f"coord: {warning}", err=True)
+
+
+def job_space(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add `-A` and `--space`, passed as `places`, and as `app` if the command has that parameter.
+
+    The command connects as `load_for` says.
+    """
+    takes = inspect.signature(command).parameters
+
+    @functools.wraps(command)
+    def run(*args: Any, app: str | None, space: str | None, **given: Any) -> Any:
+        loaded, given["endpoints"] = load_for(app, given, is_needed="checks" in takes)
+        given |= {"app": app} if "app" in takes else {}
+        places = places_for(space, loaded and app)
+        is_embedded = given["endpoints"] is None and not os.getenv(ENDPOINTS_VARIABLE, "").strip()
+        if loaded and space is None and is_embedded and not is_helper():
+            _warn_if_shared(loaded.app)
+        return command(*args, places=places, **given)
+
+    return app_flag(space_option(run))
+
+
+def _warn_if_shared(app: App) -> None:
+    if warning := claim_space(app.places.space, app._declared_in):
+        click.echo(f"coord: {warning}", err=True)
+
+
+def load_for(
+    path: str | None, options: Mapping[str, Any], *, is_needed: bool = False
+) -> tuple[LoadedApp | None, str | None]:
+    """Import the application in `-A`, if any; return it, and the addresses for the command.
+
+    What the command's options and variables leave open, `access()` then has from the application.
+    """
+    own = own_connection(options)  # before the import can load a .env file
+    loaded = click.get_current_context().meta[_LOADED] = _load_named(path, is_needed)
+    if loaded is None:
+        return None, options["endpoints"]
+    use_connection(connection := own.or_else(of_app := loaded.app._connection))
+    origin = click.get_current_context().get_parameter_source("endpoints")
+    if origin is ParameterSource.ENVIRONMENT and (warning := split_warning(connection, of_app)):
+        click.echo(f"coord: {warning}", err=True)
+    return loaded, connection.endpoints
+
+
+def _load_named(path: str | None, is_needed: bool) -> LoadedApp | None:
+    """Import the application in `-A`; one in COORD_APP may be missing here, unless it is needed."""
+    try:
+        return load(path) if path else None
+    except Exception as error:  # importing runs the user's code
+        origin = click.get_current_context().get_parameter_source("app")
+        if is_needed or origin is not ParameterSource.ENVIRONMENT:
+            raise
+        click.echo(f"coord: COORD_APP is ignored, and so is its job space: {error}", err=True)
+        return None
+
+
+def app_flag(command: Callable[..., Any], *, required: bool = False) -> Callable[..., Any]:
+    """Add `-A/--app`, passed as `app`. Modules in the current folder can be imported."""
+    return click.option(
+        "-A",
+        "--app",
+        "app",
+        metavar="MODULE[:APP]",
+        required=required,
+        envvar="COORD_APP",
+        callback=_findable,
+        help="The application: package.module:attribute, or a module that has one App. "
+        "Default: COORD_APP.",
+    )(command)
+
+
+def app_option(*, required: bool) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Add `-A/--app`, passed as `app`. Modules in the current folder can be imported.
+
+    The command connects as `load_for` says.
+    """
+
+    def add(command: Callable[..., Any]) -> Callable[..., Any]:
+        @functools.wraps(command)
+        def run(*args: Any, **given: Any) -> Any:
+            _, given["endpoints"] = load_for(given["app"], given, is_needed=True)
+            return command(*args, **given)
+
+        return app_flag(run, required=required)
+
+    return add
+
+
+def space_option(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add `--space`, passed as `space`; None if it is not given. See `places_for`."""
+    return click.option(
+        "--space",
+        help="Job space: the prefix of all job keys. Default: that of the application in -A, "
+        f"else COORD_SPACE, else {SPACE_DEFAULT.decode()}.",
+    )(command)
+
+
+def places_for(space: str | None, app: object) -> Places:
+    """Return the keys of the given space, else of the application's, else of COORD_SPACE.
+
+    Raises:
+        AppNotFound: there is no such application.
+    """
+    if space is not None:
+        return Places(key_bytes(space))
+    named = key_bytes(os.environ.get("COORD_SPACE", "").strip() or SPACE_DEFAULT)
+    places = load_app(app).places if isinstance(app, str) else Places(named)
+    if named not in (SPACE_DEFAULT, places.space):
+        own = places.space.decode(errors="replace")
+        raise click.UsageError(f"COORD_SPACE is not {own}, the space of {app}; choose with --space")
+    return places
+
+
+def _findable(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+    if value is not None and "" not in sys.path:
+        sys.path.insert(0, "")  # as `python -m` does
+    return checked_app_name(context, parameter, value)

@@ -1,0 +1,127 @@
+"""The command-line flags of job options, made from their table."""
+
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar, get_origin
+
+import attrs
+import click
+
+from coord.aliases import unit_of
+from coord.cli.arguments import SECONDS
+from coord.cli.jobs.parts.job_options import split_pairs
+from coord.cli.option_help import RenamedOption
+from coord.errors import Misuse
+from coord.workers.jobs.calls.new_job import WhenTaken
+from coord.workers.jobs.calls.options import OPTIONS, JobOptions
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+class SpanType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
+    """A time in seconds, with decimals, converted to milliseconds; 0 removes it."""
+
+    name = "seconds"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Return milliseconds."""
+        return 0 if value in ("0", 0) else SECONDS.convert(value, param, ctx)
+
+
+SPAN = SpanType()
+_COMPOUND = {
+    "order": (
+        click.option(
+            "--order",
+            "order_key",
+            metavar="KEY",
+            help="Order key, or a template such as account.{id}: its jobs run singly, in order.",
+        ),
+        click.option(
+            "--on-dead",
+            type=click.Choice(["block", "skip"]),
+            help="Whether a dead job blocks the later ones of its order key. Default: block.",
+        ),
+    ),
+    "unique": (
+        click.option(
+            "--unique",
+            "unique_key",
+            metavar="KEY",
+            help="Unique key: 'args', a text, or a template such as {user}.",
+        ),
+        click.option(
+            "--unique-for",
+            "unique_for_ms",
+            type=SECONDS,
+            help="Seconds to reserve the unique key. Default: until the job ends.",
+        ),
+        click.option(
+            "--unique-per-queue",
+            is_flag=True,
+            default=None,
+            help="The queue has the unique key for itself.",
+        ),
+        click.option(
+            "--when-taken",
+            "unique_policy",
+            type=click.Choice([policy.value for policy in WhenTaken]),
+            help="What to do if the unique key is taken. Default: reject.",
+        ),
+        click.option(
+            "--debounce-max",
+            "unique_wait_max_ms",
+            type=SECONDS,
+            help="With debounce: the job is due at most so many seconds after the first call.",
+        ),
+    ),
+}
+"""Options whose value `option_changes` puts together from several flags."""
+
+
+def job_flags(names: Iterable[str]) -> Callable[[F], F]:
+    """Give a command the flags of some job options; one that is not given is None or empty."""
+    flags = [flag for name in names for flag in _COMPOUND.get(name) or _flags(name)]
+
+    def add(command: F) -> F:
+        for flag in reversed(flags):
+            command = flag(command)
+        return command
+
+    return add
+
+
+def _flags(name: str) -> list[Callable[[Any], Any]]:
+    row, kind = OPTIONS[name], attrs.fields_dict(JobOptions)[name].type
+    if not row.flags:
+        return []
+    settings: dict[str, Any]
+    note = f"Default: {row.default}."
+    if unit_of(name):
+        settings = {"type": SPAN}
+    elif name == "at":
+        settings, note = {"metavar": "TIME"}, "2026-12-31T23:00 in local time, or with +01:00."
+    elif get_origin(kind) is tuple:
+        settings, note = {"multiple": True}, "May be repeated."
+    elif get_origin(kind) is dict:
+        settings = {"multiple": True, "metavar": "NAME=VALUE", "callback": _pairs}
+        note = "May be repeated."
+    elif kind is str:
+        settings = {"metavar": "NAME"}
+    else:
+        settings = {"type": kind, "callback": _checked}
+    return [
+        click.option(*row.flags, name, cls=RenamedOption, help=f"{row.help} {note}", **settings)
+    ]
+
+
+def _pairs(context: click.Context, flag: click.Parameter, pairs: tuple[str, ...]) -> object:
+    return split_pairs(pairs) or None
+
+
+def _checked(context: click.Context, flag: click.Parameter, value: object) -> object:
+    if value is not None and (check := OPTIONS[str(flag.name)].check):
+        try:
+            check(value)
+        except Misuse as error:
+            raise click.BadParameter(str(error)) from None
+    return value

@@ -1,0 +1,121 @@
+"""Warns about unknown names on the command line, or refuses them.
+
+By default it only warns, because a script may pause a queue or set a limit before the first job
+exists.
+"""
+
+import difflib
+import re
+from collections.abc import Callable, Collection
+from fnmatch import fnmatchcase
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from coord.cli.jobs.parts.application import named_app
+from coord.errors import NotDone
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.jobs.fleet.functions import wanted_by
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queries.queue_patterns import best_match
+from coord.workers.jobs.store import JobStore
+from coord.workers.limits.rule import queue_of
+from coord.workers.limits.store import LimitStore
+from coord.workers.worker_registry import knowing_workers, living_workers
+
+_STRICT_HINT = "; the application is strict, so this needs --no-known"
+
+
+def known_option(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add `--known`, passed as `only_known`."""
+    return click.option(
+        "--known/--no-known",
+        "only_known",
+        default=False,
+        help="Refuse unknown names. Default: only if the application in -A is strict; else warn, "
+        "and suggest similar names.",
+    )(command)
+
+
+def _is_known_by_default() -> bool:
+    """Tell whether the running command takes `--known` from a strict application."""
+    context = click.get_current_context(silent=True)
+    if context is None or context.get_parameter_source("only_known") is not ParameterSource.DEFAULT:
+        return False
+    return (loaded := named_app()) is not None and loaded.app.strict
+
+
+def warn_unknown(what: str, name: str, known: Collection[str], *, only_known: bool) -> None:
+    """Warn about an unknown name, and suggest similar ones.
+
+    If no names are known yet, there is no warning.
+
+    Raises:
+        NotDone: the name is unknown and `only_known` is set.
+    """
+    is_strict = _is_known_by_default()
+    if name in known or not (known or only_known or is_strict):
+        return
+    near = difflib.get_close_matches(name, known)
+    warning = f"unknown {what} {name!r}"
+    warning += f"; similar names: {', '.join(near)}" if near else ""
+    if only_known or is_strict:
+        raise NotDone(warning + _STRICT_HINT * is_strict)
+    click.echo(f"coord: {warning}", err=True)
+
+
+async def known_queues(store: JobStore, name: str = "") -> set[str]:
+    """Return the queues that have jobs or a living worker; also `name` if it fits a pattern."""
+    workers = await living_workers(store.client, store.places)
+    known = {*await store.queues(), *(queue for worker in workers for queue in worker.queues)}
+    # Every misspelt name fits "*".
+    patterns = {each for worker in workers for each in worker.queue_patterns} - {"*"}
+    return known | {name} if best_match(patterns, name) else known
+
+
+async def known_limits(store: JobStore, name: str) -> set[str]:
+    """Return the limits that have a rule or jobs, or are declared, and those of known queues.
+
+    Templates are returned as patterns. `name` is included if it fits one, or is one that any fits.
+    """
+    limits = LimitStore(store.client, store.places, store.site.timer)
+    known = {view.name for view in await limits.list()}
+    if own := queue_of(name):
+        known |= {f"queue.{queue}" for queue in await known_queues(store, own)}
+    for living in await knowing_workers(store.client, store.places):
+        for function in living.known.functions.values() if living.known else ():
+            known.update(re.sub(r"\{[^}]*\}+", "*", each) for each in function.limits)
+    if any(_fits(name, each) or _fits(each, name) for each in known):
+        known.add(name)
+    return known
+
+
+def _fits(name: str, pattern: str) -> bool:
+    return fnmatchcase(name, pattern.replace("[", "[[]").replace("?", "[?]"))
+
+
+async def warn_if_unrunnable(
+    client: KeyStore, places: Places, queue: str, job: Job, *, only_known: bool = False
+) -> None:
+    """Warn about a job that no living worker can run, and suggest similar functions.
+
+    Raises:
+        NotDone: no living worker can run it and `only_known` is set.
+    """
+    living = await knowing_workers(client, places)
+    wanted = wanted_by(job)
+    faults = {each.worker.name: each.fault(queue, wanted) for each in living}
+    if any(not fault for fault in faults.values()):
+        return
+    serving = [each for each in living if each.worker.runs(queue)]
+    warning = f"no living worker runs queue {queue}"
+    if serving:
+        warning = f"no living worker of queue {queue} can run it: {faults[serving[0].worker.name]}"
+        known = {name for each in serving if each.known for name in each.known.functions}
+        near = [name for name in difflib.get_close_matches(job.name, known) if name != job.name]
+        warning += f"; similar names: {', '.join(near)}" if near else ""
+    if (is_strict := _is_known_by_default()) or only_known:
+        raise NotDone(f"job {job.name}: {warning}{_STRICT_HINT * is_strict}")
+    click.echo(f"coord: job {job.name} will wait: {warning}", err=True)

@@ -1,0 +1,37 @@
+"""The warning of the commands that remove durable functions without running their undos."""
+
+from collections.abc import Collection, Iterable
+
+import click
+
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.queries.undos import with_pending_undos
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+
+NAMED_MAX = 5
+
+
+async def warn_of_skipped_undos(
+    site: Site, removed: Iterable[tuple[str, str]], states: Collection[State]
+) -> None:
+    """Name the jobs whose undos would never run.
+
+    Args:
+        site: the space.
+        removed: the queue and the item of each job; the item "" stands for the whole queue.
+        states: the states in which they are removed.
+    """
+    jobs: list[JobId] = []
+    with if_permitted():
+        for queue, item in removed if states else ():
+            jobs += await with_pending_undos(site, queue, states, item)
+    if jobs:
+        more = f" and {len(jobs) - NAMED_MAX} more" if len(jobs) > NAMED_MAX else ""
+        click.echo(
+            f"warning: this skips the planned undos of {', '.join(jobs[:NAMED_MAX])}{more}. "
+            "`coord job cancel ID` runs those of a waiting job, and `coord job retry --undo ID` "
+            "those of a dead one, but only before it is removed.",
+            err=True,
+        )

@@ -1,0 +1,338 @@
+"""`coord pipeline`: start, inspect, signal, cancel and retry pipelines."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+from coord.cli.jobs.parts.application import check_option, named_codecs, using_catalog
+from coord.cli.jobs.parts.confirmation import REASON, YES, confirm
+from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
+from coord.cli.jobs.parts.pipeline_source import find_pipeline
+from coord.cli.jobs.parts.redraw import shown, watch_option
+from coord.cli.jobs.parts.removed_options import removed_options, removed_stages
+from coord.cli.jobs.parts.run_params import param_option, parse_params
+from coord.cli.jobs.parts.schedule_store import this_person
+from coord.cli.jobs.pipelines.pipeline_show import show, wait
+from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
+from coord.errors import Refused
+from coord.workers.app.json_form import as_json
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.run_info import local_time
+from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.job_explanation import explain_job
+from coord.workers.pipelines.run import RUN_ENDED, Run
+from coord.workers.pipelines.store import LIST_PIPELINES, PipelineStore
+from coord.workers.timetable.times import find_zone, parse_time
+from coord.workers.views.pipeline_text import (
+    COLUMNS,
+    at_work,
+    explanation_json,
+    run_json,
+    run_row,
+)
+
+
+@click.group(name="pipeline")
+def pipeline() -> None:
+    """Start, inspect, signal, cancel and retry pipelines.
+
+    A pipeline consists of stages of jobs that wait for each other. ID is the id printed by `start`.
+
+    \b
+    Example:
+        coord pipeline start nightly.yaml --once nightly-2026-11-22
+        coord pipeline list
+        coord pipeline show ID --watch
+    """
+
+
+@pipeline.command(name="start")
+@click.argument("source")
+@click.option(
+    "--once", default="", help="Start only one pipeline with this name; if it exists, print its id."
+)
+@click.option("--due", metavar="TIME", help="The day or time that its jobs find in ctx.run.")
+@click.option("--zone", help="The time zone of --due. Default: UTC.")
+@param_option
+@write_out()
+@check_option
+@with_job_store
+async def start(
+    store: JobStore,
+    form: Format,
+    source: str,
+    once: str,
+    checks: bool,
+    due: str | None,
+    zone: str | None,
+    params: Sequence[str],
+) -> None:
+    """Start a pipeline from a file, from stdin (-) or from module:attribute; print its id.
+
+    The file is JSON, YAML or TOML. The attribute is a Pipeline or a function that returns one.
+    Invalid pipelines, such as stages that wait for each other in a circle, are refused with the
+    reason. The jobs of a file get the options that their functions are declared with.
+
+    \b
+    Example:
+        coord pipeline start nightly.yaml
+        coord pipeline start reports:nightly --once nightly-2026-11-22
+    """
+    if zone and not due:
+        raise click.UsageError("--zone needs --due")
+    async with using_catalog(store.client, store.places, checks=checks) as catalog:
+        found = find_pipeline(source, catalog)
+    zone = find_zone(zone or "UTC").key
+    at = local_time(parse_time(due, zone), zone) if due else None
+    given = parse_params(params, {}) or None
+    made = await _pipelines(store).start(found, once, due=at, params=given)
+    if form is Format.JSON:
+        print_json({"id": made})
+    else:
+        click.echo(made)
+
+
+@pipeline.command(name="list")
+@click.option("--ended", is_flag=True, help="List ended pipelines instead of active ones.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 10_000),
+    default=LIST_PIPELINES,
+    show_default=True,
+    help="Maximum number of pipelines.",
+)
+@click.option("--after", default="", help="Start after this id.")
+@watch_option
+@write_out(Format.TABLE)
+@with_job_store
+async def list_(
+    store: JobStore, form: Format, ended: bool, limit: int, after: str, watch: bool
+) -> None:
+    """List active pipelines, oldest first, with their finished and running stages.
+
+    \b
+    Example:
+        coord pipeline list --watch
+        coord pipeline list --ended -w json
+    """
+    pipelines = _pipelines(store)
+
+    async def show_all() -> None:
+        found = await pipelines.list(ended=ended, limit=limit + 1, after=after)
+        found, is_cut = found[:limit], len(found) > limit
+        if form is Format.JSON:
+            print_json([run_json(name, run) for name, run in found])
+        elif form is Format.TABLE:
+            rows = [run_row(name, run, await _lacking(pipelines, name, run)) for name, run in found]
+            print_table(COLUMNS, rows)
+        else:
+            for name, run in found:
+                click.echo(f"{name} {run.name} {run.state.value} {run.info or ''}".rstrip())
+        if is_cut:
+            warn_cut(is_cut, limit, "pipelines", f"go on with --after {found[-1][0]}")
+
+    prefix = pipelines.places.ended if ended else pipelines.places.live
+    await shown(store.client, prefix, show_all, watch=watch)
+
+
+@pipeline.command(name="explain")
+@click.argument("job", type=JOB_ID, metavar="JOB")
+@write_out()
+@with_job_store
+async def explain(store: JobStore, form: Format, job: JobId) -> None:
+    """Explain why JOB is not running: its time, limits, queue, stage and pipeline.
+
+    \b
+    Example:
+        coord pipeline explain mail:5000000000000012a0000
+    """
+    found = await explain_job(_pipelines(store), job)
+    if form is Format.JSON:
+        fields = as_json(found)
+        fields["pipeline"] = None if found.pipeline is None else explanation_json(found.pipeline)
+        print_json(fields)
+    else:
+        click.echo("\n".join(found.lines()))
+
+
+@pipeline.command(name="signal")
+@click.argument("id_", metavar="ID")
+@click.argument("name")
+@click.option("--message", default="", help="A comment.")
+@click.option("--by", default="", help="Name to record.")
+@click.option(
+    "--known/--no-known",
+    "only_known",
+    default=True,
+    help="Refuse a signal that no gate of the pipeline has; this is the default.",
+)
+@with_job_store
+async def signal(
+    store: JobStore, id_: str, name: str, message: str, by: str, only_known: bool
+) -> None:
+    """Send the signal NAME to the gates of a pipeline. It remains set.
+
+    \b
+    Example:
+        coord pipeline signal ID release --message "tested by ann"
+    """
+    await _pipelines(store).signal(id_, name, message, by, allow_unknown=not only_known)
+    click.echo(f"signal {name} is set")
+
+
+@pipeline.command(name="cancel")
+@click.argument("id_", metavar="ID")
+@click.option("--reason", default="", help="Reason to record.")
+@click.option("--hard", is_flag=True, help="Also stop the stages with `when: always`.")
+@YES
+@with_job_store
+async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) -> None:
+    """Cancel a pipeline: waiting jobs are cancelled, running jobs are asked to stop.
+
+    Stages with `when: always` still run, unless --hard is given, now or in a second call. Asks for
+    confirmation with the number of jobs.
+
+    \b
+    Example:
+        coord pipeline cancel ID --reason "wrong input" --yes
+    """
+    pipelines = _pipelines(store)
+    found = await pipelines.explain(id_, brief=True)
+    count = sum(stage.open for stage in found.stages)
+    confirm(f"cancel pipeline {found.run.title} with {count} open jobs", yes)
+    await pipelines.cancel(id_, reason, hard=hard)
+    click.echo(f"{id_} is being cancelled")
+
+
+@pipeline.command(name="retry")
+@click.argument("id_", metavar="ID")
+@click.option("--stage", default="", help="Continue from this stage. Default: where it failed.")
+@click.option(
+    "--again", is_flag=True, help="Run --stage and the stages after it anew, with all their jobs."
+)
+@click.option("--overlap", is_flag=True, help="Also beside another run of its schedule.")
+@removed_options
+@click.option(
+    "--definition",
+    metavar="SOURCE",
+    help="Use this corrected file or module:attribute from now on.",
+)
+@click.option("--dry-run", is_flag=True, help="Print what would run and why, and change nothing.")
+@write_out()
+@with_job_store
+async def retry(
+    store: JobStore, form: Format, id_: str, stage: str, again: bool, **options: Any
+) -> None:
+    """Run the failed jobs of a pipeline again, and whatever has taken their data.
+
+    They get their current options, and other branches may still be running. With --again, the
+    successful jobs of --stage and of all stages after it are repeated too. Without --stage, it lets
+    durable functions begin anew whose journals 0.4.0 has deleted. Either way, repeated steps get
+    new values of flow.key, so other systems do not recognise them.
+
+    \b
+    Example:
+        coord pipeline retry ID
+        coord pipeline retry ID --stage parse --dry-run
+        coord pipeline retry ID --stage load --again
+    """
+    asked = {"again": again, "overlap": options["overlap"], "removed": removed_stages(options)}
+    if options["definition"]:
+        async with using_catalog(store.client, store.places, checks=True) as catalog:
+            asked["definition"] = find_pipeline(options["definition"], catalog)
+    pipelines = _pipelines(store)
+    plan = await pipelines.plan_retry(id_, stage, **asked)
+    if not options["dry_run"]:
+        await pipelines.retry(id_, stage, **asked)
+    if form is Format.JSON:
+        print_json({"id": id_, "stages": as_json(plan)})
+    elif options["dry_run"]:
+        click.echo("\n".join(map(str, plan)))
+    else:
+        click.echo(
+            "\n".join(
+                [f"{id_} continues", *(str(it) for it in plan if it.action in ("redo", "extend"))]
+            )
+        )
+
+
+@pipeline.command(name="give-up")
+@click.argument("job", type=JOB_ID, metavar="JOB")
+@REASON
+@write_out()
+@with_job_store
+async def give_up(store: JobStore, form: Format, job: JobId, reason: str) -> None:
+    """Let a pipeline do without its failed JOB, which then counts as skipped.
+
+    The pipeline goes on once its stage has no other failed job.
+
+    \b
+    Example:
+        coord pipeline give-up default:5000000000000012a0000 --reason "the shop was closed"
+    """
+    await _pipelines(store).give_up(job, reason, by=this_person())
+    if form is Format.JSON:
+        print_json({"job": str(job)})
+    else:
+        click.echo(f"{job} is given up")
+
+
+@pipeline.command(name="mark-done")
+@click.argument("id_", metavar="ID")
+@click.argument("stage")
+@REASON
+@removed_options
+@write_out()
+@with_job_store
+async def mark_done(
+    store: JobStore, form: Format, id_: str, stage: str, reason: str, **options: Any
+) -> None:
+    """Let a failed or waiting STAGE count as done, so that the stages after it run.
+
+    \b
+    Example:
+        coord pipeline mark-done ID parse --reason "parsed by hand"
+    """
+    removed = removed_stages(options)
+    await _pipelines(store).mark_done(id_, stage, reason, by=this_person(), removed=removed)
+    if form is Format.JSON:
+        print_json({"id": id_, "stage": stage})
+    else:
+        click.echo(f"stage {stage} of {id_} is marked as done")
+
+
+@pipeline.command(name="remove")
+@click.argument("id_", metavar="ID")
+@YES
+@with_job_store
+async def remove(store: JobStore, id_: str, yes: bool) -> None:
+    """Delete an ended pipeline and its results.
+
+    \b
+    Example:
+        coord pipeline remove ID --yes
+    """
+    pipelines = _pipelines(store)
+    run = await pipelines.status(id_)
+    confirm(f"delete pipeline {run.name} and its results", yes)
+    await pipelines.remove(id_)
+    click.echo(f"{id_} is deleted")
+
+
+async def _lacking(pipelines: PipelineStore, name: str, run: Run) -> str:
+    """Return what a pipeline waits for, such as a signal, if none of its stages is running."""
+    if run.state in RUN_ENDED or at_work(run):
+        return ""
+    try:
+        return (await pipelines.explain(name, brief=True)).waits_for
+    except Refused:
+        return ""  # it was removed meanwhile
+
+
+def _pipelines(store: JobStore) -> PipelineStore:
+    return PipelineStore(store.client, store.places, store.site.timer, codecs=named_codecs())
+
+
+pipeline.add_command(show)
+pipeline.add_command(wait)

@@ -1,0 +1,288 @@
+"""`coord gate`: manage conditions that close queues of jobs."""
+
+import asyncio
+import difflib
+from typing import Any, Literal
+
+import click
+
+from coord.cli.arguments import SECONDS
+from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.job_store import with_job_store
+from coord.cli.jobs.parts.known_names import known_option, warn_unknown
+from coord.cli.jobs.parts.redraw import shown, watch_option
+from coord.cli.jobs.queues.gate_condition import condition_of, condition_options
+from coord.cli.option_help import CommonFirstCommand, OlderOption
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import ErrorCode, Unavailable
+from coord.workers.app.json_form import as_json
+from coord.workers.gates.conditions import signal_names_of
+from coord.workers.gates.gate import Gate, GatePlaces, GateState
+from coord.workers.gates.store import GateStore
+from coord.workers.jobs.store import JobStore
+from coord.workers.views.gate_text import COLUMNS, explanation_json, gate_json, gate_row
+from coord.workers.views.job_text import when
+
+
+@click.group(name="gate")
+def gate() -> None:
+    """Manage gates, which close queues until a condition is true.
+
+    While its gate is shut, no worker takes jobs from a queue. Gates open by themselves when their
+    condition becomes true.
+
+    \b
+    Example:
+        coord gate set release --queue deploy --signal tested --size deploy=3
+        coord gate signal release tested --by ann
+        coord gate show release
+    """
+
+
+@gate.command(
+    name="set",
+    cls=CommonFirstCommand,
+    common=("queue", "rearm", "sizes", "waited", "drained", "signals", "any_of", "app"),
+)
+@click.argument("name")
+@click.option("--queue", default="", help="Close this queue until the gate opens.")
+@click.option(
+    "--rearm",
+    type=click.Choice(["never", "empty", "unmet"]),
+    default="never",
+    show_default=True,
+    help="Shut the gate again: after each batch (empty), or once the condition is false (unmet).",
+)
+@click.option(
+    "--hold-returned",
+    cls=OlderOption,
+    is_flag=True,
+    help="With --rearm empty: retries and other returned jobs wait for the next batch.",
+)
+@click.option(
+    "--admit-late",
+    is_flag=True,
+    help="With --rearm empty: jobs that arrive while the gate is open join the batch.",
+)
+@click.option(
+    "--fail-after", "fail_after_ms", type=SECONDS, help="Fail if it is shut for so long: 2h."
+)
+@click.option("--note", default="", help="A comment.")
+@click.option("--by", default="", help="Name to record.")
+@condition_options
+@with_job_store
+async def set_(
+    store: JobStore,
+    name: str,
+    queue: str,
+    rearm: Literal["never", "empty", "unmet"],
+    hold_returned: bool,
+    admit_late: bool,
+    fail_after_ms: int | None,
+    note: str,
+    by: str,
+    **condition: Any,
+) -> None:
+    """Create or replace the gate NAME. It is shut at first, and earlier signals are deleted.
+
+    The options are its conditions. All of them must be true, or with --any one of them. --when
+    takes JSON as printed by `coord gate show -w json`.
+
+    \b
+    Example:
+        coord gate set batch --queue parse --size parse=100 --rearm empty
+        coord gate set batch --queue parse --size parse=100 --waited parse=300 --any --rearm empty
+        coord gate set night --queue reports --at 2026-11-22T22:00:00Z --signal now --any
+    """
+    now_unix_ms = store.site.timer.now_unix_ms()
+    opens = condition_of(now_unix_ms, **condition)
+    await _gates(store).set(
+        Gate(
+            name=name,
+            condition=opens,
+            queue=queue,
+            rearm=rearm,
+            note=note,
+            hold_returned=hold_returned,
+            admit_late=admit_late,
+            timeout=(fail_after_ms or 0) / 1000,
+        ),
+        by,
+    )
+    click.echo(f"gate {name} is set")
+
+
+@gate.command(name="list")
+@watch_option
+@write_out(Format.TABLE)
+@with_job_store
+async def list_(store: JobStore, form: Format, watch: bool) -> None:
+    """List all gates with their state, its time and reason, and their queue.
+
+    \b
+    Example:
+        coord gate list
+        coord gate list -w json
+    """
+    gates = _gates(store)
+
+    async def show_all() -> None:
+        found = await gates.list()
+        if form is Format.JSON:
+            print_json([gate_json(each, state) for each, state in found])
+        elif form is Format.TABLE:
+            print_table(COLUMNS, [gate_row(each, state) for each, state in found])
+        else:
+            for each, state in found:
+                click.echo(f"{each.name} {state.word}")
+
+    await shown(store.client, GatePlaces(store.places).now, show_all, watch=watch)
+
+
+@gate.command(name="show")
+@click.argument("name")
+@click.option("--history", is_flag=True, help="Also show its history, oldest first.")
+@write_out()
+@with_job_store
+async def show(store: JobStore, form: Format, name: str, history: bool) -> None:
+    """Show the conditions of a gate: state, value, target, and who satisfied each.
+
+    \b
+    Example:
+        coord gate show release --history
+        coord gate show release -w json
+    """
+    gates = _gates(store)
+    found = await gates.explain(name)
+    notes = await gates.history(name) if history else ()
+    if form is Format.JSON:
+        print_json({**explanation_json(found), "history": as_json(notes)})
+        return
+    click.echo("\n".join(found.lines()))
+    for note in notes:
+        user = (f"user {note.user}",) if note.user else ()
+        click.echo(f"{when(note.unix_ms)} {note.what} {'; '.join((*note.by, *user))}".rstrip())
+
+
+@gate.command(name="signal")
+@click.argument("name")
+@click.argument("signal_name", metavar="SIGNAL")
+@click.option("--message", default="", help="A comment.")
+@click.option("--by", default="", help="Name to record.")
+@click.option("--withdraw", is_flag=True, help="Withdraw the signal instead.")
+@known_option
+@with_job_store
+async def signal(
+    store: JobStore,
+    name: str,
+    signal_name: str,
+    message: str,
+    by: str,
+    withdraw: bool,
+    only_known: bool,
+) -> None:
+    """Send SIGNAL to a gate. It remains set until the gate has used it or is replaced.
+
+    \b
+    Example:
+        coord gate signal release tested --message "all green" --by ann
+    """
+    gates = _gates(store)
+    if withdraw:
+        given = await gates.withdraw(name, signal_name)
+        click.echo(f"signal {signal_name} is withdrawn" if given else "it was not given")
+        return
+    await _warn_unknown_gate(gates, name)
+    awaited = signal_names_of((await gates.explain(name)).gate.condition)
+    warn_unknown("signal", signal_name, awaited, only_known=only_known)
+    await gates.signal(name, signal_name, message, by)
+    click.echo(f"signal {signal_name} is set")
+
+
+@gate.command(name="open")
+@click.argument("name")
+@click.option("--by", default="", help="Name to record.")
+@click.option(
+    "--one-batch",
+    is_flag=True,
+    help="With rearm empty: release only the waiting jobs. Later ones wait again.",
+)
+@with_job_store
+async def open_(store: JobStore, name: str, by: str, one_batch: bool) -> None:
+    """Open a gate by hand. It stays open until it is shut by hand or replaced.
+
+    \b
+    Example:
+        coord gate open release --by ann
+    """
+    await _warn_unknown_gate(_gates(store), name)
+    await _gates(store).open(name, by, one_batch=one_batch)
+    click.echo(f"gate {name} is open{' for one batch' if one_batch else ''}")
+
+
+@gate.command(name="shut")
+@click.argument("name")
+@click.option("--by", default="", help="Name to record.")
+@with_job_store
+async def shut(store: JobStore, name: str, by: str) -> None:
+    """Shut a gate. It opens again as soon as its condition is true.
+
+    \b
+    Example:
+        coord gate shut release
+    """
+    await _warn_unknown_gate(_gates(store), name)
+    await _gates(store).shut(name, by)
+    click.echo(f"gate {name} is shut")
+
+
+@gate.command(name="wait")
+@click.argument("name")
+@click.option("--wait", "wait_ms", type=SECONDS, help="Maximum time in seconds; then exit with 4.")
+@with_job_store
+async def wait(store: JobStore, name: str, wait_ms: int | None) -> None:
+    """Wait until a gate is open, and print the reason.
+
+    \b
+    Example:
+        coord gate wait release && deploy
+    """
+    click.echo("\n".join((await _open_within(_gates(store), name, wait_ms)).by))
+
+
+@gate.command(name="remove")
+@click.argument("name")
+@YES
+@with_job_store
+async def remove(store: JobStore, name: str, yes: bool) -> None:
+    """Delete a gate and its history. Its queue is then open.
+
+    \b
+    Example:
+        coord gate remove release --yes
+    """
+    gates = _gates(store)
+    found = await gates.explain(name)
+    opens = f" and release {found.ready} jobs" if found.ready and not found.state.is_open else ""
+    confirm(f"remove gate {name}{opens}", yes)
+    await gates.remove(name)
+    click.echo(f"gate {name} is removed")
+
+
+def _gates(store: JobStore) -> GateStore:
+    return GateStore(store.client, store.places, store.site.timer)
+
+
+async def _warn_unknown_gate(gates: GateStore, name: str) -> None:
+    """Print similar names if the gate does not exist."""
+    known = [found.name for found, _ in await gates.list()]
+    if name not in known and (near := difflib.get_close_matches(name, known)):
+        click.echo(f"coord: similar names: {', '.join(near)}", err=True)
+
+
+async def _open_within(gates: GateStore, name: str, wait_ms: int | None) -> GateState:
+    try:
+        async with asyncio.timeout(None if wait_ms is None else wait_ms / 1000):
+            return await gates.wait(name)
+    except TimeoutError:
+        raise Unavailable("the gate did not open in time", ErrorCode.TIMED_OUT) from None

@@ -1,0 +1,236 @@
+"""`coord limit`: limit how many jobs run at once or start per period."""
+
+from collections.abc import Sequence
+
+import click
+
+from coord.cli.arguments import SECONDS
+from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
+from coord.cli.jobs.parts.known_names import known_limits, known_option, warn_unknown
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.store import JobStore
+from coord.workers.limits.rule import NUMBER_MAX, Rule, check_rule_name
+from coord.workers.limits.store import LimitStatus, LimitStore, LimitView
+from coord.workers.pipelines.job_explanation import explain_job
+from coord.workers.pipelines.store import PipelineStore
+
+COLUMNS = ("limit", "at once", "rate", "per s", "burst", "admitted", "waiting", "rule of")
+COST_COLUMNS = ("cost", "units")
+NUMBER = click.IntRange(1, NUMBER_MAX)
+
+
+@click.group(name="limit")
+def limit() -> None:
+    """Limit how many jobs run at once, and how many start per period.
+
+    Applications name the limits of their jobs. In addition, the limit "queue.Q" applies to all jobs
+    of the queue Q. Changes take effect at once, for all workers together.
+
+    \b
+    Example:
+        coord limit set queue.mail --concurrency 10
+        coord limit set provider --rate 100 --per 60
+        coord limit list
+    """
+
+
+@limit.command(name="set")
+@click.argument("name")
+@click.option(
+    "--concurrency", type=NUMBER, help="Maximum number of jobs that are ready or running."
+)
+@click.option("--rate", type=NUMBER, help="Maximum number of jobs that start per period.")
+@click.option(
+    "--per",
+    "period_ms",
+    type=SECONDS,
+    default="1",
+    show_default=True,
+    help="Length of the period in seconds.",
+)
+@click.option(
+    "--burst",
+    type=NUMBER,
+    help="Jobs that may start together after a quiet period. Default: as many as the rate "
+    "allows in 50 ms.",
+)
+@click.option(
+    "--cost",
+    metavar="NAME",
+    default="",
+    help="Count this argument or header of each job, such as its tokens, instead of jobs.",
+)
+@known_option
+@write_out()
+@with_job_store
+async def set_(
+    store: JobStore,
+    form: Format,
+    name: str,
+    concurrency: int | None,
+    rate: int | None,
+    period_ms: int,
+    burst: int | None,
+    cost: str,
+    only_known: bool,
+) -> None:
+    """Set or replace the limit NAME.
+
+    "queue.Q" applies to the whole queue Q, including jobs that are already ready. Running jobs
+    continue, so a lower limit is reached only as jobs end.
+
+    A pattern such as 'tenant.*' gives this rule to each limit that begins with "tenant." and has no
+    rule of its own.
+
+    \b
+    Example:
+        coord limit set 'tenant.*' --concurrency 2
+        coord limit set queue.mail --concurrency 10
+        coord limit set provider --rate 100 --per 60 --burst 20
+    """
+    rule = Rule(concurrency or 0, rate or 0, period_ms, burst or 0, cost)
+    limits = _limits(store)
+    name = check_rule_name(name)
+    warn_unknown("limit", name, await known_limits(store, name), only_known=only_known)
+    await limits.set(name, rule)
+    if form is Format.SIMPLE:
+        click.echo(f"{name}: {rule}")
+    else:
+        _print([await limits.show(name)], form)
+
+
+@limit.command(name="remove")
+@click.argument("name")
+@with_job_store
+async def remove(store: JobStore, name: str) -> None:
+    """Remove the limit NAME. Jobs that waited for it can run, if their other limits allow it.
+
+    The exit code is 1 if it does not exist.
+
+    \b
+    Example:
+        coord limit remove queue.mail
+    """
+    name = check_rule_name(name)
+    if not await _limits(store).remove(name):
+        pattern = (await _limits(store).show(name)).pattern
+        origin = f"; it has the rule of {pattern}" if pattern else ""
+        raise click.ClickException(f"limit {name} is not set{origin}")
+    click.echo(f"limit {name} is removed")
+
+
+@limit.command(name="list")
+@write_out(Format.TABLE)
+@with_job_store
+async def list_(store: JobStore, form: Format) -> None:
+    """List all limits that are set or have jobs: rule, admitted jobs, waiting jobs.
+
+    A limit without a rule admits all jobs.
+
+    \b
+    Example:
+        coord limit list
+        coord limit list -w json
+    """
+    _print(await _limits(store).list(), form)
+
+
+@limit.command(name="explain")
+@click.argument("job_id", type=JOB_ID)
+@write_out()
+@with_job_store
+async def explain(store: JobStore, form: Format, job_id: JobId) -> None:
+    """Show what a parked job waits for: the state of each of its limits.
+
+    The exit code is 1 if it does not wait for a limit.
+
+    \b
+    Example:
+        coord limit explain mail:4000000000000012a0000
+    """
+    standings = await _limits(store).explain(job_id)
+    if not standings:
+        raise click.ClickException(f"job {job_id} waits for no limit")
+    if form is Format.JSON:
+        print_json([_status_json(status) for status in standings])
+    elif form is Format.TABLE:
+        rows = [_status_json(each) for each in standings]
+        columns = tuple(dict.fromkeys(name for row in rows for name in row))
+        print_table(columns, [tuple(row.get(each, "") for each in columns) for row in rows])
+    else:
+        for status in standings:
+            click.echo(_sentence(status))
+        pipelines = PipelineStore(store.client, store.places, store.site.timer)
+        for reason in (await explain_job(pipelines, job_id)).reasons:
+            if reason.what in ("order", "gate", "pause"):
+                click.echo(reason.words)
+
+
+def _limits(store: JobStore) -> LimitStore:
+    return LimitStore(store.client, store.places, store.site.timer)
+
+
+def _print(views: Sequence[LimitView], form: Format) -> None:
+    if form is Format.JSON:
+        print_json([_view_json(view) for view in views])
+    elif form is Format.TABLE:
+        columns = COLUMNS + COST_COLUMNS * any(view.units is not None for view in views)
+        print_table(columns, [_row(view)[: len(columns)] for view in views])
+    else:
+        for view in views:
+            counts = f"{view.admitted_text}, {view.waiting_count} waiting"
+            user = f", set by user {view.set_user}" if view.set_user else ""
+            click.echo(f"{view.name}: {view.rule_text}{user}; {counts}")
+
+
+def _row(view: LimitView) -> tuple[object, ...]:
+    rule = view.rule or Rule()
+    per = rule.period_ms / 1000
+    rate = (rule.rate, f"{per:g}", rule.burst_max) if rule.rate else ("", "", "")
+    return (
+        view.name,
+        rule.concurrency or "",
+        *rate,
+        view.admitted,
+        view.waiting_count,
+        view.pattern,
+        rule.cost,
+        "" if view.units is None else view.units,
+    )
+
+
+def _view_json(view: LimitView) -> dict[str, object]:
+    rule = view.rule
+    return {
+        "limit": view.name,
+        "concurrency": rule.concurrency or None if rule else None,
+        "rate": rule.rate or None if rule else None,
+        "period_ms": rule.period_ms if rule and rule.rate else None,
+        "burst": rule.burst_max if rule and rule.rate else None,
+        **({"cost": rule.cost, "units": view.units} if rule and rule.cost else {}),
+        **({"paused": True} if view.is_paused else {}),
+        "admitted": view.admitted,
+        "waiting": view.waiting_count,
+        "set_user": view.set_user,
+        "pattern": view.pattern,
+    }
+
+
+def _status_json(status: LimitStatus) -> dict[str, object]:
+    view = status.limit
+    return {
+        "limit": view.name,
+        "rule": str(view.rule) if view.rule else None,
+        "full": status.is_full,
+        "admitted": view.admitted,
+        "ahead": status.ahead,
+        **({} if view.units is None else {"cost": status.cost, "units": view.units}),
+    }
+
+
+def _sentence(status: LimitStatus) -> str:
+    view = status.limit
+    state = "full" if status.is_full else "has free slots"
+    counts = f"{status.counts_text}, {status.ahead} ahead"
+    return f"{view.name} ({view.rule_text}): {state}, {counts}"

@@ -1,0 +1,292 @@
+"""`coord queue`: inspect, pause and clear queues of jobs."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
+from coord.cli.jobs.parts.known_names import known_option, known_queues, warn_unknown
+from coord.cli.jobs.parts.redraw import shown, watch_option
+from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
+from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
+from coord.cli.recipes.items import under_former_name
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.fields.tracebacks import headline
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.operations.cancellation import WAITING
+from coord.workers.jobs.queries.lookup import JobStatus, find
+from coord.workers.jobs.queries.queues import QueueView, views
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import LIST_JOBS, JobStore
+from coord.workers.views.job_text import job_json, when
+
+COUNTED = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)
+COLUMNS = ("queue", *(state.label for state in COUNTED), "suspended", "limit", "closed by")
+_PURGED = [state.value for state in State if state is not State.HELD]
+
+
+@click.group(name="queue")
+def queue() -> None:
+    """Inspect, pause, resume and clear queues of jobs, and replay dead jobs.
+
+    For queues of plain items, to use from a shell, see `coord items`.
+
+    \b
+    Example:
+        coord queue list --watch
+        coord queue pause mail --reason "provider is down"
+        coord queue replay mail --all
+    """
+
+
+for _name, _former in (("put", "put"), ("take", "take"), ("list", "items"), ("gate", "gate")):
+    queue.add_command(under_former_name(_name, _former))
+
+
+@queue.command(name="list")
+@watch_option
+@write_out(Format.TABLE)
+@with_job_store
+async def list_(store: JobStore, form: Format, watch: bool) -> None:
+    """List all queues with their jobs by state, their limit, and what closes them.
+
+    "done" includes cancelled and expired jobs whose record is still kept, but not dead jobs.
+    "suspended" are those of the later jobs that are durable functions and wait for a fix.
+
+    \b
+    Example:
+        coord queue list
+        coord queue list -w json
+    """
+
+    async def show_all() -> None:
+        _print_views(await views(store.site), form)
+
+    await shown(store.client, store.places.queues, show_all, watch=watch)
+
+
+@queue.command(name="show")
+@click.argument("name")
+@watch_option
+@write_out()
+@with_job_store
+async def show(store: JobStore, form: Format, name: str, watch: bool) -> None:
+    """Print the jobs of a queue by state, its limit, and what closes it.
+
+    \b
+    Example:
+        coord queue show mail --watch
+    """
+
+    async def show_one() -> None:
+        view = await store.view(name)
+        if form is not Format.SIMPLE:
+            _print_views([view], form)
+            return
+        for state in COUNTED:
+            click.echo(f"{state.label:9} {view.counts[state]}")
+        if view.suspended:
+            click.echo(f"suspended {view.suspended}")
+        if view.limit:
+            click.echo(f"limit     {view.limit}")
+        for why, summary in sorted(view.shut.items()):
+            click.echo(f"closed by {why} {summary}".rstrip())
+        if view.paused_by:
+            click.echo(f"paused by user {view.paused_by}")
+        await _print_oldest(store, view)
+
+    await shown(store.client, store.places.queue(name).prefix, show_one, watch=watch)
+
+
+@queue.command(name="pause")
+@click.argument("name")
+@click.option("--reason", default="", help="Reason to record.")
+@known_option
+@with_job_store
+async def pause(store: JobStore, name: str, reason: str, only_known: bool) -> None:
+    """Pause a queue: workers take no more jobs from it. Running jobs continue.
+
+    \b
+    Example:
+        coord queue pause mail --reason "provider is down"
+    """
+    warn_unknown("queue", name, await known_queues(store, name), only_known=only_known)
+    await store.pause(name, reason)
+    click.echo(f"{name} is paused")
+
+
+@queue.command(name="resume")
+@click.argument("name")
+@with_job_store
+async def resume(store: JobStore, name: str) -> None:
+    """Resume a paused queue, and print what else closes it.
+
+    \b
+    Example:
+        coord queue resume mail
+    """
+    was_paused = await store.resume(name)
+    click.echo(f"{name} is resumed" if was_paused else f"{name} was not paused")
+    for why, summary in sorted((await store.view(name)).shut.items()):
+        click.echo(f"closed by {why} {summary}".rstrip())
+
+
+@queue.command(name="purge")
+@click.argument("name")
+@click.option(
+    "--state",
+    "states",
+    type=click.Choice(_PURGED),
+    multiple=True,
+    default=tuple(state.value for state in WAITING),
+    show_default=True,
+    help="Delete only jobs in this state. May be repeated.",
+)
+@YES
+@with_job_store
+async def purge(store: JobStore, name: str, states: Sequence[str], yes: bool) -> None:
+    """Clear a queue: cancel waiting jobs, and delete dead and finished ones.
+
+    Asks for confirmation with the number of jobs. Running jobs continue; see `coord job cancel`.
+    Durable functions do not run their undos; a warning names those that have planned any.
+
+    \b
+    Example:
+        coord queue purge mail
+        coord queue purge mail --state dead --state done --yes
+    """
+    wanted = [State(state) for state in states]
+    counted = 0 if yes else (await store.client.txn()).revision
+    found = {state.value: await _count(store, name, state) for state in wanted}
+    summary = ", ".join(f"{count} {state}" for state, count in found.items())
+    unfinished = {*WAITING, State.DEAD}.intersection(wanted)
+    await warn_of_skipped_undos(store.site, [(name, "")], unfinished)
+    confirm(f"purge {sum(found.values())} jobs of {name} ({summary})", yes)
+    gone, others = 0, wanted
+    if set(WAITING) <= set(wanted):
+        gone = await store.purge_waiting(name, until_revision=counted)
+        others = [state for state in wanted if state not in WAITING]
+    gone += sum([await store.purge(name, state, until_revision=counted) for state in others])
+    click.echo(f"purged {gone} jobs of {name}")
+    counts = await store.counts(name)
+    if left := sum(counts[state] for state in WAITING if state in wanted):
+        click.echo(f"{left} jobs have arrived or changed meanwhile, and still wait", err=True)
+
+
+@queue.command(name="dead")
+@click.argument("name")
+@click.option(
+    "--limit",
+    type=click.IntRange(1),
+    default=LIST_JOBS,
+    show_default=True,
+    help="Maximum number of jobs.",
+)
+@watch_option
+@write_out(Format.TABLE)
+@with_job_store
+async def dead(store: JobStore, form: Format, name: str, limit: int, watch: bool) -> None:
+    """List the dead jobs of a queue, with the causes of failure.
+
+    \b
+    Example:
+        coord queue dead mail
+        coord queue dead mail -w json
+    """
+
+    async def show_all() -> None:
+        page = await store.list(name, State.DEAD, limit)
+        # The list contains only the jobs; the cause of failure is in the final record.
+        _print_dead([await find(store.site, each.id) or each for each in page.jobs], form)
+        warn_cut(bool(page.after), limit, "jobs")
+
+    await shown(store.client, store.places.queue(name).dead, show_all, watch=watch)
+
+
+@queue.command(name="replay")
+@click.argument("name")
+@click.argument("job_ids", type=JOB_ID, nargs=-1, metavar="[ID]...")
+@click.option("--all", "all_", is_flag=True, help="Replay all dead jobs of the queue.")
+@YES
+@with_job_store
+async def replay(
+    store: JobStore, name: str, job_ids: Sequence[JobId], all_: bool, yes: bool
+) -> None:
+    """Run dead jobs again, at their old places in the queue, with the attempts reset to 0.
+
+    \b
+    Example:
+        coord queue replay mail mail:5000000000000012a0000
+        coord queue replay mail --all --yes
+    """
+    if bool(job_ids) == all_:
+        raise click.UsageError("ids are missing; or use --all")
+    if astray := [str(job_id) for job_id in job_ids if job_id.queue != name]:
+        raise click.UsageError(f"{astray[0]} is not in the queue {name}")
+    wanted = list(job_ids)
+    if all_:
+        wanted = [found.id async for found in store.every(name, State.DEAD)]
+        confirm(f"replay {len(wanted)} dead jobs of {name}", yes)
+    await with_each(wanted, store.replay)
+    click.echo(f"replayed {len(wanted)} jobs of {name}")
+
+
+async def _count(store: JobStore, name: str, state: State) -> int:
+    if state in (State.DONE, State.CANCELLED, State.EXPIRED):
+        return sum([1 async for _ in store.every(name, state)])
+    return (await store.counts(name))[state]
+
+
+async def _print_oldest(store: JobStore, view: QueueView) -> None:
+    if view.oldest_item:
+        found = await store.find(JobId(view.name, view.oldest_item))
+        if found is not None:
+            since = when(found.created_unix_ms)
+            click.echo(f"next      {found.id} {found.name} since {since}")
+
+
+def _print_dead(jobs: Sequence[JobStatus], form: Format) -> None:
+    if form is Format.JSON:
+        print_json([job_json(each) for each in jobs])
+        return
+    rows = []
+    for each in jobs:
+        ending = each.ending
+        cause = headline(ending.cause) if ending else ""
+        ended = when(ending.ended_unix_ms) if ending else ""
+        rows.append((str(each.id), each.name, ending.attempt if ending else "", ended, cause))
+    if form is Format.TABLE:
+        print_table(("id", "name", "attempts", "ended", "cause"), rows)
+    else:
+        for row in rows:
+            click.echo("  ".join(map(str, row)).rstrip())
+
+
+def _print_views(views: Sequence[QueueView], form: Format) -> None:
+    if form is Format.JSON:
+        print_json([_view_json(view) for view in views])
+        return
+    rows = [
+        (view.name, *(view.counts[state] for state in COUNTED), view.limit, " ".join(view.shut))
+        for view in views
+    ]
+    if form is Format.TABLE:
+        paired = zip(rows, views, strict=True)
+        print_table(COLUMNS, [(*row[:-2], view.suspended, *row[-2:]) for row, view in paired])
+        return
+    for row in rows:
+        click.echo(" ".join(str(each) for each in row).rstrip())
+
+
+def _view_json(view: QueueView) -> dict[str, Any]:
+    return {
+        "queue": view.name,
+        "counts": {state.value: view.counts[state] for state in COUNTED},
+        "suspended": view.suspended,
+        "limit": view.limit,
+        "shut": view.shut,
+        "revision": view.revision,
+        "paused_by": view.paused_by,
+    }

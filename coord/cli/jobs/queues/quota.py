@@ -1,0 +1,123 @@
+"""`coord quota`: bound how many jobs, and how many bytes, a queue or a space holds."""
+
+from collections.abc import Sequence
+
+import click
+
+from coord.cli.jobs.parts.job_store import with_job_store
+from coord.cli.jobs.parts.known_names import known_option, known_queues, warn_unknown
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import Refused
+from coord.workers.jobs.admission.quota_usage import read_quotas
+from coord.workers.jobs.quota import (
+    QUEUE_PREFIX,
+    SPACE,
+    Quota,
+    QuotaView,
+    check_quota_name,
+    parse_size,
+)
+from coord.workers.jobs.store import JobStore
+from coord.workers.quotas.store import QuotaStore
+
+
+@click.group(name="quota")
+def quota() -> None:
+    """Bound the jobs that wait or run, so that one producer cannot fill the cluster.
+
+    The quota "queue.Q" counts the jobs of the queue Q, and "space" those of all queues. While one
+    is full, new jobs are refused, or their producer waits.
+
+    \b
+    Example:
+        coord quota set queue.mail --max-jobs 100000
+        coord quota list
+    """
+
+
+@quota.command(name="set")
+@click.argument("name")
+@click.option("--max-jobs", type=click.IntRange(1), help="Maximum number of jobs.")
+@click.option("--max-bytes", metavar="SIZE", help="Their maximum size, such as 500MB or 2GiB.")
+@known_option
+@write_out()
+@with_job_store
+async def set_(
+    store: JobStore,
+    form: Format,
+    name: str,
+    max_jobs: int | None,
+    max_bytes: str | None,
+    only_known: bool,
+) -> None:
+    """Set or replace the quota NAME. Producers follow it within a second; no job is removed.
+
+    \b
+    Example:
+        coord quota set space --max-jobs 1000000 --max-bytes 500MiB
+    """
+    if max_jobs is None and max_bytes is None:
+        raise click.UsageError("give --max-jobs, --max-bytes, or both")
+    wanted = Quota(max_jobs=max_jobs or 0, max_bytes=parse_size(max_bytes or "0"))
+    if check_quota_name(name) != SPACE:
+        queue = name.removeprefix(QUEUE_PREFIX)
+        warn_unknown("queue", queue, await known_queues(store, queue), only_known=only_known)
+    before = (await read_quotas(store.client, store.places))[0].get(name, Quota())
+    await _quotas(store).set(name, wanted)
+    if (before.max_jobs and not wanted.max_jobs) or (before.max_bytes and not wanted.max_bytes):
+        click.echo(f"coord: {name} allowed {before}; now its only maximum is {wanted}", err=True)
+    _print([view for view in await _quotas(store).list() if view.name == name], form)
+
+
+@quota.command(name="remove")
+@click.argument("name")
+@with_job_store
+async def remove(store: JobStore, name: str) -> None:
+    """Remove the quota NAME. The exit code is 1 if it does not exist.
+
+    \b
+    Example:
+        coord quota remove queue.mail
+    """
+    if not await _quotas(store).remove(name):
+        raise Refused(f"no quota {name}")
+    click.echo(f"{name}: removed")
+
+
+@quota.command(name="list")
+@write_out()
+@with_job_store
+async def list_(store: JobStore, form: Format) -> None:
+    """List the quotas, and how much of each is used.
+
+    \b
+    Example:
+        coord quota list -w json
+    """
+    _print(await _quotas(store).list(), form)
+
+
+def _quotas(store: JobStore) -> QuotaStore:
+    return QuotaStore(store.client, store.places, store.site.timer)
+
+
+def _print(views: Sequence[QuotaView], form: Format) -> None:
+    if form is Format.JSON:
+        print_json([_as_json(view) for view in views])
+    elif form is Format.TABLE:
+        rows = [(view.name, str(view), f"{view.share:.0%}") for view in views]
+        print_table(("quota", "used", "share"), rows)
+    else:
+        for view in views:
+            click.echo(f"{view.name}: {view}{'; full' if view.is_full else ''}")
+
+
+def _as_json(view: QuotaView) -> dict[str, object]:
+    return {
+        "quota": view.name,
+        "jobs": view.jobs,
+        "max_jobs": view.quota.max_jobs or None,
+        "bytes": view.size_bytes if view.quota.max_bytes else None,
+        "max_bytes": view.quota.max_bytes or None,
+        "full": view.is_full,
+    }

@@ -1,0 +1,196 @@
+"""`coord schedule`: inspect, create and change schedules."""
+
+from typing import get_args
+
+import click
+
+from coord.cli.jobs.parts.redraw import shown, watch_option
+from coord.cli.jobs.parts.schedule_store import search_options, with_schedules
+from coord.cli.jobs.schedules.schedule_acts import expire, pause, remove, resume, skip, stop_runs_
+from coord.cli.jobs.schedules.schedule_day import day
+from coord.cli.jobs.schedules.schedule_runs import backfill, intervals, mark_done, run, runs, signal
+from coord.cli.jobs.schedules.schedule_set import set_
+from coord.cli.jobs.schedules.schedule_sheets import edit, export, import_
+from coord.cli.jobs.schedules.schedule_undo import actions, removed, undo
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.workers.errors import UnknownSchedule
+from coord.workers.reconcile.plan import Drift
+from coord.workers.schedules.lists.listing import Search, SortBy, rank_of
+from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.timetable.times import iso
+from coord.workers.views.change_text import declared_json, drift_lines, drift_word
+from coord.workers.views.schedule_text import (
+    COLUMNS,
+    as_json,
+    line,
+    lines,
+    row,
+    version_json,
+    version_line,
+    zone_of,
+)
+
+
+@click.group(name="schedule")
+def schedule() -> None:
+    """Manage schedules, which enqueue jobs by cron expressions, at intervals or once.
+
+    \b
+    Example:
+        coord schedule set report --cron '0 7 * * MON-FRI' --zone Europe/Berlin --job send to=ann
+        coord schedule list
+        coord schedule undo report
+    """
+
+
+_ABOUT_RUNS = (run, runs, intervals, backfill, signal, mark_done)
+for _each in (
+    set_,
+    pause,
+    resume,
+    skip,
+    stop_runs_,
+    *_ABOUT_RUNS,
+    remove,
+    removed,
+    undo,
+    actions,
+    expire,
+):
+    schedule.add_command(_each)
+
+for _each in (day, edit, export, import_):
+    schedule.add_command(_each)
+
+
+@schedule.command(name="list")
+@search_options
+@click.option(
+    "--sort",
+    type=click.Choice(get_args(SortBy)),
+    default="name",
+    show_default=True,
+    help="Order: also by the next due time, or with the last edited first.",
+)
+@watch_option
+@write_out()
+@with_schedules
+async def list_(
+    store: ScheduleStore, form: Format, watch: bool, search: Search, sort: SortBy
+) -> None:
+    """List schedules: name, job, rule, and when each fires next.
+
+    \b
+    Example:
+        coord schedule list
+        coord schedule list --search 'free shipping' --failed --sort next
+        coord schedule list --watch -w table
+    """
+
+    async def show_all() -> None:
+        found, drift = [*await store.list()], await store.drift()
+        if search != Search():
+            names = {*await store.names(search.text, paused=search.paused, failed=search.failed)}
+            found = [each for each in found if each.schedule.name in names]
+        now_unix_ms = store.timer.now_unix_ms()
+        found.sort(key=lambda each: rank_of(each.schedule, sort, now_unix_ms))
+        if form is Format.JSON:
+            print_json(
+                [as_json(each) | declared_json(drift.get(each.schedule.name)) for each in found]
+            )
+        elif form is Format.TABLE:
+            rows = [(*row(each), drift_word(drift.get(each.schedule.name))) for each in found]
+            print_table((*COLUMNS, "source"), rows)
+        else:
+            for each in found:
+                click.echo(f"{line(each)}  {drift_word(drift.get(each.schedule.name))}".rstrip())
+
+    await shown(store.client, store.places.space.schedules, show_all, watch=watch)
+
+
+@schedule.command(name="show")
+@click.argument("name")
+@write_out()
+@with_schedules
+async def show(store: ScheduleStore, form: Format, name: str) -> None:
+    """Print all details of a schedule, with the last jobs it enqueued.
+
+    \b
+    Example:
+        coord schedule show report
+    """
+    listed = await store.find(name)
+    fired, standing = await store.firings(name), await store.standing(name)
+    drift = (await store.drift(name)).get(name)
+    if form is Format.JSON:
+        print_json(as_json(listed, fired, standing) | declared_json(drift))
+    elif form is Format.TABLE:
+        print_table(COLUMNS, [row(listed)])
+    else:
+        for each in (*lines(listed, fired, standing), *drift_lines(drift or Drift(""))):
+            click.echo(each)
+
+
+@schedule.command(name="next")
+@click.argument("name")
+@click.option(
+    "-n",
+    "--count",
+    type=click.IntRange(1, 1000),
+    default=5,
+    show_default=True,
+    help="Number of due times.",
+)
+@write_out()
+@with_schedules
+async def next_(store: ScheduleStore, form: Format, name: str, count: int) -> None:
+    """Print the next due times of a schedule, as if it were not paused.
+
+    \b
+    Example:
+        coord schedule next report
+        coord schedule next report -n 20 -w json
+    """
+    listed = await store.find(name)
+    times = await store.next(name, count)
+    zone = zone_of(listed.schedule.rule)
+    if form is Format.JSON:
+        print_json([{"due_unix_ms": due, "due": iso(due, zone)} for due in times])
+    elif form is Format.TABLE:
+        print_table(("due", "due (UTC)"), [(iso(due, zone), iso(due)) for due in times])
+    else:
+        for due in times:
+            click.echo(iso(due, zone))
+
+
+@schedule.command(name="history")
+@click.argument("name")
+@write_out()
+@with_schedules
+async def history(store: ScheduleStore, form: Format, name: str) -> None:
+    """Print all edits of a schedule, oldest first, with author, time, reason and changes.
+
+    The exit code is 1 if the schedule never existed.
+
+    \b
+    Example:
+        coord schedule history report
+        coord schedule undo report --to 3
+    """
+    versions = await store.history(name)
+    if not versions:
+        raise UnknownSchedule(name)
+    if form is Format.JSON:
+        print_json([version_json(version) for version in versions])
+        return
+    before: Schedule | None = None
+    texts = []
+    for version in versions:
+        texts.append(version_line(version, before))
+        before = version.edit.schedule
+    if form is Format.TABLE:
+        print_table(("number", "edit"), [text.split("  ", 1) for text in texts])
+    else:
+        for text in texts:
+            click.echo(text)

@@ -1,0 +1,226 @@
+"""The `coord schedule` commands pause, resume, skip, stop-runs, remove and expire.
+
+With several names, one of them is an action on many, which has one undo.
+"""
+
+import click
+
+from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.schedule_store import STOP_RUNS, print_edit, signed, warn, with_schedules
+from coord.cli.jobs.schedules.schedule_undo import print_action
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.workers.errors import UnknownSchedule
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.timetable.times import iso, parse_time
+from coord.workers.views.schedule_text import next_text
+
+NAMES = click.argument("names", metavar="NAME...", nargs=-1, required=True)
+
+
+@click.command(name="pause")
+@NAMES
+@click.option("--until", metavar="TIME", help="Resume by itself: 2027-01-04, or with T08:00.")
+@STOP_RUNS
+@signed
+@write_out()
+@with_schedules
+async def pause(
+    store: ScheduleStore,
+    form: Format,
+    names: tuple[str, ...],
+    until: str | None,
+    stop_runs: bool,
+    by: str,
+    why: str,
+) -> None:
+    """Let schedules start no further run. Unended runs go on, with a warning, unless --stop-runs.
+
+    A time without an offset is in the schedule's zone, and a day stands for its beginning. A longer
+    pause stays as it is.
+
+    \b
+    Example:
+        coord schedule pause report --until 2030-01-04
+        coord schedule pause report --stop-runs --why "the printer is broken"
+    """
+    if len(names) > 1:
+        done = await store.act_on_many(
+            "pause", names, until=until, stop_runs=stop_runs, by=by, why=why
+        )
+        print_action(form, done, "paused")
+        return
+    (name,) = names
+    revision = await store.pause(name, until=until, by=by, why=why, stop_runs=stop_runs, warn=warn)
+    listed = await store.get(name) if until else None
+    is_until = listed and listed.paused_until_unix_ms == parse_time(
+        until or "", listed.schedule.rule.zone
+    )
+    print_edit(form, name, revision, f"paused until {until}" if is_until else "paused")
+
+
+@click.command(name="stop-runs")
+@click.argument("name")
+@write_out()
+@with_schedules
+async def stop_runs_(store: ScheduleStore, form: Format, name: str) -> None:
+    """Cancel the unended runs of a schedule and the jobs that they spawned; pause its backfill.
+
+    A job that is running is asked to end. The schedule may have been removed.
+
+    \b
+    Example:
+        coord schedule stop-runs report
+    """
+    stopped = await store.stop_runs(name)
+    if form is Format.JSON:
+        print_json({"name": name, "cancelled": stopped.cancelled, "ending": stopped.ending})
+    elif form is Format.TABLE:
+        print_table(("name", "cancelled", "ending"), [(name, stopped.cancelled, stopped.ending)])
+    else:
+        click.echo(f"{name}: {stopped.cancelled} cancelled, {stopped.ending} asked to end")
+
+
+@click.command(name="skip")
+@NAMES
+@click.option("--due", metavar="TIME", help="The day or due time to leave out. Default: the next.")
+@click.option("--clear", is_flag=True, help="Take back all skips that are still to come.")
+@signed
+@write_out()
+@with_schedules
+async def skip(
+    store: ScheduleStore,
+    form: Format,
+    names: tuple[str, ...],
+    due: str | None,
+    clear: bool,
+    by: str,
+    why: str,
+) -> None:
+    """Leave out the next due time of a schedule. Repeated, it leaves out one more.
+
+    \b
+    Example:
+        coord schedule skip report --why "a holiday"
+        coord schedule skip report --clear
+    """
+    if clear and due:
+        raise click.UsageError("--due and --clear are mutually exclusive")
+    if len(names) > 1:
+        if clear or due:
+            raise click.UsageError("--due and --clear take one schedule")
+        print_action(form, await store.act_on_many("skip", names, by=by, why=why), "skips its next")
+        return
+    (name,) = names
+    if clear:
+        revision = await store.unskip(name, by=by, why=why)
+    else:
+        revision = await store.skip(name, due=due, by=by, why=why)
+    listed = await store.find(name)
+    skips = ", ".join(iso(each, listed.schedule.rule.zone) for each in listed.skips_unix_ms)
+    print_edit(form, name, revision, f"skips {skips or 'nothing'}; next {next_text(listed)}")
+
+
+@click.command(name="expire")
+@write_out()
+@with_schedules
+async def expire(store: ScheduleStore, form: Format) -> None:
+    """Delete the schedules whose --forget-after has passed, and print their names.
+
+    The steward does this by itself, unless its role may not edit schedules.
+
+    \b
+    Example:
+        coord schedule expire
+    """
+    names = await store.expire()
+    if form is Format.JSON:
+        print_json(names)
+    elif form is Format.TABLE:
+        print_table(("name",), [(name,) for name in names])
+    else:
+        for name in names:
+            click.echo(name)
+
+
+@click.command(name="resume")
+@NAMES
+@click.option("--at", metavar="TIME", help="End the pause then, instead of now.")
+@signed
+@write_out()
+@with_schedules
+async def resume(
+    store: ScheduleStore, form: Format, names: tuple[str, ...], at: str | None, by: str, why: str
+) -> None:
+    """Resume paused schedules. Due times during the pause are skipped.
+
+    Of several, one stays paused if two different pauses hold it, such as its own and a campaign's.
+
+    \b
+    Example:
+        coord schedule resume report
+        coord schedule backfill report --from 2026-11-20 --to 2026-11-22
+    """
+    if len(names) == 1:
+        revision = await store.resume(names[0], by=by, why=why, at=at)
+        print_edit(form, names[0], revision, f"runs from {at} on" if at else "resumed")
+    elif at:
+        raise click.UsageError("--at takes one schedule")
+    else:
+        print_action(form, await store.act_on_many("resume", names, by=by, why=why), "resumed")
+
+
+@click.command(name="remove")
+@NAMES
+@click.option(
+    "--forget", is_flag=True, help="Also delete its history and counters; cannot be undone."
+)
+@STOP_RUNS
+@YES
+@signed
+@write_out()
+@with_schedules
+async def remove(
+    store: ScheduleStore,
+    form: Format,
+    names: tuple[str, ...],
+    forget: bool,
+    stop_runs: bool,
+    yes: bool,
+    by: str,
+    why: str,
+) -> None:
+    """Remove schedules; `undo` restores them. Unended runs go on, unless --stop-runs.
+
+    \b
+    Example:
+        coord schedule remove report --why "nobody reads it"
+        coord schedule remove report --forget --yes
+    """
+    if len(names) > 1:
+        if forget:
+            raise click.UsageError("--forget takes one schedule")
+        done = await store.act_on_many("remove", names, stop_runs=stop_runs, by=by, why=why)
+        print_action(form, done, "removed")
+        return
+    (name,) = names
+    if not forget:
+        revision = await store.remove(name, by=by, why=why, stop_runs=stop_runs, warn=warn)
+        print_edit(form, name, revision, "removed")
+        return
+    edits = len(await store.history(name))
+    if not edits and await store.get(name) is None:
+        raise UnknownSchedule(name)
+    confirm(f"delete schedule {name} and its {edits} edits", yes)
+    if stop_runs:  # paused first, so that it starts nothing more
+        await (
+            store.pause(name, stop_runs=True) if await store.get(name) else store.stop_runs(name)
+        )
+    elif runs := await store.unended(name):
+        warn(f"runs that have not ended go on: {' '.join(each.id for each in runs)}")
+    count = await store.forget(name)
+    if form is Format.JSON:
+        print_json({"name": name, "edits": count})
+    elif form is Format.TABLE:
+        print_table(("name", "edits"), [(name, count)])
+    else:
+        click.echo(f"{name} deleted, {count} edits")

@@ -1,0 +1,69 @@
+"""`coord schedule day`: what was sent on a day, and what will be."""
+
+from typing import Any
+
+import click
+import msgspec
+
+from coord.cli.jobs.parts.schedule_store import with_schedules
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.workers.jobs.run_info import local_time
+from coord.workers.schedules.lists.day_list import OUTCOMES, DueTime
+from coord.workers.schedules.store import ScheduleStore
+
+NAMES_SHOWN = 10
+
+
+@click.command(name="day")
+@click.argument("day", default="today")
+@click.option("--zone", default="UTC", show_default=True, help="Time zone of the day.")
+@click.option(
+    "--search", "text", default="", help="Only those with these words, also in arguments."
+)
+@click.option(
+    "--outcome",
+    "outcomes",
+    multiple=True,
+    type=click.Choice(OUTCOMES),
+    help="Only due times with this outcome. Can be repeated.",
+)
+@click.option("--name", default="", help="Only this schedule, however often it is due.")
+@write_out()
+@with_schedules
+async def day(store: ScheduleStore, form: Format, day: str, zone: str, **filters: Any) -> None:
+    """List the due times of all schedules on a day, with outcome, title and text.
+
+    DAY is a date, yesterday, today or tomorrow. Each line has the text that was sent, even if the
+    schedule was edited or removed since. What the list leaves out is named on standard error.
+
+    \b
+    Example:
+        coord schedule day tomorrow --zone Asia/Kolkata
+        coord schedule day yesterday --outcome failed --outcome missed -w json
+    """
+    page = await store.day(day, zone, limit=1_000, **filters)
+    found = [*page.due_times]
+    while page.after:
+        page = await store.day(page.day, zone, limit=1_000, after=page.after, **filters)
+        found += page.due_times
+    rows = [_row(each, page.zone) for each in found]
+    if form is Format.JSON:
+        print_json(msgspec.to_builtins(found))
+    elif form is Format.TABLE:
+        print_table(("time", "outcome", "name", "title", "text", "note"), rows)
+    else:
+        for row in rows:
+            click.echo("  ".join(filter(None, row)))
+    for names, why in (
+        (page.frequent, "left out, as they are due too often; see --name"),
+        (page.forgotten, "runs of this day may have left the history; see --keep-runs"),
+    ):
+        if names:
+            more = f" and {len(names) - NAMES_SHOWN} more" if names[NAMES_SHOWN:] else ""
+            click.echo(f"{', '.join(names[:NAMES_SHOWN])}{more}: {why}", err=True)
+
+
+def _row(due: DueTime, zone: str) -> tuple[str, ...]:
+    at = local_time(due.at_unix_ms, zone).strftime("%H:%M:%S").removesuffix(":00")
+    texts = (" ".join(each.split()) for each in (due.title, due.text, due.note))
+    return at, due.outcome, due.name, *texts

@@ -1,0 +1,182 @@
+"""Options for a schedule, and the schedule that they describe."""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import click
+from attrs import frozen
+
+from coord.cli.arguments import SECONDS
+from coord.cli.jobs.parts.application import named_codecs
+from coord.cli.jobs.parts.job_flags import SPAN, job_flags
+from coord.cli.jobs.parts.job_flags import SpanType as SpanType
+from coord.cli.jobs.parts.job_options import option_changes, split_pairs, typed_args
+from coord.cli.jobs.parts.pipeline_source import find_pipeline
+from coord.workers.app.catalog import Catalog, guess
+from coord.workers.codecs.params import readable_params
+from coord.workers.facade.load import load_app
+from coord.workers.schedules.job_settings import JOB_OPTIONS
+from coord.workers.schedules.schedule import (
+    CatchUp,
+    Overlap,
+    Schedule,
+)
+from coord.workers.schedules.settings import (
+    checked_settings,
+    settings_of,
+    with_entries,
+    with_settings,
+)
+
+
+def _option(*names: str, **settings: Any) -> Callable[..., Any]:
+    return click.option(*names, **settings)
+
+
+def _one_of(kind: type[Overlap] | type[CatchUp]) -> dict[str, Any]:
+    return {
+        "type": click.Choice([each.value for each in kind]),
+        "callback": lambda context, parameter, value: None if value is None else kind(value),
+    }
+
+
+_OPTIONS = (
+    _option("--title", metavar="TEXT", help="What people call it, in any script."),
+    _option("--description", metavar="TEXT", help="A longer text for people."),
+    _option("--cron", metavar="LINE", help="Due times as a cron expression: '*/5 * * * *'."),
+    _option("--zone", help="Time zone, such as Europe/Berlin. Default: UTC."),
+    _option("--every", "every_ms", type=SECONDS, help="Interval between due times: 30, 5m, 2h."),
+    _option("--anchor", metavar="TIME", help="With --every: the first due time, as for --at."),
+    _option("--at", metavar="TIME", help="Due once: 2026-12-31T23:00, in --zone, or with +01:00."),
+    _option("--first-day", metavar="DAY", help="Not due before this day: 2027-01-04; '' for none."),
+    _option("--last-day", metavar="DAY", help="Not due after this day; '' for none."),
+    _option("--exclude", metavar="DAY", multiple=True, help="Also not due on this day."),
+    _option("--include", metavar="DAY", multiple=True, help="Take back an --exclude."),
+    _option(
+        "--holidays", metavar="REGION", help="Not due on its holidays: US, DE-BY; '' for none."
+    ),
+    _option("--working-days/--all-days", default=None, help="Whether to leave out weekends."),
+    _option("--job", metavar="NAME", help="Name of the job to enqueue."),
+    _option(
+        "--pipeline",
+        metavar="SOURCE",
+        help="Start a pipeline instead: a file, - or module:attribute.",
+    ),
+    _option("--json", "given", metavar="OBJECT", help="All arguments, as a JSON object or @FILE."),
+    _option("--replace-args", is_flag=True, help="Delete the arguments that are not given."),
+    _option("--unset", metavar="NAME", multiple=True, help="Delete an argument, or params.NAME."),
+    _option(
+        "--overlap", **_one_of(Overlap), help="If the previous job has not ended. Default: skip."
+    ),
+    _option(
+        "--hard-cancel/--soft-cancel",
+        default=None,
+        help="With cancel_old: whether the previous pipeline skips its clean-up. Default: soft.",
+    ),
+    _option("--catch-up", **_one_of(CatchUp), help="Missed due times to fire later. Default: all."),
+    _option(
+        "--catch-up-window",
+        "catch_up_ms",
+        type=SECONDS,
+        help="Maximum delay of a firing, in seconds. Default: 3600.",
+    ),
+    _option(
+        "--jitter", "jitter_ms", type=SPAN, help="Delay each firing by up to this many seconds."
+    ),
+    _option("--param", "params", metavar="NAME=VALUE", multiple=True, help="A parameter of runs."),
+    _option("--start-by", metavar="TIME", help="Deadline for the start of a run: 07:00 or 90m."),
+    _option("--finish-by", metavar="TIME", help="Deadline for its success; '' for none."),
+    _option("--keep-runs", type=int, help="Number of runs in the history. Default: 100."),
+    _option(
+        "--forget-after",
+        "forget_after_ms",
+        type=SPAN,
+        help="Delete it so long after its last due time has succeeded: 7d; 0 for never.",
+    ),
+    job_flags(JOB_OPTIONS),
+)
+
+
+def schedule_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add every option of a schedule."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+@frozen
+class Said:
+    """The options given for a schedule; `catalog` has the declarations, instead of `app`."""
+
+    name: str
+    app: str | None
+    arguments: Sequence[str]
+    options: Mapping[str, Any]
+    catalog: Catalog | None = None
+
+    def schedule(self, old: Schedule | None) -> Schedule:
+        """Return a new schedule, or the old one with the given changes.
+
+        Raises:
+            UsageError: options are missing or mutually exclusive.
+            Misuse: the schedule is invalid.
+        """
+        catalog = self.catalog or Catalog(load_app(self.app) if self.app else None)
+        given = {name: value for name, value in self.options.items() if value not in (None, ())}
+        _check_usage(given, is_new=old is None)
+        before = settings_of(old) if old else {}
+        json, unset = given.pop("given", None), given.pop("unset", ())
+        has_all_args = given.pop("replace_args", False) or json is not None
+        if self.arguments or has_all_args:
+            function = given.get("job", before.get("job", ""))
+            given["args"] = typed_args(function, self.arguments, json, catalog)
+        if "pipeline" in given:
+            given["pipeline"] = find_pipeline(given["pipeline"], catalog)
+        if "params" in given:
+            catalog.add_source("\n".join(given["params"]))
+            given["params"] = _params(given["params"], before.get("params", {}))
+        given |= option_changes({name: given.pop(name, None) for name in ("order_key", "on_dead")})
+        settings = checked_settings(_with_days(given, before.get("exclude", ())))
+        if old is not None:
+            all_args = {"args": settings["args"]} if has_all_args else {}
+            settings = with_entries(old, settings, unset) | all_args
+        return with_settings(self.name, old, settings, catalog)
+
+
+def _check_usage(given: Mapping[str, Any], *, is_new: bool) -> None:
+    rules = given.keys() & {"cron", "every_ms", "at"}
+    if len(rules) > 1:
+        raise click.UsageError("--cron, --every and --at are mutually exclusive")
+    if "anchor" in given and rules - {"every_ms"}:
+        raise click.UsageError("--anchor needs --every")
+    if is_new and not rules:
+        raise click.UsageError("one of --cron, --every and --at is required")
+    if is_new and not given.keys() & {"job", "pipeline"}:
+        raise click.UsageError("--job is missing")
+    if is_new and "unset" in given:
+        raise click.UsageError("--unset needs a schedule that exists")
+
+
+def _params(pairs: Sequence[str], before: Mapping[str, object]) -> dict[str, object]:
+    """Return typed parameters; one that is a text stays one, also if it looks like a number."""
+    texts, before = split_pairs(pairs).items(), readable_params(named_codecs(), before)
+    return {
+        name: text if isinstance(before.get(name), str) else guess(text) for name, text in texts
+    }
+
+
+def _with_days(given: dict[str, Any], excluded: Sequence[object]) -> dict[str, Any]:
+    """Return options as settings: excluded days add up, and an empty text stands for none."""
+    found: dict[str, Any] = given | {
+        name: given[name] or None for name in given.keys() & {"first_day", "last_day"}
+    }
+    found |= {name: () for name in ("limits", "tags") if given.get(name) == ("",)}
+    if given.keys() & {"exclude", "include"}:
+        days, included = (
+            {*map(str, excluded), *given.get("exclude", ())},
+            {*found.pop("include", ())},
+        )
+        if included - days:
+            raise click.UsageError(f"--include {min(included - days)}: that day is not excluded")
+        found["exclude"] = sorted(days - included)
+    return found

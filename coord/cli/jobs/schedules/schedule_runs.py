@@ -1,0 +1,314 @@
+"""The `coord schedule` commands about runs: run, runs, intervals, backfill, signal, mark-done."""
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from typing import Any
+
+import click
+
+from coord.cli.jobs.parts.confirmation import REASON, YES, confirm
+from coord.cli.jobs.parts.removed_options import removed_options, removed_stages
+from coord.cli.jobs.parts.run_params import param_option, parse_params
+from coord.cli.jobs.parts.schedule_store import this_person, with_schedules
+from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
+from coord.workers.app.json_form import as_json
+from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
+from coord.workers.jobs.run_info import due_text
+from coord.workers.schedules.changes.manual_runs import starting_anew
+from coord.workers.schedules.schedule import BACKFILL_MAX
+from coord.workers.schedules.starting.intervals import IntervalRecord
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.views.run_text import (
+    COLUMNS,
+    INTERVAL_COLUMNS,
+    backfill_text,
+    due_lines,
+    interval_json,
+    interval_row,
+    record_json,
+    record_row,
+    runs_text,
+)
+
+ASK_FROM = 100  # due times of a backfill without confirmation
+_AGAIN = click.option(
+    "--again",
+    is_flag=True,
+    help=f"Start anew, even if that repeats recorded steps of durable functions, {WITH_NEW_KEYS}.",
+)
+_STAGE = click.option("--stage", default="", help="Run only this stage, and none after it.")
+_OUTDATED = click.option(
+    "--outdated", is_flag=True, help="Only due times that have used a run which was repaired later."
+)
+
+
+@click.command(name="run")
+@click.argument("name")
+@click.option("--due", metavar="DAY", help="The past day or due time to run for. Default: now.")
+@param_option
+@click.option("--overlap", is_flag=True, help="Also if the previous run has not ended.")
+@_AGAIN
+@_STAGE
+@removed_options
+@click.option(
+    "--idempotency-key",
+    metavar="KEY",
+    help="For 24 hours, a repetition with this key starts no further run, and prints the same id.",
+)
+@write_out()
+@with_schedules
+async def run(
+    store: ScheduleStore,
+    form: Format,
+    name: str,
+    due: str | None,
+    params: Sequence[str],
+    overlap: bool,
+    idempotency_key: str | None,
+    **options: Any,
+) -> None:
+    """Start the job or pipeline of a schedule now, paused or not, and print its id.
+
+    The exit code is 1 if the previous run has not ended, unless --overlap is given. The next due
+    times do not change. A pipeline that has failed for --due is continued, unless --again is given.
+    Without that, a successful day with recorded steps of durable functions is refused.
+
+    \b
+    Example:
+        coord job wait "$(coord schedule run report)"
+        coord schedule run nightly --due 2026-11-20 --param region=us
+    """
+    given = parse_params(params, (await store.find(name)).schedule.params)
+    job_id = await store.run(
+        name,
+        overlap=overlap,
+        due=due,
+        params=given,
+        again=options["again"],
+        removed=removed_stages(options),
+        idempotency_key=idempotency_key,
+        stage=options["stage"],
+    )
+    if form is Format.JSON:
+        print_json({"name": name, "job": str(job_id)})
+    elif form is Format.TABLE:
+        print_table(("name", "job"), [(name, str(job_id))])
+    else:
+        click.echo(str(job_id))
+
+
+@click.command(name="runs")
+@click.argument("name")
+@click.option(
+    "-n", "--limit", type=click.IntRange(1), default=30, show_default=True, help="Number of runs."
+)
+@write_out(Format.TABLE)
+@with_schedules
+async def runs(store: ScheduleStore, form: Format, name: str, limit: int) -> None:
+    """List the last runs of a schedule with their due times and states, and its backfill.
+
+    \b
+    Example:
+        coord schedule runs nightly
+        coord schedule runs nightly -n 400 -w json
+    """
+    found, filling = await store.runs(name, limit + 1), await store.get_backfill(name)
+    warn_cut(len(found) > limit, limit, "runs")  # first, because the oldest are left out
+    found = found[-limit:]
+    if form is Format.JSON:
+        print_json({"runs": list(map(record_json, found)), "backfill": as_json(filling)})
+        return
+    if form is Format.TABLE:
+        print_table(COLUMNS, map(record_row, found))
+    else:
+        for each in found:
+            click.echo(f"{each.due.isoformat()} {each.state} {each.id}")
+    if filling is not None:
+        click.echo(backfill_text(filling), err=form is not Format.TABLE)
+
+
+@click.command(name="intervals")
+@click.argument("name")
+@click.option("--from", "first", metavar="DAY", help="First day or due time. Default: all known.")
+@click.option("--to", "last", metavar="DAY", help="Last day or due time, included. Default: now.")
+@click.option("--holes", is_flag=True, help="Only failed and missing ones.")
+@_OUTDATED
+@write_out(Format.TABLE)
+@with_schedules
+async def intervals(
+    store: ScheduleStore, form: Format, name: str, first: str | None, last: str | None, **only: bool
+) -> None:
+    """List each interval of a schedule with the state of its last run, or as owed or missing.
+
+    \b
+    Example:
+        coord schedule intervals nightly --from 2026-11-01
+        coord schedule intervals nightly --holes -w json
+        coord schedule intervals report --outdated
+    """
+    found = await store.intervals(name, first, last, **only)
+    if form is Format.JSON:
+        print_json({"name": name, "intervals": list(map(interval_json, found))})
+    elif form is Format.TABLE:
+        print_table(INTERVAL_COLUMNS, map(interval_row, found))
+    else:
+        for each in found:
+            click.echo(f"{each.start.isoformat()} {each.due.isoformat()} {each.state}")
+
+
+@click.command(name="backfill")
+@click.argument("name")
+@click.option("--from", "first", metavar="DAY", help="First day or due time.")
+@click.option("--to", "last", metavar="DAY", help="Last day or due time, included. Default: now.")
+@click.option("--failed", is_flag=True, help="Only due times whose last run did not succeed.")
+@click.option("--missing", is_flag=True, help="Only due times that never had a run.")
+@_OUTDATED
+@_AGAIN
+@_STAGE
+@removed_options
+@click.option(
+    "--max-running",
+    type=click.IntRange(0, BACKFILL_MAX),
+    help="Runs at once; 0 for all. Default: 1, or all if the schedule allows overlap.",
+)
+@param_option
+@click.option("--dry-run", is_flag=True, help="Print all due times, and start nothing.")
+@click.option("--pause", is_flag=True, help="Let the current backfill start no further run.")
+@click.option("--resume", is_flag=True, help="Continue a paused backfill.")
+@click.option("--cancel", is_flag=True, help="Cancel the current backfill and its unfinished runs.")
+@YES
+@write_out()
+@with_schedules
+async def backfill(
+    store: ScheduleStore, form: Format, name: str, yes: bool, **options: Any
+) -> None:
+    """Run a schedule for each due time of a past period, oldest first.
+
+    This includes due times that have already run, unless --failed, --missing or --outdated is
+    given. Days and times without an offset are in the schedule's zone. More than a hundred runs
+    need confirmation. `coord schedule runs` shows the progress. --failed continues failed
+    pipelines. Steps that durable functions have recorded are repeated only with --again: due times
+    that have succeeded with them are named in a refusal.
+
+    \b
+    Example:
+        coord schedule backfill nightly --from 2026-11-20 --to 2026-11-26 --dry-run
+        coord schedule backfill nightly --from 2026-11-01 --failed --missing
+        coord schedule backfill nightly --cancel
+    """
+    actions = [action for action in ("pause", "resume", "cancel") if options.pop(action)]
+    if not actions and options["first"]:
+        await _start(store, form, name, yes, options)
+    elif len(actions) == 1 and not any(options.values()) and options["max_running"] is None:
+        await _control(store, form, name, actions[0])
+    else:
+        raise click.UsageError("give --from, or only one of --pause, --resume and --cancel")
+
+
+@click.command(name="signal")
+@click.argument("name")
+@click.argument("signal_name", metavar="SIGNAL")
+@click.option("--due", metavar="DAY", required=True, help="The day of the runs, or one due time.")
+@click.option("--message", default="", help="A comment.")
+@write_out()
+@with_schedules
+async def signal(
+    store: ScheduleStore, form: Format, name: str, signal_name: str, due: str, message: str
+) -> None:
+    """Give a SIGNAL to the stages of a schedule's runs for one day, started or not.
+
+    \b
+    Example:
+        coord schedule signal nightly north --due 2026-11-20
+    """
+    await store.signal(name, signal_name, due, message, by=this_person())
+    if form is Format.JSON:
+        print_json({"name": name, "signal": signal_name, "due": due})
+    else:
+        click.echo(f"{name}: signal {signal_name} is set for {due}")
+
+
+@click.command(name="mark-done")
+@click.argument("name")
+@click.option("--due", metavar="DAY", required=True, help="The day or due time, or the first one.")
+@click.option("--to", "last", metavar="DAY", help="Last day or due time, included.")
+@REASON
+@write_out()
+@with_schedules
+async def mark_done(
+    store: ScheduleStore, form: Format, name: str, due: str, last: str | None, reason: str
+) -> None:
+    """Let failed and missing due times count as done, so that what waits for them goes on.
+
+    \b
+    Example:
+        coord schedule mark-done nightly --due 2026-11-20 --reason "all shops were closed"
+    """
+    dues = await store.mark_done(name, due, last, reason=reason, by=this_person())
+    if form is Format.JSON:
+        print_json({"name": name, "dues": [each.isoformat() for each in dues]})
+    else:
+        click.echo(f"{name}: marked as done: {', '.join(due_lines(dues))}")
+
+
+async def _start(
+    store: ScheduleStore, form: Format, name: str, yes: bool, options: Mapping[str, Any]
+) -> None:
+    names = ("first", "last", "failed", "missing", "outdated", "again", "stage")
+    selection = {key: options[key] for key in names}
+    schedule = (await store.find(name)).schedule
+    selection["params"] = parse_params(options["params"], schedule.params)
+    selection["removed"] = removed_stages(options)
+    dues = await store.plan_backfill(name, **selection)
+    if options["failed"] or options["missing"]:
+        _print_left_out(await store.intervals(name, options["first"], options["last"]), dues)
+    is_undecided = options["dry_run"] or len(dues) > ASK_FROM  # the start warns by itself
+    if is_undecided and options["failed"] and dues and schedule.pipeline is not None:
+        click.echo(f"note: {starting_anew(again=options['again'])}", err=True)
+    if options["dry_run"]:
+        _print_dues(form, name, dues, is_dry=True)
+        return
+    if len(dues) > ASK_FROM:
+        confirm(
+            f"start {len(dues)} runs of {name}, {due_text(dues[0])} to {due_text(dues[-1])}", yes
+        )
+    dues = await store.start_backfill(
+        name, **selection, max_running=options["max_running"], by=this_person()
+    )
+    _print_dues(form, name, dues, is_dry=False)
+
+
+def _print_left_out(period: Sequence[IntervalRecord], dues: Sequence[datetime]) -> None:
+    chosen = {due.timestamp() for due in dues}  # by the local time, a repeated hour would be equal
+    others = [each for each in period if each.due.timestamp() not in chosen]
+    for state in sorted({each.state for each in others}):
+        lines = due_lines([each.due for each in others if each.state == state])
+        click.echo(f"left out as {state}: {', '.join(lines)}", err=True)
+
+
+def _print_dues(form: Format, name: str, dues: Sequence[datetime], *, is_dry: bool) -> None:
+    if form is Format.JSON:
+        print_json({"name": name, "jobs": len(dues), "dues": [due.isoformat() for due in dues]})
+    elif form is Format.TABLE:
+        print_table(("name", "due"), [(name, due_text(due)) for due in dues])
+    else:
+        click.echo(f"{name}: {runs_text(len(dues))} {'would start' if is_dry else 'requested'}")
+        for line in map(due_text, dues) if is_dry else due_lines(dues):
+            click.echo(f"  {line}")
+
+
+async def _control(store: ScheduleStore, form: Format, name: str, action: str) -> None:
+    cancelled = 0
+    if action == "cancel":
+        cancelled = await store.cancel_backfill(name)
+        done = f"cancelled, with {runs_text(cancelled)} that had not ended"
+    elif action == "pause":
+        await store.pause_backfill(name)
+        done = "paused"
+    else:
+        await store.resume_backfill(name)
+        done = "resumed"
+    if form is Format.JSON:
+        print_json({"name": name, "action": action, "cancelled": cancelled})
+    else:
+        click.echo(f"{name}: backfill {done}")

@@ -1,0 +1,213 @@
+"""`coord schedule export`, `import` and `edit`: many schedules as the rows of a spreadsheet."""
+
+import sys
+from collections.abc import Callable
+from typing import IO, Any
+
+import click
+import msgspec
+
+from coord.cli.jobs.parts.confirmation import YES, confirm, write_file
+from coord.cli.jobs.parts.schedule_store import search_options, signed, with_schedules
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.workers.schedules.lists.listing import Search
+from coord.workers.schedules.many.action_work import Progress
+from coord.workers.schedules.sheets.cells import DateOrder
+from coord.workers.schedules.sheets.changes import FILE_BYTES_MAX, ChangePlan
+from coord.workers.schedules.sheets.csv_file import Separator
+from coord.workers.schedules.store import ScheduleStore
+
+REPORTED_MIN = 200  # fewer schedules take no noticeable time
+
+
+def _plan_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    for option in (
+        write_out(),
+        signed,
+        YES,
+        click.option(
+            "--next-period",
+            is_flag=True,
+            help="Leave out a run of today, this week or month that new times would repeat.",
+        ),
+        click.option("--dry-run", is_flag=True, help="Only show the changes."),
+    ):
+        command = option(command)
+    return command
+
+
+@click.command(name="export")
+@click.argument("file", default="-")
+@search_options
+@click.option(
+    "--separator",
+    type=click.Choice([",", ";"]),
+    default=",",
+    show_default=True,
+    help="Spreadsheets with decimal commas, such as German ones, expect a semicolon.",
+)
+@YES
+@with_schedules
+async def export(
+    store: ScheduleStore, file: str, search: Search, separator: Separator, yes: bool
+) -> None:
+    """Print or save schedules as CSV, for a spreadsheet and `coord schedule import`.
+
+    Secrets and pipelines are left out, and stay as they are in an import. For a complete copy, use
+    `coord export`.
+
+    \b
+    Example:
+        coord schedule export all.csv
+        coord schedule export --search report --separator ';'
+    """
+    data = await store.export_csv(
+        search.text, paused=search.paused, failed=search.failed, separator=separator
+    )
+    write_file(file, data, yes)
+
+
+@click.command(name="import")
+@click.argument("file", type=click.File("rb"))
+@click.option("--zone", default="UTC", show_default=True, help="For new rows that name no zone.")
+@click.option("--encoding", default="", help="Encoding of FILE, if it is not recognized.")
+@click.option(
+    "--dates",
+    type=click.Choice(["dmy", "mdy"]),
+    help="Order in dates such as 01/02/2027, if the file does not show it.",
+)
+@_plan_options
+@with_schedules
+async def import_(
+    store: ScheduleStore,
+    file: IO[bytes],
+    zone: str,
+    encoding: str,
+    dates: DateOrder | None,
+    next_period: bool,
+    **given: Any,
+) -> None:
+    """Create and change schedules from the rows of a CSV file, all or none.
+
+    It shows the changes and asks first. If a row is bad, it names each such row, changes nothing,
+    and the exit code is 2. An import removes no schedule and ends no pause.
+
+    \b
+    Example:
+        coord schedule import pushes.csv --dry-run
+        coord schedule import pushes.csv --zone Europe/Berlin --yes --why "spring campaign"
+    """
+    plan = await store.plan_import(
+        file.read(FILE_BYTES_MAX + 1),
+        zone=zone,
+        encoding=encoding,
+        dates=dates or "",
+        next_period=next_period,
+        progress=_reporter("checked"),
+    )
+    await _show_and_apply(store, plan, **given)
+
+
+@click.command(name="edit")
+@click.argument("words", nargs=-1, metavar="[NAME]... [COLUMN=VALUE]...")
+@search_options
+@click.option(
+    "--replace", nargs=2, metavar="OLD NEW", help="Replace a text in titles and arguments."
+)
+@_plan_options
+@with_schedules
+async def edit(
+    store: ScheduleStore,
+    words: tuple[str, ...],
+    search: Search,
+    replace: tuple[str, str] | None,
+    next_period: bool,
+    **given: Any,
+) -> None:
+    """Change many schedules, all or none: those that are named, or all that match.
+
+    The columns are those of `coord schedule export`. It shows the changes and asks first.
+
+    \b
+    Example:
+        coord schedule edit report time=10:00 args.to=bob --yes
+        coord schedule edit --search report --replace 9.99 7.99 --dry-run
+    """
+    names = tuple(each for each in words if "=" not in each)
+    cells = dict(each.split("=", 1) for each in words if "=" in each)
+    if bool(names) == (search != Search()):
+        raise click.UsageError("give either names, or --search, --paused, --active or --failed")
+    plan = await store.plan_edit(
+        names or await store.names(search.text, paused=search.paused, failed=search.failed),
+        cells,
+        replace=replace,
+        next_period=next_period,
+        progress=_reporter("checked"),
+    )
+    await _show_and_apply(store, plan, **given)
+
+
+async def _show_and_apply(
+    store: ScheduleStore, plan: ChangePlan, *, form: Format, dry_run: bool, yes: bool, **signed: str
+) -> None:
+    created, action = sum(each.is_new for each in plan.changes), ""
+    changed = len(plan.changes) - created
+    if form is not Format.JSON:
+        _print(plan, form)
+        click.echo(f"{created} to create, {changed} to change, {plan.unchanged} unchanged")
+    try:
+        plan.check()
+        if plan.changes and not dry_run:
+            confirm(f"create {created} and change {changed} schedules", yes)
+            by, why, progress = signed["by"], signed["why"], _reporter("saved")
+            result = await store.apply_plan(plan, by=by, why=why, progress=progress)
+            action, known = result.id, _warnings(plan)
+            for warning in sorted({*result.warnings} - {*known}):  # a run may have come in between
+                click.echo(f"warning: {warning}", err=True)
+    finally:
+        if form is Format.JSON:
+            shown = ("changes", "bad_rows", "unchanged", "warnings")
+            print_json(
+                {it: msgspec.to_builtins(getattr(plan, it)) for it in shown} | {"action": action}
+            )
+    if action and form is not Format.JSON:
+        click.echo(f"done; to take it back: coord schedule undo --action {action}")
+
+
+def _print(plan: ChangePlan, form: Format) -> None:
+    if form is Format.TABLE:
+        rows = [
+            (each.name, cell.column, cell.before, cell.after)
+            for each in plan.changes
+            for cell in each.cells
+        ]
+        print_table(("name", "column", "before", "after"), rows)
+    for each in plan.changes if form is Format.SIMPLE else ():
+        click.echo(f"{'create' if each.is_new else 'change'} {each.name}")
+        for cell in each.cells:
+            before = "" if each.is_new else f"{cell.before!r} -> "
+            click.echo(f"  {cell.column}: {before}{cell.after!r}")
+    for warning in _warnings(plan):
+        click.echo(f"warning: {warning}", err=True)
+    for bad in plan.bad_rows:
+        click.echo(str(bad), err=True)
+
+
+def _warnings(plan: ChangePlan) -> list[str]:
+    return [*plan.warnings, *(f"{it.name}: {text}" for it in plan.changes for text in it.warnings)]
+
+
+def _reporter(verb: str) -> Progress:
+    """Return a function that shows progress: in place on a terminal, else a line for each tenth."""
+    tenths = 0
+
+    def report(done: int, total: int) -> None:
+        nonlocal tenths
+        text = f"{done} of {total} {verb}"
+        if total >= REPORTED_MIN and sys.stderr.isatty():
+            click.echo(f"\r{text}", err=True, nl=done == total)
+        elif total >= REPORTED_MIN and done * 10 // total > tenths:
+            tenths = done * 10 // total
+            click.echo(text, err=True)
+
+    return report

@@ -1,0 +1,182 @@
+"""The `coord schedule` commands undo, actions and removed, and how an action on many is shown."""
+
+from collections.abc import Sequence
+
+import click
+
+from coord.cli.jobs.parts.schedule_store import STOP_RUNS, print_edit, signed, warn, with_schedules
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import Refused
+from coord.workers.app.json_form import as_json
+from coord.workers.schedules.changes.removed import RemovedSchedule
+from coord.workers.schedules.many.actions import ActionResult
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.timetable.times import iso
+from coord.workers.views.schedule_text import changes, rule_text, who
+
+NAMES_SHOWN = 3
+
+
+@click.command(name="undo")
+@click.argument("name", required=False)
+@click.option(
+    "--to",
+    type=click.IntRange(0),
+    help="Number of the version to restore; 0 for the state before the first.",
+)
+@click.option("--action", metavar="ID", help="Take back an action on many; see `actions`.")
+@click.option("--next-period", is_flag=True, help="Skip the runs that restored times would repeat.")
+@click.option("--dry-run", is_flag=True, help="Only show what would change.")
+@STOP_RUNS
+@signed
+@write_out()
+@with_schedules
+async def undo(
+    store: ScheduleStore,
+    form: Format,
+    name: str | None,
+    to: int | None,
+    action: str | None,
+    next_period: bool,
+    dry_run: bool,
+    stop_runs: bool,
+    by: str,
+    why: str,
+) -> None:
+    """Restore the previous settings of a schedule, or take back an action on many.
+
+    The pause and the skips of the schedule stay. Repeated, it goes back further. The undo of an
+    action leaves alone what others have done since.
+
+    \b
+    Example:
+        coord schedule undo report
+        coord schedule undo report --to 3
+    """
+    if (name is None) == (action is None) or (action and to is not None):
+        raise click.UsageError("give either a schedule, perhaps with --to, or --action")
+    if stop_runs and not action:
+        raise click.UsageError("--stop-runs needs --action; see `coord schedule stop-runs`")
+    if dry_run:
+        await _show_plans(store, form, name or "", to, action, next_period=next_period)
+    elif action is not None:
+        done = await store.undo_action(
+            action, by=by, why=why, next_period=next_period, stop_runs=stop_runs
+        )
+        print_action(form, done, "undone")
+    elif name is not None:
+        revision = await store.undo(name, to=to, by=by, why=why, next_period=next_period, warn=warn)
+        print_edit(form, name, revision, "undone")
+
+
+async def _show_plans(
+    store: ScheduleStore,
+    form: Format,
+    name: str,
+    to: int | None,
+    action: str | None,
+    *,
+    next_period: bool,
+) -> None:
+    if action is None:
+        plans = [await store.plan_restore(name, to=to, next_period=next_period)]
+    else:
+        plans = [*await store.plan_undo(action, next_period=next_period)]
+    rows = []
+    for plan in plans:
+        if plan.error is not None:
+            raise plan.error
+        what = ", ".join(changes(plan.before, plan.after, redact=True)) or "no change"
+        if plan.what == "stop runs" or (plan.before is None) != (plan.after is None):
+            what = (
+                "comes back" if not plan.before else "is removed" if not plan.after else plan.what
+            )
+        rows.append((plan.name, f"left alone: {plan.left}" if plan.left else what))
+        for text in plan.warnings:
+            warn(f"{plan.name}: {text}")
+    _print_rows(form, ("name", "change"), rows)
+
+
+@click.command(name="actions")
+@write_out()
+@with_schedules
+async def actions(store: ScheduleStore, form: Format) -> None:
+    """List the actions on many schedules of the last 30 days, newest first.
+
+    `coord schedule undo --action ID` takes one back.
+
+    \b
+    Example:
+        coord schedule actions
+    """
+    found = [each async for each in store.actions()]
+    if form is Format.JSON:
+        print_json([as_json(each) for each in found])
+        return
+    rows = [
+        (
+            *(each.id, iso(each.at_unix_ms), who(each.by, each.user), each.what),
+            " ".join(each.names[:NAMES_SHOWN])
+            + (f" and {each.count - NAMES_SHOWN} more" if each.count > NAMES_SHOWN else ""),
+            *("undone" if each.undone_by else each.state, each.why),
+        )
+        for each in found
+    ]
+    _print_rows(form, ("id", "time", "by", "what", "schedules", "state", "why"), rows)
+
+
+@click.command(name="removed")
+@write_out()
+@with_schedules
+async def removed(store: ScheduleStore, form: Format) -> None:
+    """List the removed schedules, newest first. `coord schedule undo NAME` restores one.
+
+    \b
+    Example:
+        coord schedule removed
+    """
+    found, after = list[RemovedSchedule](), None
+    while after != 0:
+        page = await store.removed(after=after or 0, limit=1_000)
+        found, after = [*found, *page.schedules], page.after
+    rows = [
+        (
+            *(it.schedule.name, it.schedule.title, it.schedule.runs, rule_text(it.schedule.rule)),
+            iso(it.removal.at_unix_ms) if it.removal.at_unix_ms else "",
+            *(who(it.removal.by, it.removal.user), it.removal.why, it.removal.action),
+        )
+        for it in found
+    ]
+    _print_rows(form, ("name", "title", "job", "rule", "removed", "by", "why", "action"), rows)
+
+
+def print_action(form: Format, result: ActionResult, what: str) -> None:
+    """Print what an action on many has done.
+
+    Raises:
+        Refused: it has failed for some schedules.
+    """
+    failed = {name: str(error) for name, error in result.failed.items()}
+    if form is Format.JSON:
+        shown = {"action": result.id, "done": result.done, "left": {**result.left}}
+        print_json(shown | {"failed": failed, "warnings": result.warnings})
+    else:
+        rows = [(name, what) for name in result.done]
+        rows += [(name, f"left alone: {why}") for name, why in result.left.items()]
+        _print_rows(form, ("name", "what"), rows + [(it, f"failed: {failed[it]}") for it in failed])
+        for text in result.warnings:
+            warn(text)
+        if result.id:
+            click.echo(f"to take it back: coord schedule undo --action {result.id}", err=True)
+    if failed:
+        raise Refused(f"it has failed for {len(failed)} of the schedules")
+
+
+def _print_rows(form: Format, columns: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
+    if form is Format.JSON:
+        print_json([dict(zip(columns, row, strict=True)) for row in rows])
+    elif form is Format.TABLE:
+        print_table(columns, rows)
+    else:
+        for row in rows:
+            click.echo("  ".join(filter(None, row)))

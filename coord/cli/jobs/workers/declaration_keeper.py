@@ -1,0 +1,145 @@
+"""Lets a worker store what its application declares, unless a newer release runs.
+
+The worker must not import the application, whose hooks and codecs the declarations need. So it
+runs this module as a program.
+"""
+
+import asyncio
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+
+import msgspec
+import structlog
+
+from coord.cli.exits import ExitCode
+from coord.client.retrying import until_answered
+from coord.errors import CoordError, ErrorCode, Unavailable
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.keys import Places
+from coord.workers.manifest.releases import Release
+from coord.workers.worker.children.child_pool import ChildPool
+from coord.workers.worker.worker import Worker
+from coord.workers.worker_registry import WorkerEntry
+
+GONE_TTLS = 3  # a newer release counts as gone after so many leases, so that it can restart
+LOOK_S = 2.0
+LEAVE_S = 1.0
+HELD_UP = 75
+"""The exit code of the program if another release or a full cluster is in the way."""
+
+log = structlog.get_logger("workers")
+
+
+class TaggedWorker(Worker):
+    """A worker whose tags also name its release, which a reload changes."""
+
+    release_tags: tuple[str, ...] = ()
+
+    def entry(self) -> WorkerEntry:
+        """See Worker."""
+        entry = super().entry()
+        return msgspec.structs.replace(entry, tags=(*entry.tags, *self.release_tags))
+
+
+class DeclarationKeeper:
+    """Stores the declarations for one worker; `options` are those of the program."""
+
+    def __init__(
+        self,
+        client: JobClient,
+        places: Places,
+        worker: TaggedWorker,
+        pool: ChildPool,
+        options: Sequence[str],
+        ttl_ms: int,
+    ) -> None:
+        self._client = client
+        self._places = places
+        self._worker = worker
+        self._pool = pool
+        self._options = options
+        self._ttl_ms = ttl_ms
+        self._release: Release | None = None
+        self._lease = 0
+        self._held_up_s: float | None = None
+        """When another release was last seen in the way; None unless this one waits for that."""
+
+    async def start(self) -> None:
+        """Store them, so that no job starts before its gate or limit; this outlasts outages."""
+        if self._pool.application.digest:
+            await until_answered(self._step, _log_outage)
+
+    async def run(self, *, follows_reloads: bool) -> None:
+        """Do what is left: remove the last declarations, or take over as after a rollback."""
+        while True:
+            await until_answered(self._step, self._note_outage)
+            if self._held_up_s is None and not follows_reloads:
+                return
+            await asyncio.sleep(LOOK_S)
+
+    async def leave(self) -> None:
+        """Stop standing for a starting worker of its release; else that ends by itself."""
+        lease, self._lease = self._lease, 0
+        with suppress(CoordError, TimeoutError):
+            async with asyncio.timeout(LEAVE_S):
+                if lease:
+                    await self._client.revoke(lease)
+
+    async def _step(self) -> None:
+        loaded, now_s = self._pool.application, asyncio.get_running_loop().time
+        release = Release(self._client, self._places, loaded.source, loaded.digest)
+        if release != self._release:
+            await self.leave()
+            self._worker.release_tags, self._held_up_s = release.tags, None
+            try:
+                self._lease = await release.announce()
+            except Unavailable as error:
+                if error.code is not ErrorCode.NO_SPACE:  # a full cluster needs workers most
+                    raise
+            if await release.has_work():
+                await self._store(release)
+            self._release = release
+        elif self._held_up_s is not None:
+            if await self._obstacle(release):
+                self._held_up_s = now_s()
+            elif now_s() - self._held_up_s >= GONE_TTLS * self._ttl_ms / 1000:
+                await self._store(release)
+
+    async def _store(self, release: Release) -> None:
+        if obstacle := await self._obstacle(release):
+            log.warning("the declarations of this release are not stored yet", cause=obstacle)
+        code = HELD_UP if obstacle else await self._run_program(release)
+        if code in (ExitCode.MAYBE_DONE, ExitCode.UNAVAILABLE):
+            raise Unavailable("the cluster has not answered")
+        self._held_up_s = asyncio.get_running_loop().time() if code == HELD_UP else None
+        if code not in (ExitCode.OK, HELD_UP):
+            hint = f"run coord apply -A {self._pool.app_path}, as an operator"
+            log.error("the declared schedules, gates and limits are not all stored", hint=hint)
+
+    async def _obstacle(self, release: Release) -> str:
+        return await release.obstacle(self._worker.entry().name, self._pool.functions)
+
+    def _note_outage(self, error: CoordError) -> None:
+        if self._held_up_s is not None:  # afterwards, workers need time to register again
+            self._held_up_s = asyncio.get_running_loop().time()
+
+    async def _run_program(self, release: Release) -> int:
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", "coord.cli.jobs.workers.store_declarations", *self._options),
+            *(f"--digest={release.digest}", f"--worker={self._worker.entry().name}"),
+            f"--parent-pid={os.getpid()}",
+            stdin=asyncio.subprocess.DEVNULL,
+            start_new_session=True,  # Ctrl-C is for the worker
+        )
+        try:
+            return await process.wait()
+        finally:
+            with suppress(ProcessLookupError):
+                process.kill()  # each change is one transaction
+            await process.wait()
+
+
+def _log_outage(error: CoordError) -> None:
+    log.warning("waiting for the cluster, to store the declarations", error=str(error))

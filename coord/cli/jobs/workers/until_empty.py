@@ -1,0 +1,82 @@
+"""`coord worker start --until-empty`: end a worker that has nothing left to do."""
+
+from collections.abc import Callable, Sequence
+
+import structlog
+
+from coord import aio
+from coord.cli.jobs.workers.relay_process import RelayProcess
+from coord.client import ops
+from coord.client.retrying import pause_before_retry
+from coord.errors import CoordError
+from coord.protocol.requests import RangeReply
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queries.queue_patterns import (
+    UNDER_WAY,
+    is_pattern,
+    is_served,
+    queues_with_jobs,
+)
+from coord.workers.worker.settings import QUEUES_MAX
+from coord.workers.worker.shutdown import Shutdown, Urgency
+
+
+async def end_when_empty(
+    client: aio.Client,
+    places: Places,
+    queues: Sequence[str],
+    shutdown: Shutdown,
+    relays: Sequence[RelayProcess] = (),
+    excluded: Sequence[str] = (),
+    deferred: Callable[[], bytes] = bytes,
+) -> None:
+    """Let a worker drain as soon as no job of some queues is ready, running or behind a limit.
+
+    It also waits for the key that `deferred` returns, if any; see `Worker.deferred_key`.
+
+    Raises:
+        ClickException: one of the relays, whose outboxes must be empty too, has failed.
+    """
+    try:
+        await _until_empty(client, places, queues, excluded, deferred)
+        while sum([await each.run_once() for each in relays]):
+            await _until_empty(client, places, queues, excluded, deferred)
+    finally:
+        shutdown.request(Urgency.DRAIN)
+
+
+async def _until_empty(
+    client: aio.Client,
+    places: Places,
+    queues: Sequence[str],
+    excluded: Sequence[str],
+    deferred: Callable[[], bytes],
+) -> None:
+    named = [queue for queue in queues if not is_pattern(queue)]
+    patterns = [queue for queue in queues if is_pattern(queue)]
+    matches: list[str] = []
+    while True:
+        keys = (places.queue(each).prefix + part for each in named + matches for part in UNDER_WAY)
+        reads = [ops.get(key, prefix=True, limit=1, keys_only=True) for key in keys]
+        if due_key := deferred():
+            reads.append(ops.get(due_key, keys_only=True))
+        try:
+            reply = await client.txn(success=reads)
+            waiting = [
+                kv.key for each in reply.replies if isinstance(each, RangeReply) for kv in each.kvs
+            ]
+            if not waiting:
+                # At one revision, because a job can enqueue into a queue that was searched already.
+                found = await queues_with_jobs(client, places, patterns, reply.revision)
+                served = [queue for queue in found if is_served(queues, excluded, queue)]
+                if (matches := served[:QUEUES_MAX]) or deferred() != due_key:
+                    continue
+                return
+            # The queues cannot be empty before this one key is gone.
+            async with await client.watch(
+                waiting[-1], no_put=True, start_revision=reply.revision + 1
+            ) as watch:
+                await anext(watch)
+        except CoordError as error:
+            structlog.get_logger("workers").warning("cannot count the jobs", error=str(error))
+            await pause_before_retry(error)

@@ -1,0 +1,264 @@
+"""`coord worker`: run, list, inspect, drain and stop workers."""
+
+import asyncio
+import copy
+from collections.abc import Sequence
+from typing import Any
+
+import click
+import msgspec
+
+from coord.cli.arguments import SECONDS
+from coord.cli.jobs.parts.job_store import with_job_store
+from coord.cli.jobs.workers.worker_start import start
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import CoordError, ErrorCode, NotDone, Unavailable
+from coord.recipes.parts.interfaces import KeyStore, next_batch, only
+from coord.recipes.parts.waits import until_gone
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
+from coord.workers.views.job_text import when
+from coord.workers.worker.settings import SLOTS_MAX
+from coord.workers.worker_registry import (
+    WorkerCommand,
+    WorkerEntry,
+    WorkerFunctions,
+    knowing_workers,
+    read_entry,
+    send_command,
+    send_slots,
+)
+
+
+@click.group(name="worker")
+def worker() -> None:
+    """Run workers, and manage running ones.
+
+    \b
+    Example:
+        coord worker start -A shop.jobs:app -c 4 &
+        coord worker list
+    """
+
+
+worker.add_command(start)
+
+
+@worker.command(name="list")
+@write_out(Format.TABLE)
+@with_job_store
+async def list_(store: JobStore, form: Format) -> None:
+    """List living workers by name.
+
+    \b
+    Example:
+        coord worker list -w json
+    """
+    found = await knowing_workers(store.client, store.places)
+    if form is Format.JSON:
+        print_json([_json(each) for each in found])
+    elif form is Format.TABLE:
+        columns = (
+            "worker",
+            "host",
+            "pid",
+            "queues",
+            "slots",
+            "running",
+            "done",
+            "failed",
+            "ending",
+        )
+        print_table((*columns, "functions"), map(_row, found))
+    else:
+        for each in found:
+            click.echo(each.worker.name)
+
+
+@worker.command(name="show")
+@click.argument("name")
+@click.option(
+    "--stacks", is_flag=True, help="Print the current stack traces of its child processes."
+)
+@write_out()
+@with_job_store
+async def inspect(store: JobStore, form: Format, name: str, stacks: bool) -> None:
+    """Show the state of a worker.
+
+    \b
+    Example:
+        coord worker show box-4711 --stacks
+    """
+    [entry] = await _find(store.client, store.places, name)
+    dump = await _stacks(store.client, store.places, name) if stacks else ""
+    if form is Format.JSON:
+        print_json({**_json(entry), **({"stacks": dump} if stacks else {})})
+        return
+    for line in _lines(entry):
+        click.echo(line)
+    if stacks:
+        click.echo(dump)
+
+
+_former = copy.copy(inspect)
+_former.name, _former.hidden = "inspect", True
+worker.add_command(_former)
+
+
+def _telling(order: WorkerCommand) -> Any:
+    """Create the command that sends an order to workers."""
+
+    @click.argument("names", nargs=-1, required=True)
+    @click.option(
+        "--wait",
+        "wait_ms",
+        type=SECONDS,
+        help="Wait up to this many seconds until they have exited.",
+    )
+    @with_job_store
+    async def tell(store: JobStore, names: Sequence[str], wait_ms: int | None) -> None:
+        for name in names:
+            await _order(store, name, order)
+        if wait_ms is not None:
+            await _wait_for_end(store, names, wait_ms)
+
+    return tell
+
+
+drain = worker.command(
+    name="drain",
+    help="""Let workers finish their jobs without taking new ones, and then exit.
+
+    \b
+    Example:
+        coord worker drain box-4711 --wait 600
+    """,
+)(_telling(WorkerCommand.DRAIN))
+
+stop = worker.command(
+    name="stop",
+    help="""Stop workers, as with TERM: unfinished jobs return to the queue after the grace period.
+
+    \b
+    Example:
+        coord worker stop box-4711
+    """,
+)(_telling(WorkerCommand.STOP))
+
+
+@worker.command(name="resize")
+@click.argument("names", nargs=-1, required=True)
+@click.option(
+    "-c",
+    "--slots",
+    type=click.IntRange(1, SLOTS_MAX),
+    required=True,
+    help="Number of jobs to run at the same time.",
+)
+@with_job_store
+async def resize(store: JobStore, names: Sequence[str], slots: int) -> None:
+    """Give running workers another number of slots, until they exit.
+
+    Running jobs go on. With fewer slots, no job starts until enough of them have ended.
+
+    \b
+    Example:
+        coord worker resize box-4711 -c 8
+    """
+    for name in names:
+        if not await send_slots(store.client, store.places, name, slots):
+            raise _unknown(name)
+        await store.activity.record("resize", "worker", name)
+        click.echo(f"{name}: asked to use {slots} slot{'s' if slots > 1 else ''}")
+
+
+async def _order(store: JobStore, name: str, order: WorkerCommand) -> None:
+    if not await send_command(store.client, store.places, name, order):
+        raise _unknown(name)
+    await store.activity.record(order.value, "worker", name)
+    click.echo(f"{name}: asked to {order.value}")
+
+
+async def _wait_for_end(store: JobStore, names: Sequence[str], wait_ms: int) -> None:
+    try:
+        async with asyncio.timeout(wait_ms / 1000):
+            for name in names:
+                key = store.places.workers + name.encode()
+                reply = await store.client.get(key)
+                found = only(reply)
+                if found is not None:
+                    await until_gone(store.client, key, found.create_revision, reply.revision)
+    except TimeoutError:
+        detail = f"still running after {wait_ms / 1000:g} s"
+        raise Unavailable(detail, ErrorCode.TIMED_OUT) from None
+
+
+async def _find(client: KeyStore, places: Places, name: str) -> list[WorkerFunctions]:
+    found = only(await client.get(places.workers + name.encode()))
+    entry = read_entry(found.value) if found is not None else None
+    if entry is None:
+        raise _unknown(name)
+    return await knowing_workers(client, places, [entry])
+
+
+async def _stacks(client: KeyStore, places: Places, name: str) -> str:
+    """Ask a worker for its children's stack traces, and wait for the answer."""
+    revision = await send_command(client, places, name, WorkerCommand.STACKS)
+    if not revision:
+        raise _unknown(name)
+    key = places.stacks(name)
+    async with client.watch(key, start_revision=revision + 1, no_delete=True) as watch:
+        batch = await next_batch(watch)
+    return batch.events[-1].kv.value.decode(errors="replace")
+
+
+def _unknown(name: str) -> CoordError:
+    return NotDone(f"no living worker named {name!r}")
+
+
+def _json(found: WorkerFunctions) -> dict[str, Any]:
+    """Return the state of a worker for JSON; functions are None if unknown."""
+    functions = sorted(found.known.functions) if found.known is not None else None
+    return {**msgspec.to_builtins(found.worker), "functions": functions}
+
+
+def _queues(entry: WorkerEntry) -> str:
+    excluded = f" except {', '.join(entry.excluded_queues)}" if entry.excluded_queues else ""
+    return ", ".join(entry.given_queues) + excluded
+
+
+def _row(found: WorkerFunctions) -> tuple[object, ...]:
+    entry, known = found.worker, found.known
+    return (
+        entry.name,
+        entry.host,
+        entry.pid,
+        _queues(entry),
+        entry.slots,
+        entry.held,
+        entry.done,
+        entry.failed,
+        entry.ending,
+        "?" if known is None else len(known.functions),
+    )
+
+
+def _lines(found: WorkerFunctions) -> list[str]:
+    entry, known = found.worker, found.known
+    functions = "unknown" if known is None else ", ".join(sorted(known.functions)) or "none"
+    lines = [
+        f"{entry.name} on {entry.host}, process {entry.pid}, version {entry.version},"
+        f" since {when(entry.started_unix_ms)}",
+        f"queues: {_queues(entry)}; slots: {entry.slots}; tags: "
+        + (", ".join(entry.tags) or "none"),
+        f"functions: {functions}",
+        f"done: {entry.done}; failed attempts: {entry.failed}; holds: {entry.held}"
+        + (f"; asked to {entry.ending}" if entry.ending else ""),
+    ]
+    if entry.queue_patterns:
+        lines.insert(2, f"serves now: {', '.join(entry.queues) or 'none'}")
+    lines += [f"warning: {text}" for text in entry.warnings]
+    for job in entry.jobs:
+        since = f"since {when(job.started_unix_ms)}" if job.started_unix_ms else "waits"
+        lines.append(f"  {job.id} {job.name} attempt {job.attempt} {since}")
+    return lines

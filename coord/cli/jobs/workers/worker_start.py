@@ -1,0 +1,626 @@
+"""`coord worker start`: run a worker."""
+
+import asyncio
+import contextlib
+import gc
+import math
+import os
+import re
+import secrets
+import signal
+import socket
+import sys
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+from typing import Any
+
+import click
+import structlog
+
+from coord import aio
+from coord.cli.access import access_options, endpoints_option, hand_on
+from coord.cli.exits import ExitCode
+from coord.cli.jobs.parts.app_name import checked_app_name
+from coord.cli.jobs.workers.declaration_keeper import DeclarationKeeper, TaggedWorker
+from coord.cli.jobs.workers.init_process import stay_as_init
+from coord.cli.jobs.workers.relay_process import RelayProcess
+from coord.cli.jobs.workers.reload import call_on_change, times
+from coord.cli.jobs.workers.until_empty import end_when_empty
+from coord.cli.option_help import OlderOption
+from coord.cli.own_store import own_store
+from coord.cli.settings import ConfigurableCommand, sources
+from coord.client.channel import allow_many_connections
+from coord.client.concurrency.event_loop import run
+from coord.client.concurrency.tasks import unless
+from coord.client.config.connection import Connection, split_warning
+from coord.client.config.credentials import Access
+from coord.client.config.settings import ReadFrom, names_cluster
+from coord.client.ops import key_bytes
+from coord.config import LOG_FORMATS, LOG_LEVELS
+from coord.monitoring.address import http_address_fault
+from coord.process.echo import end_if_unread
+from coord.process.parent_death import die_with_parent
+from coord.protocol.limits import LEASE_TTL_MS_MAX
+from coord.recipes.parts.timer import SteadyTimer
+from coord.workers.errors import AppNotLoaded
+from coord.workers.facade.project import claim_space
+from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
+from coord.workers.worker.children.child_pool import ChildPool, RunTimes
+from coord.workers.worker.settings import (
+    APP_PATTERN,
+    CLEANUP_S,
+    GRACE_S,
+    PLACES_OF_APP,
+    PROCESSES_MAX,
+    SLOTS_MAX,
+    PoolSettings,
+    WorkerSettings,
+    usable_processors,
+)
+from coord.workers.worker.shutdown import Shutdown, Urgency, shut_down_on_signals
+from coord.workers.worker.telemetry import WorkerCounters, WorkerLog, configure_log
+from coord.workers.worker.worker import Worker
+
+SECONDS_MAX = LEASE_TTL_MS_MAX // 1000
+Beside = Callable[[Connection, Places], AbstractAsyncContextManager[object]]
+GC_THRESHOLD = 20_000  # number of objects; a running job is about ten
+_UNITS = {"K": 1024, "M": 1024**2, "G": 1024**3}
+
+
+class _Size(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
+    """A size in bytes: 300M, 2G."""
+
+    name = "size"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Return bytes."""
+        if isinstance(value, int):
+            return value
+        digits, unit = (value[:-1], value[-1].upper()) if value[-1:].isalpha() else (value, "")
+        if not digits.isdecimal() or (unit and unit not in _UNITS):
+            self.fail(f"{value!r} is not a size, such as 300M or 2G", param, ctx)
+        return int(digits) * _UNITS.get(unit, 1)
+
+
+def _in_s(context: click.Context, parameter: click.Parameter, value: float) -> float:
+    if not math.isfinite(value):
+        raise click.BadParameter(f"{value} is not a number of seconds", context, parameter)
+    return value
+
+
+def _in_ms(context: click.Context, parameter: click.Parameter, value: float) -> int:
+    return round(1000 * _in_s(context, parameter, value))
+
+
+def _app(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+    value = checked_app_name(context, parameter, value)
+    if value is not None and not re.fullmatch(APP_PATTERN, value):
+        detail = f"{value!r} is neither a module nor of the form package.module:attribute"
+        raise click.BadParameter(detail, context, parameter)
+    return value
+
+
+def _http(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+    if value and (fault := http_address_fault("listen-http", value)):
+        raise click.BadParameter(fault, context, parameter)
+    return value
+
+
+@click.command(
+    name="start",
+    cls=ConfigurableCommand,
+    table="worker",
+    common=("app", "queues", "slots", "grace_s", "log_format", "until_empty", "endpoints"),
+)
+@click.option(
+    "-A",
+    "--app",
+    envvar="COORD_APP",
+    callback=_app,
+    help="The application: package.module:attribute, or a module that has one App. "
+    "Required, to run jobs.",
+)
+@click.option(
+    "--include",
+    multiple=True,
+    metavar="MODULE",
+    help="Also import this module, or all modules of this package. May be repeated.",
+)
+@click.option(
+    "-Q",
+    "--queues",
+    multiple=True,
+    default=["default"],
+    show_default=True,
+    help="Queues to serve: a,b,c. May be repeated. A pattern such as 'mail.*' or '*' also covers "
+    "queues that appear later.",
+)
+@click.option(
+    "-X",
+    "--exclude-queues",
+    multiple=True,
+    help="Queues or patterns not to serve, although they fit a pattern of -Q. May be repeated.",
+)
+@click.option(
+    "--fair",
+    is_flag=True,
+    help="Serve all queues equally. Default: the first one that has jobs, and those of one pattern "
+    "equally.",
+)
+@click.option(
+    "-c",
+    "--slots",
+    type=click.IntRange(1, SLOTS_MAX),
+    default=usable_processors,
+    show_default="number of processors it may use",
+    help="Number of jobs to run at the same time.",
+)
+@click.option(
+    "--processes",
+    type=click.IntRange(1, PROCESSES_MAX),
+    help="Number of child processes for jobs that need their own; async and thread jobs share "
+    "another. Default: one per slot, or one per processor with more than 1024 slots.",
+)
+@click.option(
+    "--preload",
+    is_flag=True,
+    help="Import the application once, and fork the child processes from it (Linux).",
+)
+@click.option(
+    "-n",
+    "--name",
+    help="Name, unique among living workers. Default: host, process id and a random part.",
+)
+@click.option("--tag", "tags", multiple=True, help="A label to show in lists. May be repeated.")
+@click.option(
+    "--ttl",
+    "ttl_ms",
+    type=click.FloatRange(0.1, SECONDS_MAX),
+    default=10.0,
+    show_default=True,
+    callback=_in_ms,
+    help="Lease time in seconds: if the worker dies, its jobs go to others after that.",
+)
+@click.option(
+    "--grace",
+    "grace_s",
+    type=click.FloatRange(0, SECONDS_MAX),
+    default=GRACE_S,
+    show_default=True,
+    callback=_in_s,
+    help="Seconds for running jobs to finish after TERM; then they are interrupted.",
+)
+@click.option(
+    "--cleanup",
+    "cleanup_s",
+    type=click.FloatRange(0, SECONDS_MAX),
+    default=CLEANUP_S,
+    show_default=True,
+    callback=_in_s,
+    help="Seconds for interrupted jobs, and then for hooks, to clean up before they are killed.",
+)
+@click.option(
+    "--cancel-grace",
+    "cancel_grace_ms",
+    type=click.FloatRange(0, SECONDS_MAX),
+    default=5.0,
+    show_default=True,
+    callback=_in_ms,
+    help="Seconds for a cancelled job to stop before it is killed.",
+)
+@click.option(
+    "--jobs-per-child-max",
+    type=click.IntRange(0),
+    default=0,
+    help="Replace a child process after this many jobs.",
+)
+@click.option(
+    "--job-log-size",
+    type=_Size(),
+    default="16K",
+    show_default=True,
+    help="How much of the end of each attempt's output is kept, from 1K to 256K.",
+)
+@click.option(
+    "--child-memory-max",
+    type=_Size(),
+    default="0",
+    help="Replace a child process that uses more memory than this after a job: 300M.",
+)
+@click.option(
+    "--child-memory-kill",
+    type=_Size(),
+    default="0",
+    help="Kill a child process whose resident memory exceeds this while a job runs: 2G.",
+)
+@click.option(
+    "--queue-slots",
+    multiple=True,
+    metavar="QUEUE=N",
+    help="Give a queue at most so many of the slots: video=1. May be repeated.",
+)
+@click.option(
+    "--child-memory-hard",
+    type=_Size(),
+    default="0",
+    help="Maximum address space of a child process: 2G.",
+)
+@click.option(
+    "--listen-http",
+    callback=_http,
+    help="Address for health and metrics: http://host:port. Default: none.",
+)
+@click.option(
+    "--log-level",
+    type=click.Choice(LOG_LEVELS),
+    default="info",
+    show_default=True,
+    help="Minimum level of log messages. At info, each job is logged.",
+)
+@click.option(
+    "--log-format",
+    type=click.Choice(LOG_FORMATS),
+    default="console",
+    show_default=True,
+    help="Plain text or JSON.",
+)
+@click.option(
+    "--stop-at-lease-end",
+    cls=OlderOption,
+    is_flag=True,
+    help="Kill running jobs once the cluster has not answered for --ttl; else they go on.",
+)
+@click.option(
+    "--format-level",
+    type=click.IntRange(OLDEST_LEVEL, NEWEST_LEVEL),
+    default=NEWEST_LEVEL,
+    show_default=True,
+    help="Keep the job space at this format level, so that you can return to an older release.",
+)
+@click.option("--no-steward", is_flag=True, help="Do not run cluster-wide background work.")
+@click.option(
+    "--only-steward",
+    is_flag=True,
+    help="Run no jobs, only that work: delayed jobs and schedules then go on without workers.",
+)
+@click.option(
+    "--reload",
+    is_flag=True,
+    help="Replace child processes when a Python file in the current folder changes.",
+)
+@click.option(
+    "--until-empty", is_flag=True, help="End when no job of its queues is ready or running."
+)
+@click.option(
+    "--max-jobs",
+    type=click.IntRange(0),
+    default=0,
+    help="Exit after this many jobs; each attempt counts. Default: never.",
+)
+@click.option(
+    "--max-idle",
+    type=click.FloatRange(0, SECONDS_MAX),
+    default=0.0,
+    callback=_in_s,
+    help="Exit after this many seconds without a job. Default: never.",
+)
+@click.option(
+    "--no-apply",
+    is_flag=True,
+    help="Leave the periodic jobs, gates and limits of the application to `coord apply`.",
+)
+@click.option(
+    "--relay",
+    multiple=True,
+    metavar="DATABASE",
+    help="Also run `coord outbox relay` for this database. May be repeated.",
+)
+@click.option(
+    "--relay-table", metavar="TABLE", help="The table of that outbox. Default: coord_outbox."
+)
+@click.option("--space", help="Job space: the prefix of all job keys. Default: the application's.")
+@click.option(
+    "--expect-space",
+    envvar="COORD_EXPECT_SPACE",
+    metavar="SPACE",
+    help="Refuse to start in any other job space. Default: COORD_EXPECT_SPACE.",
+)
+@click.option("--parent-pid", type=int, hidden=True)
+@access_options
+@endpoints_option("those of the application, else the embedded store")
+@click.option(
+    "--read-from",
+    type=click.Choice(["leader", "any"]),
+    default="leader",
+    show_default=True,
+    help="Node to read from: the leader is fastest; any spreads the load of many workers.",
+)
+def start(**options: Any) -> int:
+    """Run the jobs of some queues with the functions of an application.
+
+    After TERM or Ctrl-C, running jobs have the grace period to finish; the others are interrupted,
+    clean up, and return to the queue. A second TERM, or QUIT, kills and returns them at once.
+
+    \b
+    Example:
+        coord worker start -A shop.jobs:app -Q mail,default -c 4
+        coord worker start -A shop.jobs:app -Q 'urgent,tenant.*'
+    """
+    hand_on(os.environ)
+    return run_worker(options)
+
+
+def run_worker(options: dict[str, Any], beside: Beside | None = None) -> int:
+    """Run a worker with the options of `start`; `beside` is entered just before it connects."""
+    if options["only_steward"] and options["no_steward"]:
+        raise click.UsageError("--only-steward and --no-steward are mutually exclusive")
+    if options["app"] is None and (options["relay"] or not options["only_steward"]):
+        context = click.get_current_context()
+        raise click.MissingParameter(ctx=context, param=context.command.params[0])
+    if options["parent_pid"] is not None:
+        die_with_parent(options["parent_pid"], signal.SIGTERM)
+    if sys.platform == "linux" and os.getpid() == 1:
+        stay_as_init()
+    if sys.platform == "darwin":
+        allow_many_connections()  # 256 files are too few for the pipes of many children
+    log = configure_log(options["log_level"], options["log_format"])
+    if found := sources():
+        click.echo(f"coord: settings from {found}", err=True)
+    if options["endpoints"]:
+        # Child processes inherit it, so that jobs enqueue further jobs in the same cluster.
+        os.environ["COORD_ENDPOINTS"] = options["endpoints"]
+    try:
+        settings = _settings(**options)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    try:
+        names = ("read_from", "reload", "until_empty", "expect_space")
+        serving = {name: options[name] for name in names}
+        serving["own"] = Connection.of(options["endpoints"], Access(), os.environ)
+        serving |= {"beside": beside, "applying": _applying(options)}
+        tally = run(
+            _work(settings, options["listen_http"], log, _relays(settings, options), **serving)
+        )
+        log.msg(_line(_summary(settings.name, tally)))
+    except AppNotLoaded as error:
+        raise click.UsageError(f"cannot import the app {error}") from error
+    finally:
+        log.finish()
+    end_if_unread(ExitCode.OK)
+    return ExitCode.OK
+
+
+def _settings(
+    *,
+    app: str | None,
+    only_steward: bool,
+    queues: Sequence[str],
+    slots: int,
+    name: str | None,
+    tags: Sequence[str],
+    no_steward: bool,
+    space: str | None,
+    include: Sequence[str],
+    **options: Any,
+) -> WorkerSettings:
+    pool = PoolSettings(
+        app=app or "coord.workers.facade.empty:app",
+        slots=1 if only_steward else slots,
+        jobs_per_child_max=options["jobs_per_child_max"],
+        child_memory_bytes_max=options["child_memory_max"],
+        child_memory_bytes_hard=_hard_memory(options["child_memory_hard"]),
+        cancel_grace_ms=options["cancel_grace_ms"],
+        include=_listed(include),
+        logs_json=options["log_format"] == "json",
+        child_memory_bytes_kill=options["child_memory_kill"],
+        job_log_bytes=options["job_log_size"],
+        preload=options["preload"],
+        processes=options["processes"] or 0,
+    )
+    return WorkerSettings(
+        # Containers may share a host name, and each has a process 1.
+        name or f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(4)}",
+        pool,
+        queues=() if only_steward else _listed(queues),
+        fair=options["fair"],
+        ttl_ms=options["ttl_ms"],
+        grace_s=options["grace_s"],
+        cleanup_s=options["cleanup_s"],
+        tags=tuple(tags),
+        places=PLACES_OF_APP if space is None else Places(key_bytes(space)),
+        steward=not no_steward,
+        only_steward=only_steward,
+        excluded_queues=() if only_steward else _listed(options["exclude_queues"]),
+        max_jobs=options["max_jobs"],
+        max_idle=options["max_idle"],
+        format_level=options["format_level"],
+        stop_at_lease_end=options["stop_at_lease_end"],
+        queue_slots=dict(
+            map(_queue_slots, filter(None, ",".join(options["queue_slots"]).split(",")))
+        ),
+    )
+
+
+def _listed(typed: Sequence[str]) -> tuple[str, ...]:
+    return tuple(name.strip() for each in typed for name in each.split(","))
+
+
+def _queue_slots(typed: str) -> tuple[str, int]:
+    queue, _, slots = (part.strip() for part in typed.partition("="))
+    if not slots.isdecimal():
+        raise click.UsageError(f"--queue-slots {typed}: write a queue and a number, as in video=1")
+    return queue, int(slots)
+
+
+def _relays(settings: WorkerSettings, options: dict[str, Any]) -> list[RelayProcess]:
+    flags = _flags(app=options["app"], space=options["space"], table=options["relay_table"])
+    flags += [f"--include={each}" for each in settings.crew.include]
+    return [RelayProcess(each, flags) for each in options["relay"]]
+
+
+def _applying(options: dict[str, Any]) -> list[str]:
+    """Return the options of the program that stores declarations; none if it is not to run."""
+    if options["no_apply"] or options["app"] is None:
+        return []
+    return _flags(**{name: options[name] for name in ("app", "space", "log_level", "log_format")})
+
+
+def _flags(**given: str | None) -> list[str]:
+    return [f"--{name.replace('_', '-')}={value}" for name, value in given.items() if value]
+
+
+async def _work(
+    settings: WorkerSettings,
+    listen_http: str | None,
+    worker_log: WorkerLog,
+    relays: Sequence[RelayProcess],
+    *,
+    own: Connection,
+    read_from: ReadFrom,
+    reload: bool,
+    until_empty: bool,
+    expect_space: str | None,
+    applying: Sequence[str],
+    beside: Beside | None,
+) -> WorkerCounters:
+    shutdown, pool = Shutdown(), ChildPool(settings.crew, SteadyTimer(), RunTimes())
+    shut_down_on_signals(shutdown)
+    saved = times(Path.cwd()) if reload else None  # before any child imports these files
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(pool.stop)
+        connected = await stack.enter_async_context(contextlib.AsyncExitStack())
+
+        async def connect(to: Connection) -> tuple[aio.Client, TaggedWorker]:
+            await connected.aclose()
+            client = await connected.enter_async_context(
+                aio.connect(to.endpoints, read_from=read_from, use_reserve=True, **to.access)
+            )
+            worker = TaggedWorker(client, settings, crew=pool)
+            worker.shutdown = shutdown
+            await connected.enter_async_context(_served(worker, client, settings, listen_http))
+            return client, worker
+
+        # Probes get their answers also during a long import.
+        early = await connect(own) if listen_http and names_cluster(own.endpoints) else None
+        await pool.start()  # only children import the application
+        connection = own.or_else(pool.application.connection)
+        if connection.home:
+            os.environ["COORD_HOME"] = connection.home
+        places = _places(settings, pool, expect_space)
+        if beside is not None:
+            await stack.enter_async_context(beside(connection, places))
+        client, worker = early if early and connection == own else await connect(connection)
+        queues = ", ".join(settings.queues)
+        work = f"{settings.crew.slots} slots for {queues}" if queues else "only the steward"
+        cluster = connection.endpoints or own_store()
+        worker_log.msg(_line(f"worker {settings.name}: {work}, on {cluster}"))
+        _rarely_collect()
+        if warning := split_warning(connection, pool.application.connection):
+            structlog.get_logger("workers").warning(warning)
+        takes_embedded_jobs = settings.queues and connection.endpoints is None
+        file = pool.application.declared_in
+        if takes_embedded_jobs and (shared := claim_space(places.space, file)):
+            structlog.get_logger("workers").warning(shared)
+        keeper = DeclarationKeeper(client, places, worker, pool, applying, settings.ttl_ms)
+        if applying:
+            stack.push_async_callback(keeper.leave)
+            await unless(shutdown.at_least(Urgency.DRAIN), keeper.start(), None)
+        if until_empty:
+            tasks = [
+                end_when_empty(
+                    client, places, settings.queues, shutdown, relays, settings.excluded_queues,
+                    lambda: worker.deferred_key,
+                )
+            ]  # fmt: skip
+        else:
+            tasks = [each.run() for each in relays]
+        if reload:
+            tasks.append(call_on_change(Path.cwd(), lambda: _restart(worker, relays), saved))
+        if applying:
+            tasks.append(keeper.run(follows_reloads=reload))
+        for each in tasks:
+            stack.push_async_callback(_cancel, asyncio.create_task(each))
+        await worker.run()
+    return worker.tally
+
+
+def _places(settings: WorkerSettings, pool: ChildPool, expected: str | None) -> Places:
+    """Return the keys of the worker's space, once the application is imported."""
+    places = settings.places
+    if places is PLACES_OF_APP:
+        places = Places(pool.application.space or places.space)
+    if expected and key_bytes(expected) != places.space:
+        raise click.UsageError(
+            f"the worker's space is {places.space.decode(errors='replace')!r}, but --expect-space "
+            f"or COORD_EXPECT_SPACE is {expected!r}; give the application that space"
+        )
+    return places
+
+
+async def _cancel(task: asyncio.Task[None]) -> None:
+    """End a task, and raise its error if it has failed."""
+    task.cancel()
+    await asyncio.wait((task,))
+    if not task.cancelled():
+        task.result()
+
+
+def _line(text: str) -> bytes:
+    return text.encode(errors="backslashreplace") + b"\n"
+
+
+def _rarely_collect() -> None:
+    """Run garbage collection rarely, and exclude imported objects, because jobs are short-lived."""
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(GC_THRESHOLD, 20, 20)
+
+
+@contextlib.asynccontextmanager
+async def _served(
+    worker: Worker, client: aio.Client, settings: WorkerSettings, address: str | None
+) -> AsyncIterator[None]:
+    if not address:
+        yield
+        return
+    # Imported here, because most workers do not need the metrics library.
+    from coord.workers.monitoring.server import listen_for_http
+
+    server = listen_for_http(address, worker, JobStore(client, settings.places))
+    try:
+        yield
+    finally:
+        server.close()
+
+
+def _restart(worker: Worker, relays: Sequence[RelayProcess]) -> None:
+    structlog.get_logger("workers").info("a file has changed; reloading the application")
+    worker.restart_children()
+    for each in relays:
+        each.restart()
+
+
+def _summary(name: str, tally: WorkerCounters) -> str:
+    counts = {
+        "done": tally.done,
+        "to be retried": tally.retried,
+        "postponed": tally.snoozed,
+        "dead": tally.dead,
+        "cancelled": tally.cancelled,
+        "expired": tally.expired,
+        "stale": tally.stale,
+    }
+    summary = ", ".join(
+        f"{count} {what}" for what, count in counts.items() if count or what == "done"
+    )
+    back = ", ".join(tally.handed_back) or "nothing"
+    return f"worker {name}: {summary}; returned {back}"
+
+
+def _hard_memory(limit_bytes: int) -> int:
+    if limit_bytes and sys.platform == "darwin":
+        raise click.UsageError("macOS does not enforce --child-memory-hard; use --child-memory-max")
+    return limit_bytes

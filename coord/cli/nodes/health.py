@@ -1,0 +1,137 @@
+"""`coord health`: checks whether members can serve."""
+
+import os
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import attrs
+import click
+
+import coord
+from coord.cli.connection import with_client
+from coord.cli.exits import ExitCode
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.client.config.settings import endpoints_from
+from coord.diagnostics.links import SILENT_MS
+from coord.durations import span_text
+from coord.errors import CoordError, ErrorCode, Refused
+from coord.protocol.member_warnings import member_warnings
+
+KEY = "health"  # it need not exist: only the answer matters
+ASIDE_MAX = 32
+_EXPLAIN_MS = 1_000.0
+
+
+@attrs.frozen
+class Health:
+    """How one member answered.
+
+    Attributes:
+        endpoint: its client address.
+        took_ms: how long the read took.
+        error: why it is unhealthy; "" if it is healthy.
+        warnings: what is wrong with it, though it is healthy.
+    """
+
+    endpoint: str
+    took_ms: float
+    error: str = ""
+    warnings: tuple[str, ...] = ()
+
+
+@click.command(name="health")
+@write_out()
+@with_client
+def health(client: coord.Client, form: Format) -> int:
+    """Check whether the members in --endpoints are healthy; exit with 4 if one is not.
+
+    A member is healthy if it answers a linearizable read, which needs a quorum, and no disk space
+    alarm is active. Other members are not checked, so a probe does not fail because of them.
+
+    \b
+    Example, for one member, as a probe asks:
+        coord health --endpoints tcp://127.0.0.1:7412 --timeout 2
+    """
+    endpoints = endpoints_from(click.get_current_context().params["endpoints"], os.environ)
+    with ThreadPoolExecutor(ASIDE_MAX) as aside:
+        found = list(aside.map(lambda endpoint: _check(client, endpoint), endpoints or ("",)))
+    if form is Format.JSON:
+        print_json([_as_json(each) for each in found])
+    elif form is Format.TABLE:
+        rows = [(one.endpoint, not one.error, _took(one), one.error) for one in found]
+        print_table(("endpoint", "health", "took", "error"), rows)
+    else:
+        for one in found:
+            click.echo(_as_line(one), err=bool(one.error))
+    if form is not Format.JSON:
+        for warning in (warning for one in found for warning in one.warnings):
+            click.echo(f"warning: {warning}", err=True)
+    return ExitCode.UNAVAILABLE if any(one.error for one in found) else ExitCode.OK
+
+
+def _check(client: coord.Client, endpoint: str) -> Health:
+    """Check one member; "" means the embedded store."""
+    began_s = time.monotonic()
+    took_ms = 0.0
+    try:
+        _read(client, endpoint or None)
+        took_ms = 1000 * (time.monotonic() - began_s)
+        status = client.status(endpoint or None)
+    except CoordError as error:
+        took_ms = took_ms or 1000 * (time.monotonic() - began_s)
+        why = str(error) or type(error).__name__
+        return Health(endpoint or "embedded", took_ms, why + _causes(client, endpoint or None))
+    alarms = f"Active Alarm(s): {', '.join(status.alarms)}" if status.alarms else ""
+    own = [member.client for member in status.members if member.node == status.node]
+    warnings = tuple(f"{status.name} {warning}" for warning in member_warnings(status))
+    return Health(endpoint or next(iter(own), "embedded"), took_ms, alarms, warnings)
+
+
+def _causes(client: coord.Client, endpoint: str | None) -> str:
+    """Return what a member that fails reads says about its machine and its leader."""
+    try:
+        status = client.status(endpoint, timeout_ms=_EXPLAIN_MS)
+    except CoordError:
+        return ""
+    warnings = "".join(f"; {status.name} {warning}" for warning in member_warnings(status))
+    if status.leader or status.standing_ms < 0:
+        return warnings
+    others = [peer for peer in status.peers if 0 <= peer.silent_ms < SILENT_MS]
+    hears = "" if others or not status.peers else " and hears no other member"
+    return (
+        f"{warnings}; {status.name} has known no leader for {span_text(status.standing_ms)}{hears}"
+    )
+
+
+def _read(client: coord.Client, endpoint: str | None) -> None:
+    """Read a key.
+
+    As in etcd, a refusal for lack of permission also proves that the member is healthy.
+    """
+    try:
+        client.get(KEY, endpoint=endpoint)
+    except Refused as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:
+            raise
+
+
+def _as_line(one: Health) -> str:
+    if one.error:
+        return f"{one.endpoint} is unhealthy: failed to commit proposal: {one.error}"
+    return f"{one.endpoint} is healthy: successfully committed proposal: took = {_took(one)}"
+
+
+def _as_json(one: Health) -> dict[str, Any]:
+    warnings: dict[str, Any] = {
+        "endpoint": one.endpoint,
+        "health": not one.error,
+        "took": _took(one),
+    }
+    if one.error:
+        warnings["error"] = one.error
+    return {**warnings, "warnings": list(one.warnings)} if one.warnings else warnings
+
+
+def _took(one: Health) -> str:
+    return f"{one.took_ms:.3f}ms"

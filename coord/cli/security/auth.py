@@ -1,0 +1,75 @@
+"""`coord auth`: switch the requirement to log in on and off."""
+
+import click
+
+import coord
+from coord.cli.connection import with_client
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.security.auth_set_up import set_up
+
+
+@click.group(name="auth")
+def auth() -> None:
+    """Require clients to log in, or stop requiring it.
+
+    \b
+    Example:
+        coord user add root --role root
+        coord auth enable --user root
+        coord auth status
+    """
+
+
+auth.add_command(set_up)
+
+
+@auth.command(name="enable")
+@with_client
+def enable(client: coord.Client) -> None:
+    """Require all clients to log in, including those that are connected.
+
+    A user root with the role root must exist. This command must itself log in as root, or as
+    another user with that role, so that you cannot lock yourself out.
+
+    \b
+    Example:
+        coord auth enable --user root
+        coord auth enable --user root --password-file root.password
+    """
+    client.auth.enable()
+    click.echo("Authentication Enabled")
+
+
+@auth.command(name="disable")
+@with_client
+def disable(client: coord.Client) -> None:
+    """Stop requiring log-ins: everybody may do everything. Users and roles are kept.
+
+    \b
+    Example:
+        coord auth disable --user root
+    """
+    client.auth.disable()
+    click.echo("Authentication Disabled")
+
+
+@auth.command(name="status")
+@write_out()
+@with_client
+def status(client: coord.Client, form: Format) -> None:
+    """Print whether log-ins are required, the revision of the last change, and your user name.
+
+    \b
+    Example:
+        coord auth status
+    """
+    found, user = client.auth.status(), client.whoami()
+    if form is Format.JSON:
+        print_json({"enabled": found.enabled, "authRevision": found.revision, "user": user})
+    elif form is Format.TABLE:
+        print_table(("enabled", "revision", "user"), [(found.enabled, found.revision, user)])
+    else:
+        click.echo(f"Authentication Status: {str(found.enabled).lower()}")
+        click.echo(f"AuthRevision: {found.revision}")
+        if user:
+            click.echo(f"User: {user}")

@@ -1,0 +1,80 @@
+"""`coord token`: manage the named tokens with which programs log in."""
+
+import attrs
+import click
+
+import coord
+from coord.cli.connection import with_client
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.security.near_names import near_names
+
+
+@click.group(name="token")
+def token() -> None:
+    """Manage tokens for programs.
+
+    A token logs in as one user, as a bearer token of the HTTP API or in COORD_TOKEN.
+
+    \b
+    Example:
+        coord token list
+    """
+
+
+@token.command(name="add")
+@click.argument("name")
+@click.argument("owner", metavar="USER")
+@write_out()
+@with_client
+def add(client: coord.Client, form: Format, name: str, owner: str) -> None:
+    """Create the token NAME for USER, and print it.
+
+    It cannot be shown again, because the cluster stores only its hash. It is valid until it is
+    revoked, or its user is removed or gets a new password.
+
+    \b
+    Example:
+        coord user add shop --no-password
+        coord token add checkout shop
+    """
+    with near_names(client, user=owner):
+        text = client.auth.add_token(name, owner)
+    if form is Format.JSON:
+        print_json({"name": name, "user": owner, "token": text})
+    else:
+        click.echo(text)
+
+
+@token.command(name="list")
+@write_out(Format.TABLE)
+@with_client
+def list_(client: coord.Client, form: Format) -> None:
+    """List all tokens with their users.
+
+    \b
+    Example:
+        coord token list -w json
+    """
+    found = client.auth.tokens()
+    if form is Format.JSON:
+        print_json({"tokens": [attrs.asdict(each) for each in found]})
+    elif form is Format.TABLE:
+        rows = [(each.name, each.user, "yes" if each.is_valid else "no") for each in found]
+        print_table(("token", "user", "valid"), rows)
+    else:
+        for each in found:
+            click.echo(each.name)
+
+
+@token.command(name="revoke")
+@click.argument("name")
+@with_client
+def revoke(client: coord.Client, name: str) -> None:
+    """Delete the token NAME. Existing log-ins with it end at once.
+
+    \b
+    Example:
+        coord token revoke checkout
+    """
+    client.auth.revoke_token(name)
+    click.echo(f"Token {name} revoked")

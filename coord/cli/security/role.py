@@ -1,0 +1,374 @@
+"""`coord role`: roles and their permissions."""
+
+import difflib
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+import coord
+from coord.auth.records import ROOT, Access, Permission, RoleRecipe
+from coord.cli.arguments import BYTES
+from coord.cli.connection import with_client
+from coord.cli.exits import ExitCode
+from coord.cli.other_names import GroupWithOtherNames
+from coord.cli.output import Format, bytes_json, print_json, print_table, readable, write_out
+from coord.cli.security.near_names import near_names
+from coord.cli.security.ready_made_roles import add_ready_made, kinds
+from coord.client import ops
+from coord.client.auth import RoleInfo
+
+if TYPE_CHECKING:
+    from coord.workers.role_renewal import Renewal
+
+SPACE_DEFAULT = b"coord/"
+
+_OTHER_NAMES = {
+    "get": "show",
+    "delete": "remove",
+    "grant-permission": "grant",
+    "revoke-permission": "revoke",
+}
+
+
+@click.group(name="role", cls=GroupWithOtherNames, other_names=_OTHER_NAMES)
+def role() -> None:
+    """Manage roles and their permissions.
+
+    etcdctl's names work too: get, delete, grant-permission, revoke-permission. The role root always
+    exists and permits everything.
+
+    \b
+    Example:
+        coord role add shop-worker --like worker
+        coord role add reader
+        coord role grant reader read --prefix config/
+    """
+
+
+def _recipe_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    options = (
+        click.option("--like", metavar="KIND", help="A ready-made role; see coord role add."),
+        click.option(
+            "--space", type=BYTES, help="With --like: prefix of the job space. Default: coord/."
+        ),
+        click.option(
+            "--queue", "queues", multiple=True,
+            help="With viewer, enqueuer or signaller: only this queue. May be repeated.",
+        ),
+        click.option(
+            "--isolated", is_flag=True,
+            help="With enqueuer and --queue: only the unique keys, order keys and groups of those "
+            "queues.",
+        ),
+        click.option(
+            "--schedule", "schedules", multiple=True, metavar="NAME",
+            help="With operator: change only this schedule, or all like 'push-*'. May be repeated.",
+        ),
+    )  # fmt: skip
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+@role.command(name="add")
+@click.argument("name")
+@_recipe_options
+@click.option(
+    "--replace",
+    is_flag=True,
+    help="If the role exists, replace all its permissions; its users keep it.",
+)
+@with_client
+def add(
+    client: coord.Client,
+    name: str,
+    like: str | None,
+    space: bytes | None,
+    queues: tuple[str, ...],
+    replace: bool,
+    schedules: tuple[str, ...] = (),
+    isolated: bool = False,
+) -> None:
+    """Create the role NAME, without permissions or with those of a ready-made role (--like).
+
+    \b
+    worker    runs jobs
+    enqueuer  enqueues jobs, starts pipelines, waits for results
+    signaller sends signals to durable functions, and reads no job
+    operator  edits schedules, gates, queues and limits, replays jobs
+    viewer    sees everything, changes nothing
+
+    \b
+    Example:
+        coord role add shop-worker --like worker --space shop/
+        coord role add mailer --like enqueuer --queue mail --isolated
+        coord role add marketing --like operator --schedule 'push-*'
+        coord role add reader
+    """
+    recipe = _recipe(like, space, queues, schedules, isolated=isolated)
+    if recipe is None:
+        client.auth.add_role(name, replace=replace)
+    else:
+        add_ready_made(client, name, recipe, replace=replace)
+    click.echo(f"Role {name} {'set' if replace else 'created'}")
+    if like == "enqueuer" and queues and not isolated:
+        hint = "the role can take the unique keys, order keys and groups of other queues"
+        click.echo(f"coord: {hint}; --isolated prevents that", err=True)
+    if recipe is not None and not recipe.space.endswith(b"/"):
+        hint = f"the keys of this job space begin with {readable(recipe.space + b'queue/')!r}"
+        click.echo(f"coord: {hint}; is this the application's space?", err=True)
+
+
+@role.command(name="renew")
+@click.argument("names", nargs=-1)
+@_recipe_options
+@click.option("--dry-run", is_flag=True, help="Change nothing; exit with 1 if a role is outdated.")
+@write_out()
+@with_client
+def renew(
+    client: coord.Client, form: Format, names: tuple[str, ...], dry_run: bool, **options: Any
+) -> None:
+    """Give all ready-made roles, or those in NAMES, the permissions that this version needs.
+
+    Run it as root after each upgrade. What you have granted or revoked stays so, and roles of your
+    own are left alone. With --like, the roles in NAMES follow that recipe from now on; what you
+    have granted stays, and what you have revoked returns.
+
+    \b
+    Example:
+        coord role renew --dry-run
+        coord role renew
+        coord role renew mailer --like enqueuer --queue mail --isolated
+    """
+    from coord.workers import role_renewal  # the other commands need nothing of the job framework
+
+    recipe = _recipe(**options)
+    if recipe is not None and not names:
+        raise click.UsageError("--like needs the name of a role")
+    every = client.auth.roles()
+    spaces = role_renewal.job_spaces(every)
+    chosen = [each for each in every if each.name != ROOT and not names]
+    for name in names:
+        with near_names(client, role=name):
+            chosen.append(client.auth.role(name))
+        if chosen[-1].name == ROOT:
+            raise click.UsageError("the role root permits everything, and cannot be changed")
+    done: dict[str, Renewal] = {}
+
+    def renewed(found: RoleInfo) -> RoleInfo:
+        done[found.name] = role_renewal.renewal(found, spaces, recipe)
+        return done[found.name].after
+
+    for each in chosen:
+        if renewed(each) != each and not dry_run:
+            client.auth.update_role(each.name, renewed)
+    _print_renewals(list(done.values()), form, dry_run=dry_run)
+    if dry_run and any(each.added or each.removed for each in done.values()):
+        raise click.exceptions.Exit(ExitCode.NOT_DONE)
+
+
+@role.command(name="list")
+@write_out()
+@with_client
+def list_(client: coord.Client, form: Format) -> None:
+    """List all roles; with -w table, also their permissions.
+
+    \b
+    Example:
+        coord role list
+        coord role list -w table
+    """
+    found = client.auth.roles()
+    if form is Format.JSON:
+        print_json({"roles": [each.name for each in found]})
+    elif form is Format.TABLE:
+        _print_table(found)
+    else:
+        for each in found:
+            click.echo(each.name)
+
+
+@role.command(name="show")
+@click.argument("name")
+@write_out()
+@with_client
+def show(client: coord.Client, form: Format, name: str) -> None:
+    """Print the permissions of the role NAME. Everybody may see their own roles.
+
+    \b
+    Example:
+        coord role show reader
+    """
+    with near_names(client, role=name):
+        found = client.auth.role(name)
+    if form is Format.JSON:
+        permissions = [_as_json(each) for each in found.permissions]
+        recipe = {"recipe": found.recipe.options} if found.recipe else {}
+        print_json({"role": found.name, "perm": permissions, **recipe})
+    elif form is Format.TABLE:
+        _print_table([found])
+    else:
+        click.echo(f"Role {found.name}")
+        for title, other in (("KV Read:", Access.WRITE), ("KV Write:", Access.READ)):
+            click.echo(title)
+            for each in found.permissions:
+                if each.access is not other:
+                    click.echo(f"\t{_keys(each)}")
+        if found.recipe:
+            click.echo(f"Recipe: {found.recipe.options}")
+
+
+@role.command(name="remove")
+@click.argument("name")
+@with_client
+def remove(client: coord.Client, name: str) -> None:
+    """Delete the role NAME, and revoke it from all users.
+
+    \b
+    Example:
+        coord role remove reader
+    """
+    with near_names(client, role=name):
+        client.auth.remove_role(name)
+    click.echo(f"Role {name} deleted")
+
+
+def _range_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    prefix = click.option("--prefix", is_flag=True, help="All keys that start with KEY.")
+    from_key = click.option("--from-key", is_flag=True, help="All keys from KEY on.")
+    pattern = click.option(
+        "--pattern",
+        type=BYTES,
+        help="Only single keys that match this as a whole; * stands for anything but a slash.",
+    )
+    return prefix(from_key(pattern(command)))
+
+
+@role.command(name="grant")
+@click.argument("name")
+@click.argument("access", type=click.Choice(["read", "write", "readwrite"], case_sensitive=False))
+@click.argument("key", type=BYTES)
+@click.argument("range_end", type=BYTES, required=False)
+@_range_options
+@with_client
+def grant(client: coord.Client, name: str, access: str, key: bytes, **keys: Any) -> None:
+    """Allow the role NAME to read or write KEY, or the keys of [KEY, RANGE_END).
+
+    Replaces an earlier permission for the same key or range. An empty KEY with --prefix means all
+    keys.
+
+    \b
+    Example:
+        coord role grant reader read --prefix config/
+        coord role grant reader readwrite config/colour
+        coord role grant reader read a c
+    """
+    with near_names(client, role=name):
+        client.auth.grant_permission(name, access, key, **keys)
+    click.echo(f"Role {name} updated")
+
+
+@role.command(name="revoke")
+@click.argument("name")
+@click.argument("key", type=BYTES)
+@click.argument("range_end", type=BYTES, required=False)
+@_range_options
+@with_client
+def revoke(client: coord.Client, name: str, key: bytes, **keys: Any) -> None:
+    """Revoke a permission of the role NAME; give the same key or range as when it was granted.
+
+    \b
+    Example:
+        coord role revoke reader --prefix config/
+        coord role revoke reader config/colour
+    """
+    with near_names(client, role=name):
+        client.auth.revoke_permission(name, key, **keys)
+    click.echo(f"Permission is revoked from role {name}")
+
+
+def _recipe(
+    like: str | None,
+    space: bytes | None,
+    queues: tuple[str, ...],
+    schedules: tuple[str, ...],
+    *,
+    isolated: bool,
+) -> RoleRecipe | None:
+    if like is None and (space is not None or queues):
+        raise click.UsageError("--space and --queue need --like")
+    if schedules and like != "operator":
+        raise click.UsageError("--schedule needs --like operator")
+    if isolated and not (like == "enqueuer" and queues):
+        raise click.UsageError("--isolated needs --like enqueuer and --queue")
+    if like is None:
+        return None
+    if like not in (known := kinds()):
+        near = difflib.get_close_matches(like, known)
+        hint = f"similar names: {', '.join(near)}" if near else f"available are {', '.join(known)}"
+        raise click.UsageError(f"no ready-made role {like!r}; {hint}", click.get_current_context())
+    return RoleRecipe(like, space or SPACE_DEFAULT, queues, schedules, isolated)
+
+
+def _print_renewals(found: Sequence["Renewal"], form: Format, *, dry_run: bool) -> None:
+    def recipe(each: "Renewal") -> str:
+        return each.after.recipe.options if each.after.recipe else ""
+
+    def changes(each: "Renewal") -> dict[str, Sequence[Permission]]:
+        return {"added": each.added, "removed": each.removed, "withheld": each.withheld}
+
+    if form is Format.JSON:
+        roles = [
+            {"role": each.before.name, "was": each.standing.value, "recipe": recipe(each)}
+            | {what: [*map(_as_json, given)] for what, given in changes(each).items()}
+            for each in found
+        ]
+        print_json({"dry_run": dry_run, "roles": roles})
+    elif form is Format.TABLE:
+        rows = (
+            (each.before.name, each.standing, recipe(each), *map(len, changes(each).values()))
+            for each in found
+        )
+        print_table(("role", "was", "recipe", "added", "removed", "withheld"), rows)
+    else:
+        for each in found:
+            click.echo(f"{each.before.name}: {each.summary(is_done=not dry_run)}")
+            for what, given in changes(each).items():
+                for one in given:
+                    click.echo(f"\t{what}: {one.access.name.lower()} {_keys(one, True)}")
+        if not found:
+            click.echo("There are no roles to renew")
+
+
+def _print_table(found: Iterable[RoleInfo]) -> None:
+    rows = []
+    for each in found:
+        allowed = [(given.access.name.lower(), _keys(given, True)) for given in each.permissions]
+        rows += [(each.name, *given) for given in allowed or [("", "")]]
+    print_table(("role", "access", "keys"), rows)
+
+
+def _keys(given: Permission, is_short: bool = False) -> str:
+    matching = f" matching {readable(given.pattern)}" if given.pattern else ""
+    return _range(given, is_short) + matching
+
+
+def _range(given: Permission, is_short: bool) -> str:
+    key, end = readable(given.key), readable(given.range_end)
+    if not given.range_end:
+        return key
+    if given.range_end == ops.FROM_KEY_END:
+        return "all keys" if given.key == b"\0" else f"from {key} on"
+    if given.range_end != ops.prefix_end(given.key):
+        return f"[{key}, {end})"
+    return f"prefix {key}" if is_short else f"[{key}, {end}) (prefix {key})"
+
+
+def _as_json(given: Permission) -> dict[str, object]:
+    return {
+        "permType": int(given.access),
+        "key": bytes_json(given.key),
+        "range_end": bytes_json(given.range_end),
+        **({"pattern": bytes_json(given.pattern)} if given.pattern else {}),
+    }

@@ -1,0 +1,177 @@
+"""`coord user`: manage users and their roles."""
+
+from collections.abc import Iterable
+from typing import Any
+
+import click
+
+import coord
+from coord.cli.connection import with_client
+from coord.cli.other_names import GroupWithOtherNames
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.security.near_names import near_names
+from coord.cli.security.new_password import new_password, new_password_options
+from coord.client.auth import UserInfo
+
+_OTHER_NAMES = {
+    "get": "show",
+    "delete": "remove",
+    "grant-role": "grant",
+    "revoke-role": "revoke",
+}
+
+
+@click.group(name="user", cls=GroupWithOtherNames, other_names=_OTHER_NAMES)
+def user() -> None:
+    """Manage users and their roles.
+
+    etcdctl's names work too: get, delete, grant-role, revoke-role.
+
+    \b
+    Example:
+        coord user add root --role root
+        coord role add viewer --like viewer
+        coord user add ann --role viewer
+    """
+
+
+@user.command(name="add")
+@click.argument("name")
+@click.option("--role", "roles", multiple=True, help="Role to grant. May be repeated.")
+@new_password_options
+@with_client
+def add(client: coord.Client, name: str, roles: tuple[str, ...], **password: Any) -> None:
+    """Create the user NAME.
+
+    The password is asked for twice on a terminal, and otherwise read from the first line of
+    standard input. A client certificate with the common name NAME also logs this user in.
+
+    \b
+    Example:
+        coord user add ann --role viewer
+        coord user add shop-worker --role worker --new-password-file worker.password
+        coord user add backup.example.org --role root --no-password
+    """
+    if ":" in name and not any(password.values()):  # etcdctl would read it as NAME:PASSWORD
+        raise click.UsageError(
+            "a password is never an argument. If the colon is part of the name, add "
+            "--new-password-file or --no-password"
+        )
+    for role in roles:
+        with near_names(client, role=role):
+            client.auth.role(role)
+    client.auth.add_user(name, new_password(name, **password), roles)
+    click.echo(f"User {name} created")
+
+
+@user.command(name="list")
+@write_out()
+@with_client
+def list_(client: coord.Client, form: Format) -> None:
+    """List all users; with -w table or json, also their roles.
+
+    \b
+    Example:
+        coord user list
+        coord user list -w table
+    """
+    found = client.auth.users()
+    if form is Format.JSON:
+        names = [each.name for each in found]
+        print_json({"users": names, "roles": {each.name: each.roles for each in found}})
+    elif form is Format.TABLE:
+        _print_table(found)
+    else:
+        for each in found:
+            click.echo(each.name)
+
+
+@user.command(name="show")
+@click.argument("name")
+@write_out()
+@with_client
+def show(client: coord.Client, form: Format, name: str) -> None:
+    """Print the roles of the user NAME. Everybody may see their own.
+
+    \b
+    Example:
+        coord user show ann
+    """
+    with near_names(client, user=name):
+        found = client.auth.user(name)
+    if form is Format.JSON:
+        print_json({"user": found.name, "roles": found.roles})
+    elif form is Format.TABLE:
+        _print_table([found])
+    else:
+        click.echo(f"User: {found.name}")
+        click.echo(f"Roles: {' '.join(found.roles)}".rstrip())
+
+
+@user.command(name="passwd")
+@click.argument("name")
+@new_password_options
+@with_client
+def passwd(client: coord.Client, name: str, **password: Any) -> None:
+    """Change the password of the user NAME. Existing log-ins end at once.
+
+    \b
+    Example:
+        coord user passwd ann
+        coord user passwd ann --new-password-file - < new.password
+    """
+    with near_names(client, user=name):
+        client.auth.user(name)
+        client.auth.set_password(name, new_password(name, **password))
+    click.echo("Password updated")
+
+
+@user.command(name="remove")
+@click.argument("name")
+@with_client
+def remove(client: coord.Client, name: str) -> None:
+    """Delete the user NAME. Existing log-ins end at once.
+
+    \b
+    Example:
+        coord user remove ann
+    """
+    with near_names(client, user=name):
+        client.auth.remove_user(name)
+    click.echo(f"User {name} deleted")
+
+
+@user.command(name="grant")
+@click.argument("name")
+@click.argument("role")
+@with_client
+def grant(client: coord.Client, name: str, role: str) -> None:
+    """Grant ROLE to the user NAME, with immediate effect.
+
+    \b
+    Example:
+        coord user grant ann operator
+    """
+    with near_names(client, user=name, role=role):
+        client.auth.grant_role(name, role)
+    click.echo(f"Role {role} is granted to user {name}")
+
+
+@user.command(name="revoke")
+@click.argument("name")
+@click.argument("role")
+@with_client
+def revoke(client: coord.Client, name: str, role: str) -> None:
+    """Revoke ROLE from the user NAME, with immediate effect, also on open connections and watches.
+
+    \b
+    Example:
+        coord user revoke ann operator
+    """
+    with near_names(client, user=name, role=role):
+        client.auth.revoke_role(name, role)
+    click.echo(f"Role {role} is revoked from user {name}")
+
+
+def _print_table(found: Iterable[UserInfo]) -> None:
+    print_table(("user", "roles"), [(each.name, ", ".join(each.roles)) for each in found])

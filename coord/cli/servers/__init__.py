@@ -1,0 +1,6 @@
+"""`coord server`: prepares a machine for production.
+
+server, machine_options  the command, and the options that it shares with `coord member`
+founding                 creates the users before the member first listens
+server_connection        hands out the value that connects a program
+"""

@@ -1,0 +1,83 @@
+"""Gives the data of a server its users, before the member first listens on the network."""
+
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+import coord
+from coord.cli.nodes.processes import STOP_DEADLINE_S
+from coord.cli.security.auth_set_up import require_log_ins
+from coord.errors import NotDone, Unavailable
+from coord.machine.layout import PROGRAMS_ROLE, USERS, Machine
+
+_CELERY = ("celery/", "celery.")
+_TIMEOUT_MS = 30_000
+_PROBE_MS = 1_000
+_PROBES_MAX = 900  # a large store takes minutes to load
+
+
+def add_users(machine: Machine, name: str, peer: str, folder: Path, space: str = "coord/") -> None:
+    """Give a data folder the users of the machine's connection files, and require log-ins.
+
+    The folder is empty, or that of the only member of a cluster. If it has a user root, the
+    password must be the machine's. Users and roles that it has keep their permissions.
+
+    Raises:
+        NotDone: no member starts on the folder. The call can be repeated after any error.
+    """
+    passwords = machine.passwords()
+    with _private_member(machine, name, peer, folder) as address:
+        connect = partial(coord.connect, address, timeout_ms=_TIMEOUT_MS, user="", password="")
+        require_log_ins(connect, passwords, space, USERS, {PROGRAMS_ROLE: _CELERY})
+
+
+@contextmanager
+def _private_member(machine: Machine, name: str, peer: str, folder: Path) -> Iterator[str]:
+    """Run the member on sockets that only this user can reach, and yield that for clients."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as private:  # the path of a socket must be short
+        address, log = f"ipc://{private}/clients", Path(private, "log")
+        command = [
+            *(sys.executable, "-m", "coord.cli", "serve", "--isolated"),
+            *("--name", name, "--data-dir", str(folder), "--initial-cluster", f"{name}={peer}"),
+            *("--listen-peer", f"ipc://{private}/members", "--advertise-peer", peer),
+            *("--listen-client", address, "--parent-pid", str(os.getpid())),
+            *("--peer-cert-file", str(machine.tls / "member.crt")),
+            *("--peer-key-file", str(machine.tls / "member.key")),
+            *("--peer-trusted-ca-file", str(machine.tls / "ca.crt")),
+        ]
+        with log.open("wb") as output:
+            member = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=output, stderr=output
+            )
+        try:
+            if not _comes_up(member, address):
+                last = log.read_text(errors="replace").strip().rpartition("\n")[2]
+                raise NotDone(f"no member starts on {folder}: {last}")
+            yield address
+        finally:
+            member.terminate()
+            try:
+                member.wait(STOP_DEADLINE_S)
+            except subprocess.TimeoutExpired:
+                member.kill()  # all that it has acknowledged is durable
+                member.wait()
+
+
+def _comes_up(member: subprocess.Popen[bytes], address: str) -> bool:
+    with coord.connect(address, timeout_ms=_PROBE_MS, user="", password="") as client:
+        for _ in range(_PROBES_MAX):
+            try:
+                client.status()
+            except Unavailable:
+                if member.poll() is None:
+                    continue
+                return False
+            except coord.Refused:
+                return True  # it requires log-ins
+            return True
+    return False

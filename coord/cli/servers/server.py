@@ -1,0 +1,310 @@
+"""`coord server`: prepares a machine for production."""
+
+import asyncio
+import os
+import re
+import secrets
+import shutil
+import socket
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from coord import aio
+from coord.certificates.certificate import read_certificate
+from coord.certificates.folder import AUTHORITY, CertificateFolder
+from coord.certificates.hosts import plain_host
+from coord.certificates.issuer import make_authority
+from coord.cli.backups.backup_source import PathOrUrl, point_options
+from coord.cli.security.cert import AUTHORITY_DAYS
+from coord.cli.servers.founding import add_users
+from coord.cli.servers.machine_options import root_option, service_options
+from coord.cli.servers.server_connection import connection
+from coord.cli.settings_file import read_settings
+from coord.errors import CoordError, Misuse, NotDone
+from coord.machine import writer
+from coord.machine.layout import USERS, Machine
+from coord.machine.plan import PORT, Entry, Server, places_of_options, plan
+from coord.machine.services import systemctl
+from coord.process.directory_sync import sync_directory_at
+
+_START_MS = 60_000
+_WORKER_S = 30.0
+
+
+@click.group(name="server")
+def server() -> None:
+    """Prepare a machine for production, and connect programs to it.
+
+    \b
+    Example:
+        coord server set-up --host 10.0.0.1 --dry-run
+    """
+
+
+server.add_command(connection)
+
+
+@server.command(name="set-up")
+@click.option(
+    "--host", help="The name or IP address at which others reach this machine. Needed only once."
+)
+@click.option("--name", help="Name of the member. Default: n1.")
+@click.option(
+    "--port", type=click.IntRange(1, 65_000),
+    help=f"Port for members. Clients use the next, and the console PORT + 69. Default: {PORT}.",
+)  # fmt: skip
+@service_options
+@click.option(
+    "--from", "source", metavar="BACKUP", type=PathOrUrl(exists=True),
+    help="Begin with the data of `coord snapshot save` or of a continuous backup.",
+)  # fmt: skip
+@point_options
+@click.option(
+    "--hold", is_flag=True,
+    help="With --from, let no worker start a job until `coord backup release`.",
+)  # fmt: skip
+@click.option("--dry-run", is_flag=True, help="Only show what would be written.")
+@root_option
+def set_up(
+    machine: Machine,
+    host: str | None,
+    name: str | None,
+    port: int | None,
+    services: dict[str, Any],
+    source: str | None,
+    dry_run: bool,
+    **point: Any,
+) -> None:
+    """Make this machine a server with TLS, log-ins, a backup, the console and a worker.
+
+    The command writes certificates, a connection file for each user, settings and the units of
+    systemd, and starts the services. Log-ins are required before the member first listens.
+
+    It only adds what is missing, so you can repeat it, also to add a worker. It changes no file
+    that exists. To add a machine to a cluster, use `coord member invite` instead.
+
+    \b
+    Example:
+        coord server set-up --host 10.0.0.1 --dry-run
+    """
+    if machine.is_real and not dry_run and os.geteuid() != 0:
+        raise click.UsageError("run it as root, or choose another folder with --root")
+    if source is None and any(
+        point.get(each) is not None for each in ("until", "revision", "cluster")
+    ):
+        raise click.UsageError("--until, --revision and --cluster need --from")
+    if source is None and point["hold"]:
+        raise click.UsageError("--hold needs --from")
+    wanted = _wanted(machine, host, name, port, services)
+    data = machine.data(wanted.name)
+    unfinished = data.with_name(f"{data.name}.new")
+    is_new = _needs_data(machine, wanted, unfinished)
+    if source is not None and not is_new:
+        raise Misuse(
+            f"{data} has data already. Leave out --from, or replace them: coord member restore"
+        )
+    if is_new:
+        hint = "--host must be a name or an address of this machine, and --port chooses others"
+        refuse_unusable_ports(wanted, hint)
+    entries = beside_kept_files(machine, wanted, plan(machine, wanted))
+    show(entries, dry_run=dry_run)
+    if dry_run:
+        return
+    if is_new:
+        writer.make_folder(data.parent)
+        unfinished.mkdir(mode=0o700, exist_ok=True)
+    writer.write(machine, entries)
+    if is_new:
+        _create_data(machine, wanted, unfinished, source, point)
+    if start(machine, wanted):
+        asyncio.run(_check_services(machine, wanted, is_held=point["hold"]))
+    click.echo("\n".join(_next_steps(machine, wanted)))
+
+
+def start(machine: Machine, wanted: Server) -> bool:
+    """Enable and start the services; return False if the machine has no systemd."""
+    systemctl(machine, "daemon-reload")
+    return all([systemctl(machine, "enable", "--now", unit) for unit in wanted.services])
+
+
+def _wanted(
+    machine: Machine, host: str | None, name: str | None, port: int | None, services: dict[str, Any]
+) -> Server:
+    """Return the server that the options describe, with all that the machine has already."""
+    typed = {"name": name, "host": host and plain_host(host), "port": port}
+    known = _known(machine)
+    for option, value in typed.items():
+        if value is not None and known.get(option, value) != value:
+            raise Misuse(f"this machine is prepared with --{option} {known[option]}, which stays")
+    given = {"name": "n1", **known, **{key: value for key, value in typed.items() if value}}
+    if "host" not in given:
+        raise click.UsageError("give --host: the name or IP address at which others reach this one")
+    folder = CertificateFolder(machine.tls)
+    own = folder.certificate_file("member")
+    if own.exists() and given["host"] not in read_certificate(own.read_bytes()).hosts:
+        raise Misuse(f"{own} is not valid for {given['host']}; delete it to get a new one")
+    if own.exists() or folder.certificate_file(AUTHORITY).exists():
+        authority = folder.read(AUTHORITY)
+    else:
+        authority = make_authority(datetime.now(UTC).replace(microsecond=0), AUTHORITY_DAYS)
+    passwords = machine.passwords()
+    if writer.is_empty(
+        machine.data(given["name"])
+    ):  # a later password would be unknown to the data
+        passwords = {user: secrets.token_urlsafe(24) for user in USERS} | passwords
+    return Server(authority=authority, passwords=passwords, **given, **services)
+
+
+def _known(machine: Machine) -> dict[str, Any]:
+    """Return the name, host and port of the machine's member, if it has one."""
+    if (name := machine.member_name()) is None:
+        return {}
+    if not machine.connection("root").exists():
+        raise Misuse(
+            f"{machine.settings(name)} is of a member that this command has not prepared. To keep "
+            "its data, save them with `coord snapshot save`, stop it, move its settings and data "
+            "folder away, and give the file to --from"
+        )
+    settings = read_settings(str(machine.settings(name)), "serve")
+    peer = str(settings.get("advertise-peer") or settings.get("listen-peer"))
+    return {"name": name, "host": plain_host(peer), "port": int(peer.rpartition(":")[2])}
+
+
+def _needs_data(machine: Machine, wanted: Server, unfinished: Path) -> bool:
+    """Tell whether the member's data are yet to be made; refuse foreign and lost ones."""
+    data, is_prepared = machine.data(wanted.name), machine.settings(wanted.name).exists()
+    if not writer.is_empty(data):
+        if not is_prepared:
+            raise Misuse(f"{data} has data without settings; move it away, and give it to --from")
+        return False
+    if is_prepared and not unfinished.exists():
+        raise Misuse(
+            f"the data in {data} are gone. Get them from the other members with `coord member "
+            "rejoin`, or from a backup with `coord member restore`"
+        )
+    if data.is_mount():
+        raise Misuse(f"{data} is the root of a volume; mount that at {data.parent} instead")
+    return True
+
+
+def refuse_unusable_ports(wanted: Server, hint: str) -> None:
+    """Refuse a server that cannot listen on this machine, with a hint at what helps."""
+    family = socket.AF_INET6 if ":" in wanted.listen_host else socket.AF_INET
+    for port in wanted.ports:
+        try:
+            socket.create_server((wanted.listen_host, port), family=family).close()
+        except OSError as error:
+            why = os.strerror(error.errno or 0)
+            where = f"port {port} of {wanted.listen_host}"
+            raise Misuse(f"cannot listen on {where}: {why}. {hint}") from error
+
+
+def beside_kept_files(machine: Machine, wanted: Server, entries: list[Entry]) -> list[Entry]:
+    """Return the entries without the folder of a default that the machine's files replace.
+
+    Raises:
+        Misuse: a typed option would have no effect, because files that exist have another value.
+    """
+    source_of = click.get_current_context().get_parameter_source
+    for field, (value, files) in places_of_options(machine, wanted).items():
+        word = re.compile(rf"""(?m)^[^#\n]*[ ="']{re.escape(value.rstrip("/"))}/?(?![^\s"'])""")
+        others = [
+            str(each) for each in files if each.exists() and not word.search(each.read_text())
+        ]
+        if not others:
+            continue
+        if value and source_of(field) is not ParameterSource.DEFAULT:
+            raise Misuse(
+                f"--{field.replace('_', '-')} {value} would have no effect, because another value "
+                f"stays in {' and '.join(others)}. Change it there, repeat this command, and "
+                "restart the service"
+            )
+        entries = [each for each in entries if str(each.path) != value]
+    return entries
+
+
+def show(entries: list[Entry], *, dry_run: bool) -> None:
+    """Print which of the entries are written, and which are kept."""
+    new, width = writer.missing(entries), max(len(str(each.path)) for each in entries)
+    for entry in entries:
+        verb = "keep" if entry not in new else "would write" if dry_run else "write"
+        click.echo(f"{verb:<{11 if dry_run else 5}} {entry.path!s:<{width}}  {entry.purpose}")
+
+
+def _create_data(
+    machine: Machine, wanted: Server, unfinished: Path, source: str | None, point: dict[str, Any]
+) -> None:
+    """Make the data beside their place, so that no member ever starts on them without log-ins."""
+    folder = unfinished / "empty"
+    for left in unfinished.iterdir():  # by an interrupted run
+        shutil.rmtree(left)
+    add_users(machine, wanted.name, wanted.peer, folder, wanted.space)
+    if source is not None:
+        from coord.cli.backups import snapshot  # slow to import
+
+        # The log-ins go into the snapshot itself. Were they only in the log after it, a member that
+        # starts or joins would hold the data without them for a moment.
+        users, folder = folder, unfinished / "restored"
+        click.get_current_context().invoke(
+            snapshot.restore,
+            source=source,
+            name=wanted.name,
+            data_dir=folder,
+            initial_cluster=f"{wanted.name}={wanted.peer}",
+            keep_log_ins=users,
+            new_root_password_file=str(machine.connection("root")),
+            **point,
+        )
+        add_users(machine, wanted.name, wanted.peer, folder, wanted.space)
+    writer.hand_over(machine, folder)
+    folder.replace(machine.data(wanted.name))
+    sync_directory_at(unfinished.parent)
+    shutil.rmtree(unfinished)
+
+
+async def _check_services(machine: Machine, wanted: Server, *, is_held: bool) -> None:
+    """Wait for the member and a worker, since systemd reports success once a process exists."""
+    async with aio.connect(str(machine.connection("root")), timeout_ms=_START_MS) as client:
+        try:
+            await client.auth.status()
+        except CoordError as error:
+            see = f"see journalctl -u coord@{wanted.name}"
+            raise NotDone(f"the member does not serve: {error}; {see}") from error
+        # A worker registers only once the jobs are released.
+        if wanted.app and not is_held and not await _worker_appears(client, wanted.space):
+            click.echo(
+                f"coord: warning: no worker has started in the job space {wanted.space} after "
+                f"{_WORKER_S:.0f} s; see journalctl -u coord-worker@app",
+                err=True,
+            )
+
+
+async def _worker_appears(client: aio.Client, space: str) -> bool:
+    from coord.workers.jobs.keys import Places  # slow to import
+    from coord.workers.worker_registry import living_workers
+
+    places = Places(os.fsencode(space))
+    try:
+        async with asyncio.timeout(_WORKER_S), client.watch(places.workers, prefix=True) as watch:
+            # By host, because restored data may still list the workers of another machine.
+            while all(
+                each.host != socket.gethostname() for each in await living_workers(client, places)
+            ):
+                await anext(watch)
+    except TimeoutError:
+        return False
+    return True
+
+
+def _next_steps(machine: Machine, wanted: Server) -> list[str]:
+    console = f"{wanted.page}, user console; coord server connection console --only-password"
+    return [
+        f"\n{wanted.name} is prepared at {wanted.client}, with TLS and log-ins",
+        f"commands here:  export COORD_ENDPOINTS={machine.connection('root')}",
+        "programs:       coord server connection app --out app.conn",
+        *([f"console:        {console}"] if wanted.has_console else []),
+    ]

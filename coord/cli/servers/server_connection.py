@@ -1,0 +1,81 @@
+"""`coord server connection`: hands out the one value that connects a program."""
+
+import os
+from pathlib import Path
+
+import click
+
+import coord
+from coord.cli.output import Format, print_json, write_out
+from coord.cli.servers.machine_options import root_option
+from coord.client.config.url import file_text, read_connection, url_text
+from coord.errors import Misuse, Unavailable
+from coord.machine import writer
+from coord.machine.layout import USERS, Machine
+from coord.machine.plan import Entry
+
+
+@click.command(name="connection")
+@click.argument("user", type=click.Choice(list(USERS)))
+@click.option(
+    "--out", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False),
+    help="Write a connection file that only you can read, instead of printing a URL.",
+)  # fmt: skip
+@click.option("--only-password", is_flag=True, help="Print the password, as for the console.")
+@write_out()
+@root_option
+def connection(
+    machine: Machine, user: str, out: Path | None, only_password: bool, form: Format
+) -> None:
+    """Print the one value that connects a program as USER, for its COORD_ENDPOINTS.
+
+    It has the addresses of all present members, the user's password, and the authority to trust.
+    Keep it as secret as a password.
+
+    \b
+    Example:
+        coord server connection app --out /srv/shop/app.conn
+    """
+    file = machine.connection(user)
+    if not file.exists():
+        raise Misuse(f"{file} is missing; run this on a machine of `coord server set-up`")
+    if out is not None and only_password:
+        raise click.UsageError("--out and --only-password are mutually exclusive")
+    url, password = read_connection(str(file)), machine.passwords()[user]
+    if only_password:
+        _print(form, "password", password)
+        return
+    addresses = _client_addresses(file, url.addresses)
+    parts = (addresses, url.access["user"], password, (machine.tls / "ca.crt").read_text())
+    if out is None:
+        _print(form, "url", url_text(*parts))
+    else:
+        _save(machine, out.resolve(), file_text(*parts))
+        _print(form, "file", str(out.resolve()))
+
+
+def _print(form: Format, name: str, value: str) -> None:
+    if form is Format.JSON:
+        print_json({name: value})
+    else:
+        click.echo(value)
+
+
+def _save(machine: Machine, path: Path, text: str) -> None:
+    """Write a connection file; one that is renewed stays readable for its program."""
+    before = path.stat() if path.exists() else None
+    if before and not path.is_file():
+        raise Misuse(f"{path} is no plain file; without --out, the connection is printed")
+    mode = before.st_mode & 0o660 if before else 0o600
+    writer.put(machine, Entry(path, "", text.encode(), mode, owner=""))
+    if before:
+        os.chown(path, before.st_uid, before.st_gid)
+
+
+def _client_addresses(file: Path, known: tuple[str, ...]) -> tuple[str, ...]:
+    try:
+        with coord.connect(str(file), timeout_ms=5_000) as client:
+            return tuple(each.client for each in client.status().members if each.client) or known
+    except Unavailable as error:
+        click.echo(f"coord: only the addresses in {file} are included: {error}", err=True)
+        return known

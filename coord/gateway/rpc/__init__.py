@@ -1,0 +1,9 @@
+"""The services of etcd's API, one in each module.
+
+services                      the table of all methods
+kv, txn                       keys and transactions
+watch, events                 watches
+lock, election, line          locks and elections, and the line in which both wait
+maintenance, snapshot_pages   the state of a member, and etcdctl's snapshot files
+auth, cluster, lease, health  the services of these names
+"""

@@ -1,0 +1,132 @@
+"""Limits how many disks may be lost, so that the cluster can always recover.
+
+An acknowledged write is safe, and the cluster can continue, while a majority of the voters keep
+their disks. This is checked for every member list that may come into force next, because unfinished
+changes may still be committed, and a leader notices a loss only after an election timeout.
+"""
+
+from collections.abc import Iterator, Sequence
+from itertools import chain, combinations
+
+from msgspec.structs import replace as replace_fields
+
+from coord.raft.messages import Membership
+from coord.raft.quorum import has_quorum
+from coord.simulation.cluster.checks.invariants import RaftChecks
+from coord.simulation.cluster.faults import Damage, Harm, Wipe
+from coord.simulation.cluster.machines.damage import copy_of, damage
+from coord.simulation.cluster.machines.member_host import MemberHost
+from coord.simulation.cluster.schedule import Schedule
+from coord.wal.watermark import WATERMARK_NAME
+
+_COPY_AGE_MS = 100.0
+
+
+class Losses:
+    """Carries out coord.simulation.cluster.faults.Wipe and Damage within these limits."""
+
+    def __init__(
+        self, schedule: Schedule, hosts: Sequence[MemberHost], checks: RaftChecks, founders: int
+    ) -> None:
+        """Start without losses; the first `founders` hosts create the cluster."""
+        self.wipes = self.damages = 0
+        self.last_founders = 0
+        """How often no initial member had a disk left."""
+        self.leaving: set[int] = set()
+        """Nodes that may be about to be removed."""
+        self._schedule = schedule
+        self._luck = schedule.stream("harm")
+        self._hosts = hosts
+        self._checks = checks
+        self._founders = founders
+        self._lost_early: set[int] = set()
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether every voter still has its disk."""
+        held = {host.holds for host in self._hosts}
+        lists = self._checks.lists_that_may_rule(held)
+        return all(self._sound.issuperset(members.voters) for members in lists)
+
+    @property
+    def _sound(self) -> set[int]:
+        """The nodes whose files are whole."""
+        return {host.holds for host in self._hosts if not host.is_damaged}
+
+    def strike(self, blow: Wipe, host: MemberHost) -> None:
+        """Replace a machine's disk, and possibly others at the same time."""
+        place = self._hosts.index(host)
+        in_turn = [*self._hosts[place:], *self._hosts[:place]]
+        wanted = 1 + blow.more
+        for each in in_turn:
+            if wanted and each.options is not None and each.holds and self._bears(each):
+                wanted -= 1
+                self._wipe(each, blow.down_ms)
+        if blow.power and wanted <= blow.more:
+            for each in self._hosts:
+                each.crash()
+                self._schedule.after(blow.down_ms, each.start)
+
+    def strike_file(self, blow: Damage, host: MemberHost) -> None:
+        """Copy a folder, and a little later damage a file of the same running member."""
+        neighbour = self._hosts[self._hosts.index(host) - 1]
+        copy = copy_of((neighbour if blow.harm is Harm.FOREIGN else host).machine.disk)
+        process = host.process
+
+        def strike() -> None:
+            is_same = process is not None and host.process is process
+            if is_same and self._checks.committed and not host.is_damaged and self._bears(host):
+                self._damage(blow, host, copy)
+
+        self._schedule.after(_COPY_AGE_MS, strike)
+
+    def _damage(self, blow: Damage, host: MemberHost, copy: dict[str, bytes]) -> None:
+        disk = host.machine.disk
+        if host.full or WATERMARK_NAME not in disk.list():
+            return
+        host.keep_watermark()
+        if not blow.running_ms:
+            host.crash()
+        self.damages += 1
+        host.is_damaged = True
+        name = damage(disk, blow.harm, self._luck, copy)
+        self._schedule.note(f"{host.name}: {name} is {blow.harm.value}")
+
+        def restart() -> None:
+            if host.is_damaged:
+                host.crash()
+                host.start()
+
+        self._schedule.after(blow.running_ms, restart)
+
+    def _wipe(self, host: MemberHost, down_ms: float) -> None:
+        self._schedule.note(f"{host.name} loses its disk")
+        self.wipes += 1
+        if not self._checks.committed:
+            self._lost_early.add(host.id)
+        host.wipe()
+        founders = self._hosts[: self._founders]
+        self.last_founders += host in founders and all(each.has_lost for each in founders)
+        self._schedule.after(down_ms, host.start)
+
+    def _bears(self, host: MemberHost) -> bool:
+        """Whether the others can form a quorum without this disk, in every possible list."""
+        if not self._checks.committed:  # any of the first nodes may be in the initial list
+            lost = self._lost_early | {host.id}
+            return 2 * len(lost) < self._founders
+        held = {each.holds for each in self._hosts}
+        left = self._sound - {host.holds}
+        lists = self._checks.lists_that_may_rule(held)
+        return all(has_quorum(later, left) for each in lists for later in self._that_follow(each))
+
+    def _that_follow(self, members: Membership) -> Iterator[Membership]:
+        """The list itself, and possible later ones before its leader notices the loss."""
+        leaving = sorted(self.leaving.intersection(members.voters))
+        for gone, come in ((g, c) for g in _subsets(leaving) for c in _subsets(members.learners)):
+            voters = sorted({*members.voters, *come}.difference(gone))
+            if voters:
+                yield replace_fields(members, voters=tuple(voters))
+
+
+def _subsets(nodes: Sequence[int]) -> Iterator[tuple[int, ...]]:
+    return chain.from_iterable(combinations(nodes, size) for size in range(len(nodes) + 1))

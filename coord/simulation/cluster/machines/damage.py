@@ -1,0 +1,59 @@
+"""Damages the files of a data folder, as disks, copies and people do."""
+
+from collections.abc import Mapping
+from random import Random
+
+from coord.errors import Corruption
+from coord.simulation.cluster.faults import Harm
+from coord.simulation.cluster.machines.disk import SECTOR_BYTES, SimulatedDisk
+from coord.wal.origin import ORIGIN_NAME
+from coord.wal.part_files import is_part_name, verify_parts
+from coord.wal.segment import segment_name, segment_numbers
+from coord.wal.wal import is_log_file
+
+
+def copy_of(disk: SimulatedDisk) -> dict[str, bytes]:
+    """Return the files with a member's data."""
+    return {
+        name: disk.peek(name) for name in disk.list() if is_log_file(name) or name == ORIGIN_NAME
+    }
+
+
+def damage(disk: SimulatedDisk, harm: Harm, luck: Random, copy: Mapping[str, bytes]) -> str:
+    """Harm one file durably, most often the end of the log or a part file; return its name.
+
+    Args:
+        disk: has a log.
+        harm: what to do.
+        luck: selects the file and the place.
+        copy: for OLDER and FOREIGN: where the other file comes from. If that has none of the same
+            name, the file is removed.
+    """
+    newest = segment_name(segment_numbers(disk)[-1])
+    name = newest if luck.random() < 0.5 else luck.choice(sorted(copy_of(disk)))
+    if (parts := list(filter(is_part_name, disk.list()))) and luck.random() < 0.4:
+        name = luck.choice(parts)
+    data = disk.peek(name)
+    at = luck.randrange(len(data.rstrip(b"\0")))
+    if harm is Harm.CUT:
+        disk.poke(name, data[:at])
+    elif harm is Harm.ZEROED:
+        disk.poke(name, data[: at - at % SECTOR_BYTES].ljust(len(data), b"\0"))
+    elif harm is Harm.FLIPPED:
+        disk.flip(name, 8 * at + luck.randrange(8))
+    else:
+        disk.erase(name)  # a process that has it open goes on writing to it
+        if harm is not Harm.REMOVED and name in copy:
+            disk.poke(name, copy[name])
+    return name
+
+
+def has_damaged_parts(disk: SimulatedDisk) -> bool:
+    """Whether a part in any file has a wrong checksum."""
+    try:
+        for name in filter(is_part_name, disk.list()):
+            file = disk.open(name)
+            list(verify_parts(file, int(name.partition("-")[2], 16), 0, file.size_bytes))
+    except Corruption:
+        return True
+    return False

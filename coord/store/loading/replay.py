@@ -1,0 +1,230 @@
+"""Rebuilds history from a snapshot by undoing the current state, change by change.
+
+Large deletes become runs again, and their old values are packed as they arrive. Otherwise, a member
+could not load what it has held.
+"""
+
+from msgspec.structs import replace
+
+from coord.errors import ErrorCode, ProtocolError
+from coord.protocol.model import Cause, KeyValue
+from coord.store.mvcc import keyspace
+from coord.store.mvcc.history import (
+    Change,
+    Changed,
+    Entry,
+    History,
+    Record,
+    Run,
+    before_of,
+    key_of,
+    plain_cause,
+    tombstone,
+)
+from coord.store.mvcc.packer import VALUE_BYTES_MAX
+from coord.store.packed.block import KEYS_MAX, BlockCache, PackedBlock, pack_block
+from coord.store.packed.table import PackedKeys, divided
+from coord.store.snapshots.blocks import UNDO_CAUSE_SHIFT, UNDO_DELETE, UNDO_MORE, Undo
+
+_CAUSES = {int(cause): cause for cause in Cause}  # several times faster than Cause(number)
+_MOVES = (Cause.CLAIMED, Cause.GIVEN_BACK)
+_RUN_BYTES = 256 * 1024  # of old values, from which even few deletes are a run
+
+
+class _Deletes:
+    """Consecutive deletes of one revision with one cause, in descending order of keys."""
+
+    def __init__(self, cause: Cause, packs_below: int) -> None:
+        self.cause = cause
+        self.removed: list[KeyValue | bytes] = []
+        """As in a run."""
+        self.tombstones: list[KeyValue | None] = []
+        """While it is no run: the tombstone of each key, if a later change links to it."""
+        self.blocks: list[PackedBlock] = []
+        self._packs_below = packs_below
+        self._idle: list[tuple[int, KeyValue]] = []  # still to be packed, with their positions
+        self._idle_bytes = 0
+
+    def is_run(self) -> bool:
+        """Whether they are many or large."""
+        is_large = bool(self.blocks) or self._idle_bytes >= _RUN_BYTES
+        return is_large or len(self.removed) >= keyspace.RUN_KEYS
+
+    def add(self, before: KeyValue | bytes, linked: KeyValue | None) -> None:
+        """Add the next delete."""
+        if (
+            isinstance(before, KeyValue)
+            and before.mod_revision < self._packs_below
+            and len(before.value) <= VALUE_BYTES_MAX
+        ):
+            self._idle.append((len(self.removed), before))
+            self._idle_bytes += len(before.key) + len(before.value)
+        self.removed.append(before)
+        if not self.is_run():
+            self.tombstones.append(linked)
+        elif self._idle_bytes >= _RUN_BYTES or len(self._idle) >= keyspace.RUN_KEYS:
+            rows = [kv for _, kv in reversed(self._idle)]
+            self.blocks += reversed([*map(pack_block, divided(rows, KEYS_MAX))])
+            for at, kv in self._idle:
+                self.removed[at] = kv.key
+            self._idle, self._idle_bytes = [], 0
+
+
+class Replay:
+    """Goes back from the current state and records each change.
+
+    Args:
+        latest: every live key at `revision`; only read.
+        revision: the current one.
+        compact_revision: the oldest revision with a record, unless it is below 2.
+        cache: that of the store's packed keys, if it has any.
+    """
+
+    def __init__(
+        self,
+        latest: dict[bytes, KeyValue],
+        revision: int,
+        compact_revision: int,
+        cache: BlockCache | None = None,
+    ) -> None:
+        self._cache = cache or BlockCache()
+        self._latest = latest
+        self._revision = revision
+        self._compact_revision = compact_revision
+        self._at = revision  # the next revision to undo
+        # Keys that differ from `latest` after revision `_at`.
+        self._older: dict[bytes, KeyValue] = {}
+        self._open: list[Changed] = []  # changes of the revision being undone, newest first
+        self._open_runs: list[Run] = []  # with positions in that order
+        self._deletes: _Deletes | None = None  # not in `_open` yet
+        self._is_open = False
+        self._bulky_revision = 0
+        self._entries: list[Entry] = []
+        self._befores: list[KeyValue | None] = []
+        self.tombstones: dict[bytes, KeyValue] = {}
+        self.runs: list[Run] = []
+        """Oldest first."""
+
+    def undo(self, rows: list[Undo | bytes]) -> None:
+        """Undo the next changes.
+
+        Raises:
+            ProtocolError: a change does not fit the following one.
+        """
+        latest, older = self._latest, self._older
+        entries, befores = self._entries, self._befores
+        for row in rows:
+            if type(row) is not bytes:
+                assert type(row) is Undo
+                self._undo_one(row)
+                continue
+            kv = (older.pop(row, None) if older else None) or latest.get(row)
+            if kv is None or kv.mod_revision != self._at or not kv.version or self._is_open:
+                raise self._unfit(row)
+            entries.append(kv)
+            befores.append(None)
+            self._at -= 1
+
+    def _undo_one(self, row: Undo) -> None:
+        before, what, older = row.before, row.what, self._older
+        key = before if isinstance(before, bytes) else before.key
+        is_delete = what & UNDO_DELETE
+        kv = older.pop(key, None) or self._latest.get(key)
+        cause = _CAUSES.get(what >> UNDO_CAUSE_SHIFT)
+        fits = (
+            is_delete
+            if kv is None
+            else kv.mod_revision == self._at and (not kv.version) == is_delete
+        )
+        if cause is None or not fits:
+            raise self._unfit(key)
+        if isinstance(before, KeyValue) and before.mod_revision >= self._compact_revision:
+            older[key] = before  # no step undoes an older version
+        if is_delete:
+            self._undo_delete(key, before, kv, cause)
+        else:
+            assert kv is not None
+            self._close_deletes()
+            self._open.append(Change(kv, before_of(before), cause))
+        self._is_open = bool(what & UNDO_MORE)
+        if not self._is_open:
+            self._close_revision()
+
+    def _undo_delete(
+        self, key: bytes, before: KeyValue | bytes, linked: KeyValue | None, cause: Cause
+    ) -> None:
+        deletes = self._deletes
+        if deletes and (deletes.cause is not cause or key >= key_of(deletes.removed[-1])):
+            self._close_deletes()
+        if cause in _MOVES:  # all runs of a record must have one cause
+            self._add_delete(before, linked, cause)
+            return
+        self._deletes = self._deletes or _Deletes(cause, self._compact_revision)
+        self._deletes.add(before, linked)
+
+    def _add_delete(self, before: KeyValue | bytes, linked: KeyValue | None, cause: Cause) -> None:
+        if linked is None:
+            key = key_of(before)
+            linked = self.tombstones[key] = tombstone(key, self._at)
+        self._open.append(Change(linked, before_of(before), cause))
+
+    def _close_deletes(self) -> None:
+        deletes, self._deletes = self._deletes, None
+        if deletes is None:
+            return
+        removed, blocks, start = deletes.removed, deletes.blocks, len(self._open)
+        if not deletes.is_run():
+            for before, linked in zip(removed, deletes.tombstones, strict=True):
+                self._add_delete(before, linked, deletes.cause)
+            return
+        packed = PackedKeys.restored(blocks[::-1], {}, self._cache) if blocks else None
+        self._open += removed
+        least, greatest = key_of(removed[-1]), key_of(removed[0])
+        self._open_runs.append(
+            Run(self._at, start, len(self._open), least, greatest, deletes.cause, packed)
+        )
+
+    def _close_revision(self) -> None:
+        self._close_deletes()
+        changes, self._open = self._open, []
+        changes.reverse()
+        first, count = changes[0], len(changes)
+        if count == 1 and type(first) is Change and first.cause is plain_cause(first.kv):
+            self._entries.append(first.kv)
+            self._befores.append(first.before)
+        else:
+            record = Record(changes)
+            if self._open_runs:
+                self.runs[:0] = record.runs = tuple(
+                    replace(run, start=count - run.stop, stop=count - run.start)
+                    for run in reversed(self._open_runs)
+                )
+                self._open_runs = []
+            if not self._bulky_revision and record.is_bulky:
+                self._bulky_revision = self._at
+            self._entries.append(record)
+            self._befores.append(None)
+        self._at -= 1
+
+    def _unfit(self, key: bytes) -> ProtocolError:
+        return ProtocolError(
+            f"damaged snapshot: revision {self._at} does not fit key {key!r}", ErrorCode.MALFORMED
+        )
+
+    def history(self) -> History:
+        """Return the history.
+
+        Raises:
+            ProtocolError: revisions are missing or too many.
+        """
+        if self._is_open or self._at != max(self._compact_revision, 2) - 1:
+            raise ProtocolError(
+                f"damaged snapshot: history goes back to {self._at + 1}, "
+                f"not to {self._compact_revision}",
+                ErrorCode.MALFORMED,
+            )
+        made = History(self._revision, self._compact_revision)
+        made.bulky_revision = self._bulky_revision
+        for entry, before in zip(reversed(self._entries), reversed(self._befores), strict=True):
+            made.push(entry, before)
+        return made

@@ -1,0 +1,187 @@
+"""Claims: keys that are renamed under a lease, and return when the lease ends.
+
+The store remembers the original name of a claimed key. The key stays claimed through puts that keep
+its lease. A put with another lease or none ends the claim, and the key becomes an ordinary one. A
+delete also ends it: the work is done. Otherwise the key returns when the lease ends, with its
+current value, its count of claims, and no lease.
+
+A claimed key cannot be claimed again. A returning key never overwrites another one. If its original
+name is in use, "~" and its claim's revision in 16 hex digits are appended, which sorts right after
+that name.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterator
+
+from coord.errors import ErrorCode
+from coord.protocol import limits
+from coord.protocol.model import Cause, KeyValue
+from coord.protocol.requests import Claim, ClaimReply, GiveBack, GiveBackReply
+from coord.store.mvcc.keyspace import Keyspace
+from coord.store.mvcc.lease_keys import in_order
+from coord.store.rejection import Rejection
+from coord.store.scan import next_bytes
+from coord.store.spans import high_of, prefix_end
+
+_KEY_BYTES_MAX = limits.KEY_BYTES_MAX + limits.VALUE_BYTES_MAX  # with its value
+_PAUSE_KEYS = 4096  # claimed keys of an ending lease returned between two pauses
+_CLAIMED = Cause.CLAIMED  # the members of an enum are slow to look up
+_BISECTED_SHARE = 4  # with fewer claims than this share of a lease's keys, look from the claims
+_BLOCK_KEYS = 256  # number of keys to check at a time, if the first ones were not all free
+
+
+def claim(space: Keyspace, op: Claim) -> ClaimReply:
+    """Move the first free keys of a prefix to another prefix, under a lease.
+
+    Skipped are keys written by the same transaction, keys already claimed, and keys whose target
+    exists or would have too long a name.
+
+    Raises:
+        Rejection: the lease does not exist or is full.
+    """
+    if op.lease not in space.leases.table:
+        raise Rejection(ErrorCode.LEASE_NOT_FOUND, f"lease {op.lease}")
+    free = _free_keys(space, op)
+    if not free:
+        return ClaimReply(space.shown_revision, ())
+    sources, cut = [kv.key for kv in free], len(op.source)
+    taken = space.move(sources, [op.target + key[cut:] for key in sources], op.lease, _CLAIMED)
+    space.account.charge_answer(taken)
+    return ClaimReply(space.shown_revision, tuple(taken))
+
+
+def _free_keys(space: Keyspace, op: Claim) -> list[KeyValue]:
+    """Return the first keys of the source prefix that can be claimed, in order.
+
+    There are fewer than requested if all of them would not fit into one answer.
+    """
+    free: list[KeyValue] = []
+    low, high, want = op.source, high_of(prefix_end(op.source)), op.limit
+    current, origins, making = space.current, space.origins, space.making
+    target, cut = op.target, len(op.source)
+    key_bytes_max = limits.KEY_BYTES_MAX - len(target) + cut
+    while True:
+        kvs = space.first(low, high, want)
+        free += [
+            kv
+            for kv in kvs
+            if current(target + kv.key[cut:]) is None
+            and kv.key not in origins
+            and kv.mod_revision != making
+            and len(kv.key) <= key_bytes_max
+        ]
+        if len(kvs) < want or len(free) >= op.limit:
+            return _fitting(free[: op.limit], space.account.reply_bytes)
+        space.account.charge_keys(len(kvs))
+        space.meter.spend(len(kvs))
+        low, want = next_bytes(kvs[-1].key), max(op.limit, _BLOCK_KEYS)
+
+
+def _fitting(kvs: list[KeyValue], left_bytes: int) -> list[KeyValue]:
+    if len(kvs) * _KEY_BYTES_MAX <= left_bytes:
+        return kvs
+    for at, kv in enumerate(kvs):
+        left_bytes -= limits.KEY_BYTES_MAX + len(kv.value)
+        if left_bytes < 0:
+            return kvs[:at]
+    return kvs
+
+
+def give_back(space: Keyspace, op: GiveBack) -> GiveBackReply:
+    """Return a claimed key to its old name, if the claim with this token is still valid."""
+    kv = space.current(op.key)
+    if kv is None or op.key not in space.origins or kv.create_revision != op.create_revision:
+        return GiveBackReply(space.shown_revision, moved=False)
+    _return(space, op.key)
+    return GiveBackReply(space.shown_revision, moved=True)
+
+
+def end_lease(space: Keyspace, lease_id: int, cause: Cause) -> None:
+    """End a lease: claimed keys return, and the others are deleted with `cause`.
+
+    This happens in the pending revision, in key order, and removes the lease.
+    """
+    if _has_claims(space, lease_id):
+        _end_with_claims(space, lease_id, cause)
+    else:
+        space.remove_leased(lease_id, space.unpacked_keys_of(lease_id), b"", None, cause)
+    space.leases.drop(lease_id)
+
+
+def _has_claims(space: Keyspace, lease_id: int) -> bool:
+    keys, origins = space.unpacked_keys_of(lease_id), space.origins
+    if len(keys) <= len(origins):
+        return not origins.keys().isdisjoint(keys)
+    return any(space.latest[key].lease == lease_id for key in origins)
+
+
+def _end_with_claims(space: Keyspace, lease_id: int, cause: Cause) -> None:
+    keys = in_order(space.unpacked_keys_of(lease_id))
+    if lease_id in space.packed.lease_counts:
+        _end_with_packed(space, lease_id, keys, cause)
+        return
+    begin = 0
+    for start, stop in _stretches(_claimed_among(space, lease_id, keys)):
+        space.remove_leased(lease_id, keys[begin:start], b"", None, cause)
+        _return_all(space, keys[start:stop])
+        space.meter.spend(stop - start)
+        begin = stop
+    space.remove_leased(lease_id, keys[begin:], b"", None, cause)
+
+
+def _end_with_packed(space: Keyspace, lease_id: int, keys: list[bytes], cause: Cause) -> None:
+    """Return the claims among `keys` one by one, because packed keys may lie between any two."""
+    begin, low = 0, b""
+    for at in _claimed_among(space, lease_id, keys):
+        space.remove_leased(lease_id, keys[begin:at], low, keys[at], cause)
+        _return(space, keys[at])
+        begin, low = at + 1, keys[at]
+    space.remove_leased(lease_id, keys[begin:], low, None, cause)
+
+
+def _claimed_among(space: Keyspace, lease_id: int, keys: list[bytes]) -> list[int]:
+    """Return the positions of the claimed ones among the sorted keys of a lease."""
+    origins = space.origins
+    if len(keys) <= _BISECTED_SHARE * len(origins):
+        return [at for at, key in enumerate(keys) if key in origins]
+    claimed = [key for key in origins if space.latest[key].lease == lease_id]
+    return sorted([bisect_left(keys, key) for key in claimed])
+
+
+def _stretches(places: list[int]) -> Iterator[tuple[int, int]]:
+    """Yield consecutive positions as [start, stop), at most _PAUSE_KEYS together."""
+    start = 0
+    for at in range(1, len(places) + 1):
+        if at == len(places) or places[at] != places[at - 1] + 1 or at - start == _PAUSE_KEYS:
+            yield places[start], places[at - 1] + 1
+            start = at
+
+
+def _return_all(space: Keyspace, keys: list[bytes]) -> None:
+    """Return claimed keys in ascending order: together, unless some need another name."""
+    origins = [space.origins[key] for key in keys]
+    if len(set(origins)) == len(keys) and not any(map(space.current, origins)):
+        space.move(keys, origins, 0, Cause.GIVEN_BACK)
+    else:
+        for key in keys:
+            _return(space, key)
+
+
+def _return(space: Keyspace, key: bytes) -> None:
+    origin = space.origins[key]
+    before = space.remove(key, Cause.GIVEN_BACK)
+    if space.current(origin) is not None:
+        origin = _beside(space, origin, before.create_revision)
+    revision = space.making
+    back = KeyValue(origin, before.value, revision, revision, 1, 0, before.claims)
+    space.write(back, Cause.GIVEN_BACK)
+
+
+def _beside(space: Keyspace, origin: bytes, token: int) -> bytes:
+    """Return a free name that sorts right after `origin`."""
+    while True:
+        suffix = b"~%016x" % token
+        name = origin[: limits.KEY_BYTES_MAX - len(suffix)] + suffix
+        if space.current(name) is None:
+            return name
+        token += 1

@@ -1,0 +1,69 @@
+"""Takes the keys out of a store whose parts are damaged, block by block.
+
+An entry that touches lost keys cannot be replayed, because its outcome depended on them, and so
+does that of all later ones. A damaged block says so itself, by DamagedPart. For the lost ranges
+of which not even a summary is left, `may_touch` tells.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+
+import attrs
+
+from coord.protocol.expansion import expand
+from coord.protocol.parts import DamagedPart
+from coord.protocol.requests import Claim, Compare, DeleteRange, ForEach, GiveBack, Put, Range, Txn
+from coord.store.mvcc.keyspace import Keyspace
+from coord.store.packed.block import PackedBlock
+from coord.store.packed.table import PackedKeys
+from coord.store.part import bytes_of
+from coord.store.spans import high_of, prefix_end
+
+
+@attrs.frozen
+class LostKeys:
+    """Some keys from `first` to `last`; keys of other blocks between them are not affected."""
+
+    first: bytes
+    last: bytes | None
+    """None: up to the end."""
+    count: int | None = None
+    """None if it is unknown; the two keys are then the neighbours of the lost ones."""
+
+
+def drop_damaged(space: Keyspace) -> list[LostKeys]:
+    """Remove the blocks that cannot be read. The store can then only be saved without history."""
+    sound: list[PackedBlock] = []
+    lost: list[LostKeys] = []
+    for block in space.packed.blocks(b"", None):
+        try:
+            bytes_of(block.names), bytes_of(block.rest)
+        except DamagedPart:
+            lost.append(LostKeys(block.first, block.last, block.count))
+        else:
+            sound.append(block)
+    if lost:
+        space.packed = PackedKeys.restored(sound, space.packed.lease_counts, space.packed.cache)
+    return lost
+
+
+def may_touch(ops: Iterable[object], lost: Sequence[LostKeys]) -> bool:
+    """Whether operations name a key that may be lost."""
+    return any(
+        (each.last is None or low <= each.last) and (high is None or each.first < high)
+        for low, high in _ranges(ops)
+        for each in lost
+    )
+
+
+def _ranges(ops: Iterable[object]) -> Iterator[tuple[bytes, bytes | None]]:
+    for op in ops:
+        if type(op) is ForEach:
+            yield from _ranges([expand(op)])
+        elif type(op) is Txn:
+            yield from _ranges((*op.compare, *op.success, *op.failure))
+        elif isinstance(op, Compare | DeleteRange | Range) and op.range_end:
+            yield op.key, high_of(op.range_end)
+        elif type(op) is Claim:
+            yield from ((each, high_of(prefix_end(each))) for each in (op.source, op.target))
+        elif isinstance(op, Compare | DeleteRange | Range | Put | GiveBack):
+            yield op.key, high_of(prefix_end(op.key))  # a sequence may follow it

@@ -1,0 +1,45 @@
+"""`coord schedule import`, `export`, `edit` and `day`, and the search of `list`."""
+
+import json
+from pathlib import Path
+
+from tests.coord.cli.jobs.declarations.test_apply import coord  # noqa: F401
+
+HEAD = "name,title,job,days,time,args.text\n"
+ROWS = "a,Lunch,push,daily,12:00,Soup for 9.99\nb,Breakfast,push,daily,8:00,Tea\n"
+
+
+def test_an_import_shows_its_changes_asks_and_can_be_edited_and_exported(coord):  # noqa: F811
+    Path("p.csv").write_text(HEAD + ROWS)
+    assert "2 to create" in coord("schedule", "import", "p.csv", "--dry-run")
+    assert "confirm with --yes" in coord("schedule", "import", "p.csv", code=2)
+    assert not coord.stored("coord/schedule/")
+    assert "undo --action" in coord("schedule", "import", "p.csv", "--yes")
+    edit = ("schedule", "edit", "--search", "soup", "--replace", "9.99", "7.99", "time=13:00")
+    assert "  args.text: 'Soup for 9.99' -> 'Soup for 7.99'" in coord(*edit, "--yes")
+    assert coord("schedule", "day", "tomorrow", "--zone", "Asia/Kolkata").splitlines() == [
+        "13:30  planned  b  Breakfast  Tea",
+        "18:30  planned  a  Lunch  Soup for 7.99",
+    ]
+    assert coord.json("schedule", "day", "tomorrow", "--search", "tea")[0]["name"] == "b"
+    assert [it["name"] for it in coord.json("schedule", "list", "--sort", "title")] == ["b", "a"]
+    assert [it["name"] for it in coord.json("schedule", "list", "--search", "7.99")] == ["a"]
+    coord("schedule", "export", "out.csv")
+    assert coord.json("schedule", "import", "out.csv")["unchanged"] == 2
+
+
+def test_bad_rows_are_named_and_nothing_is_changed(coord):  # noqa: F811
+    Path("p.csv").write_text(f"{HEAD}{ROWS}c,,push,daily,noon,x\nd,,push,often,8:00,x\n")
+    said = coord("schedule", "import", "p.csv", "--yes", code=2)
+    assert "row 4 (c): column time" in said
+    assert "row 5 (d): column days" in said
+    shown, _ = json.JSONDecoder().raw_decode(coord("schedule", "import", "p.csv", "-wjson", code=2))
+    assert [each["row"] for each in shown["bad_rows"]] == [4, 5]
+    assert not coord.stored("coord/schedule/")
+
+
+def test_a_large_import_shows_its_progress(coord, monkeypatch):  # noqa: F811
+    monkeypatch.setattr("coord.cli.jobs.schedules.schedule_sheets.REPORTED_MIN", 1)
+    Path("p.csv").write_text(HEAD + "".join(f"p{n},,push,daily,9:00,x\n" for n in range(70)))
+    said = coord("schedule", "import", "p.csv", code=2)
+    assert said.index("64 of 70 checked") < said.index("70 of 70 checked")

@@ -1,0 +1,44 @@
+"""A worker as process 1 of a container: signals reach it, and nothing stays as a zombie."""
+
+import subprocess
+import sys
+
+import pytest
+
+pytestmark = pytest.mark.integration
+
+OWN_IDS = ("unshare", "--pid", "--fork", "--mount-proc", "--kill-child")
+
+PROGRAM = """
+import os, signal, subprocess, sys, time
+from pathlib import Path
+from coord.cli.jobs.workers.init_process import stay_as_init
+
+assert os.getpid() == 1
+stay_as_init()
+assert os.getppid() == 1
+leave = "sleep 0.1 >/dev/null & echo $!"
+left = int(subprocess.run(leave, shell=True, stdout=subprocess.PIPE).stdout)
+for _ in range(200):
+    if not Path(f"/proc/{left}").exists():
+        break
+    time.sleep(0.05)
+else:
+    sys.exit("a zombie stays")
+signal.signal(signal.SIGTERM, lambda *_: os._exit(7))
+os.kill(1, signal.SIGTERM)
+time.sleep(20)
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="this machine has no Linux")
+def test_process_1_collects_what_is_left_behind_and_hands_signals_on() -> None:
+    try:
+        able = subprocess.run([*OWN_IDS, "true"], capture_output=True, timeout=20).returncode == 0
+    except FileNotFoundError:
+        able = False
+    if not able:
+        pytest.skip("this machine gives no process ids of its own without root")
+    command = [*OWN_IDS, sys.executable, "-c", PROGRAM]
+    found = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    assert (found.returncode, found.stderr) == (7, "")

@@ -1,0 +1,110 @@
+"""The embedded default: started by whoever comes first, shared, and still there after a crash."""
+
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+import coord
+from coord.client.config.embedded import place_of
+from coord.testing.local_cluster import wait_for
+from tests.processes import is_gone
+
+pytestmark = pytest.mark.integration
+
+PROGRAM = """
+import sys
+import coord
+with coord.connect(timeout_ms=30_000) as client:
+    client.put("seen/", sys.argv[1], sequence=True)
+    print(client.status().cluster)
+"""
+
+
+@pytest.fixture
+def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    monkeypatch.setenv("COORD_HOME", str(tmp_path))
+    monkeypatch.delenv("COORD_ENDPOINTS", raising=False)
+    yield tmp_path
+    with suppress(ProcessLookupError, FileNotFoundError):
+        os.kill(node_pid(tmp_path), signal.SIGKILL)
+
+
+def node_pid(home: Path) -> int:
+    return int((home / "lock").read_text())
+
+
+def test_processes_that_start_at_once_share_one_node(home: Path) -> None:
+    programs = [
+        subprocess.Popen([sys.executable, "-c", PROGRAM, str(at)], stdout=subprocess.PIPE)
+        for at in range(6)
+    ]
+    said = {program.communicate(timeout=60)[0] for program in programs}
+    assert len(said) == 1
+    assert [program.returncode for program in programs] == [0] * 6
+    with coord.connect() as client:
+        values = sorted(kv.value for kv in client.get("seen/", prefix=True).kvs)
+    assert values == [b"%d" % at for at in range(6)]
+
+
+def test_after_a_crash_the_next_client_starts_it_again_with_its_data(home: Path) -> None:
+    with coord.connect() as client:
+        client.put("k", "kept")
+    pid = node_pid(home)
+    os.kill(pid, signal.SIGKILL)
+    wait_for(lambda: is_gone(pid), 60.0, lambda: "the node did not end")
+    with coord.connect(timeout_ms=30_000) as client:
+        assert client.get("k").kvs[0].value == b"kept"
+    assert node_pid(home) != pid
+
+
+def test_it_outlives_the_process_that_started_it(home: Path) -> None:
+    subprocess.run([sys.executable, "-c", PROGRAM, "0"], check=True, stdout=subprocess.PIPE)
+    assert not is_gone(node_pid(home))
+
+
+def test_programs_that_use_it_go_on_when_it_has_ended_and_share_one_again(home: Path) -> None:
+    with (
+        coord.connect(timeout_ms=30_000) as one,
+        coord.connect(timeout_ms=30_000) as other,
+        other.watch("k") as changes,
+    ):
+        one.put("k", "before")
+        pid = node_pid(home)
+        os.kill(pid, signal.SIGTERM)  # as a service manager does to all that a service started
+        wait_for(lambda: is_gone(pid), 60.0, lambda: "the node did not end")
+        one.put("k", "after")
+        seen = [event.kv.value for _ in range(2) for event in next(changes).events]
+        assert seen == [b"before", b"after"]
+        assert one.status().cluster == other.status().cluster
+    assert node_pid(home) != pid
+
+
+def test_nobody_else_can_use_or_read_it_wherever_it_lives(home: Path) -> None:
+    home.chmod(0o777)
+    before = os.umask(0)
+    try:
+        with coord.connect(timeout_ms=30_000) as client:
+            client.put("k", "mine")
+    finally:
+        os.umask(before)
+    found = {path.name: path.lstat().st_mode & 0o077 for path in home.rglob("*")}
+    assert {"client", "data", "lock", "node.log", "peer"} <= found.keys()
+    assert [name for name, rights_of_others in found.items() if rights_of_others] == []
+
+
+def test_the_folder_made_for_it_is_closed_to_others(
+    home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COORD_HOME", str(home / "new"))
+    before = os.umask(0)
+    try:
+        place = place_of(os.environ)
+    finally:
+        os.umask(before)
+    assert place.home.stat().st_mode & 0o777 == 0o700

@@ -1,0 +1,59 @@
+"""A console or gateway that serves with a member's certificate is named, and no other."""
+
+import subprocess
+import sys
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+import coord
+from coord.auth.records import Access, Permission
+from coord.certificates import issuer
+from coord.certificates.folder import AUTHORITY, CertificateFolder
+from coord.cli.security.page_certificate import is_a_members
+from coord.node.membership.exposed_pages import ExposedPages
+from coord.simulation.cluster.actors.users import apply_change, user_ops, users_on
+from coord.testing.local_cluster import started_cluster, wait_for
+from tests.workers.console.served import serving
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("as_ann")
+def test_the_doctor_names_a_console_with_a_members_certificate(
+    tmp_path: Path, certs: CertificateFolder, three_options: tuple[str, ...]
+) -> None:
+    (tmp_path / "password").write_text("bobs")
+    with (
+        started_cluster(tmp_path, nodes=1, options=three_options) as cluster,
+        coord.connect(cluster.endpoints, timeout=60, user="bob", password="bobs") as client,
+    ):
+        everything = Permission(Access.READWRITE, b"\0", b"\0")
+        apply_change(client, users_on(0, *user_ops("bob", "bobs", everything)))
+        with serving(cluster.endpoints, tmp_path, options=three_options[:2]):
+            wait_for(lambda: bool(client.status().exposed_pages), 60, cluster.log)
+        command = [sys.executable, "-m", "coord.cli", "doctor", "--endpoints", cluster.endpoints]
+        command += ["--user", "bob", "--password-file", str(tmp_path / "password")]
+        doctor = subprocess.run(command, capture_output=True, text=True)
+    named = f"with {certs.certificate_file('members')}: this is a member's certificate"
+    assert named in doctor.stdout
+    assert named in (tmp_path / "log").read_text()
+
+
+def test_only_the_clusters_own_member_certificates_count(certs: CertificateFolder) -> None:
+    now, trusted = datetime.now(UTC), str(certs.certificate_file(AUTHORITY))
+    certs.add("page", issuer.issue_server(certs.read(AUTHORITY), "page", ["a.example"], now, 1))
+    public = issuer.make_authority(now, 1)
+    certs.add("public", issuer.issue_member(public, "public", ["a.example"], now, 1))
+    names = ("members", "page", "public")
+    found = [is_a_members(certs.certificate_file(name), trusted) for name in names]
+    assert found == [True, False, False]
+
+
+def test_a_member_remembers_few_pages_and_only_while_they_run() -> None:
+    pages = ExposedPages()
+    for number in range(100):
+        pages.record(str(number), 0)
+    assert len(pages.recent(0)) == 16
+    pages.record("90", 60_000)
+    assert pages.recent(100_000) == ("90",)

@@ -1,0 +1,284 @@
+"""The ready-made roles of the job framework, each with real nodes and a real worker process."""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from functools import partial
+
+import pytest
+from click.testing import CliRunner, Result
+
+import coord
+from coord.cli.main import main
+from coord.client.auth import permission
+from coord.errors import ErrorCode, Refused
+from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
+from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
+from coord.workers import App, roles
+from coord.workers.jobs.keys import Places
+
+pytestmark = pytest.mark.integration
+
+SPACE = b"shop/"
+SHOP = """
+from coord.workers import App, Backoff
+
+app = App(space="shop/")
+
+@app.job(queue="default", attempts_max=1)
+def add(a: int, b: int) -> int:
+    return a + b
+
+@app.job(queue="default", attempts_max=1)
+def fail() -> None:
+    raise ValueError("sold out")
+
+@app.job(queue="default", backoff=Backoff(3_600_000))
+def fail_slowly() -> None:
+    raise ValueError("sold out")
+"""
+KINDS = ("worker", "enqueuer", "operator", "viewer")
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalProcesses]:
+    folder = tmp_path_factory.mktemp("cluster")
+    (folder / "shop.py").write_text(SHOP)
+    with started_cluster(folder, nodes=1) as cluster:
+        made = [op for kind in KINDS for op in user_ops(kind, kind, *getattr(roles, kind)(SPACE))]
+        with coord.connect(cluster.endpoints) as client:
+            request = users_on(0, *made)
+            assert client.txn(request.compare, request.success).succeeded
+        environment = os.environ | {
+            "COORD_ENDPOINTS": cluster.endpoints, "COORD_USER": "worker",
+            "COORD_PASSWORD": "worker", "PYTHONPATH": str(folder),
+        }  # fmt: skip
+        command = (
+            sys.executable,
+            "-m",
+            "coord.cli",
+            "worker",
+            "start",
+            "-A",
+            "shop:app",
+            "-c",
+            "2",
+        )
+        said = (folder / "worker.log").open("w+")
+        with said, subprocess.Popen(command, env=environment, stdout=said, stderr=said) as worker:
+            log = folder / "worker.log"
+            try:
+                with coord.connect(cluster.endpoints, user="worker", password="worker") as client:
+                    living = partial(client.get, SPACE + b"worker/", prefix=True)
+                    wait_for(lambda: bool(living().kvs), 60, log.read_text)
+                yield cluster
+            finally:
+                worker.terminate()
+                worker.wait(30)
+                told = log.read_text()
+        assert "permission denied" not in told, told
+
+
+@pytest.fixture
+def run(cluster: LocalProcesses, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Result]:
+    monkeypatch.setenv("COORD_ENDPOINTS", cluster.endpoints)
+
+    def command(user: str, line: str, *more: str) -> Result:
+        monkeypatch.setenv("COORD_USER", user)
+        monkeypatch.setenv("COORD_PASSWORD", user)
+        result: Result = CliRunner().invoke(main, [*line.split(), *more], prog_name="coord")
+        return result
+
+    return command
+
+
+def test_an_enqueuer_enqueues_and_reads_results_and_edits_no_schedule(run, cluster, monkeypatch):
+    monkeypatch.setenv("COORD_ENDPOINTS", cluster.endpoints)
+    monkeypatch.setenv("COORD_USER", "enqueuer")
+    monkeypatch.setenv("COORD_PASSWORD", "enqueuer")
+    app = App(space=SPACE)
+
+    @app.job(queue="default")
+    def add(a: int, b: int) -> int:
+        raise AssertionError("it runs at the worker")
+
+    # The second and later ones meet an idle worker, and may not be put into its hands.
+    assert [add.enqueue(at, 1).result(timeout_s=60) for at in range(4)] == [1, 2, 3, 4]
+    many = app.enqueue_many([add.call(1, 1), add.call(2, 2)])
+    assert [each.result(timeout_s=60) for each in many] == [2, 4]
+    refused = run("enqueuer", "schedule set report --space shop/ --every 60 --job fail")
+    assert refused.exit_code == 1
+    assert "permission denied: enqueuer needs write of" in refused.stderr
+
+
+def test_an_operator_edits_and_it_is_said_who_did(run: Callable[..., Result]) -> None:
+    def edit(line: str, *more: str) -> Result:
+        result = run("operator", f"{line} --space shop/", *more)
+        assert result.exit_code == 0, result.stderr
+        return result
+
+    edit("schedule set nightly --every 3600 --job fail --attempts 1 --why monday")
+    edit("schedule pause nightly")
+    history = json.loads(edit("schedule history nightly -w json").stdout)
+    assert [(each["what"], each["user"]) for each in history] == [
+        ("set", "operator"), ("pause", "operator"),
+    ]  # fmt: skip
+    assert json.loads(edit("schedule show nightly -w json").stdout)["edited_user"] == "operator"
+    edit("queue pause later")
+    assert json.loads(edit("queue show later -w json").stdout)[0]["paused_by"] == "operator"
+    assert "paused by user operator" in edit("queue show later").stdout
+    edit("queue resume later")
+    edit("limit set provider --concurrency 2")
+    assert json.loads(edit("limit list -w json").stdout)[0]["set_user"] == "operator"
+    edit("gate set release --signal tested")
+    edit("gate signal release tested")
+    notes = json.loads(edit("gate show release --history -w json").stdout)["history"]
+    assert {note["user"] for note in notes if note["what"] != "opened"} == {"operator"}
+    (worker,) = json.loads(edit("worker list -w json").stdout)
+    edit(f"worker inspect {worker['name']}")
+    edit("schedule run nightly")
+    wait_for(lambda: " dead" in edit("job list --state dead -w table").stdout, 30, lambda: "")
+    edit("queue replay default --all --yes")
+    assert run("operator", "user list").exit_code == 1
+
+
+READS = (
+    "schedule list", "gate list", "limit list", "queue list", "job list", "pipeline list",
+    "worker list", "schedule show kept", "schedule history kept", "gate show kept --history",
+)  # fmt: skip
+PREPARED = (
+    "schedule set kept --every 3600 --job fail", "gate set kept --signal x",
+    "limit set kept --rate 1", "queue pause kept",
+)  # fmt: skip
+WRITES = (
+    "schedule set other --every 60 --job fail", "schedule pause kept", "schedule run kept",
+    "schedule remove kept", "schedule backfill kept --from 2026-01-01 --to 2026-01-02 --yes",
+    "gate set other --signal x", "gate signal kept x", "gate open kept", "gate remove kept --yes",
+    "limit set other --rate 1", "limit remove kept", "queue pause default", "queue resume kept",
+    "job submit add a=1 b=2",
+)  # fmt: skip
+
+
+def test_a_viewer_sees_all_and_changes_nothing(run, cluster):
+    for line in PREPARED:
+        assert run("operator", f"{line} --space shop/").exit_code == 0
+    kept = [SPACE + place for place in (b"schedule/", b"gate/", b"limit/", b"queue/kept/")]
+    with coord.connect(cluster.endpoints, user="root", password=ROOT_PASSWORD) as root:
+        before = [root.get(place, prefix=True).kvs for place in kept]
+        for line in READS:
+            result = run("viewer", f"{line} --space shop/")
+            assert result.exit_code == 0, (line, result.output)
+        for line in WRITES:
+            result = run("viewer", f"{line} --space shop/")
+            assert result.exit_code == 1, (line, result.output)
+            assert "permission denied: viewer needs write of" in result.stderr, line
+        for line in ("put shop/x 1", "del --prefix shop/", "member remove n1", "compact 1"):
+            assert "permission denied: viewer needs" in run("viewer", line).stderr
+        assert [root.get(place, prefix=True).kvs for place in kept] == before
+
+
+def test_a_viewer_has_a_doctor_and_a_top_that_say_what_they_may_not_see(run):
+    result = run("viewer", "doctor --space shop/")
+    assert "permission denied" not in result.output, result.output
+    assert result.exit_code in (0, 1)
+    top = run("viewer", "top --once --space shop/")
+    assert top.exit_code == 0, top.output
+
+
+def test_a_worker_edits_no_schedule(cluster):
+    with coord.connect(cluster.endpoints, user="worker", password="worker") as client:
+        with pytest.raises(Refused) as caught:
+            client.put(SPACE + b"schedule/spec/nightly", "")
+        assert caught.value.code is ErrorCode.PERMISSION_DENIED
+
+
+def test_a_signaller_signals_to_its_queues_and_does_nothing_else(tmp_path) -> None:
+    mail, other = (f"{queue}:5{'0' * 20}" for queue in ("mail", "other"))
+    with started_cluster(tmp_path, nodes=1) as cluster:
+        with coord.connect(cluster.endpoints) as client:
+            request = users_on(0, *user_ops("hook", "hook", *roles.signaller(SPACE, ["mail"])))
+            assert client.txn(request.compare, request.success).succeeded
+        with App(cluster.endpoints, space=SPACE, user="hook", password="hook") as app:
+            handle = app.handle(mail)
+            for _ in range(2):
+                handle.signal("paid", True, idempotency_key="1")
+            for refused in (handle.status, handle.cancel, lambda: app.handle(other).signal("paid")):
+                with pytest.raises(Refused, match="permission denied"):
+                    refused()
+        with coord.connect(cluster.endpoints, user="root", password=ROOT_PASSWORD) as client:
+            (sent,) = client.get(SPACE + b"signal/", prefix=True).kvs
+        assert b"hook" in sent.value
+
+
+def test_a_role_that_does_not_cover_the_index_of_errors_still_changes_failed_jobs(
+    run, cluster, tmp_path, monkeypatch
+):
+    def must(user: str, line: str) -> str:
+        result = run(user, line)
+        assert result.exit_code == 0, result.stderr
+        return str(result.stdout)
+
+    def groups() -> list[tuple[int, int]]:
+        found = json.loads(must("operator", "errors --space shop/ -w json"))
+        return [(each["dead"], each["retrying"]) for each in found if each["queue"] == "default"]
+
+    (tmp_path / "shop_of_roles.py").write_text(SHOP)
+    monkeypatch.syspath_prepend(tmp_path)
+    at = Places(SPACE)
+    written = [permission("write", each, prefix=True) for each in (at.queues, at.due, at.cancels)]
+    with coord.connect(cluster.endpoints, user="root", password=ROOT_PASSWORD) as client:
+        client.auth.add_role("narrow", (*roles.viewer(SPACE), *written))
+        client.auth.add_user("narrow", "narrow", roles=["narrow"])
+    must("operator", "queue purge default --state dead --yes --space shop/")
+    submit = "job submit fail --space shop/"
+    dead = [must("operator", f"{submit} --attempts 1").strip() for _ in range(2)]
+    wait_for(lambda: groups() == [(2, 0)], 60, lambda: str(groups()))
+    must("operator", "queue pause default --space shop/")
+    must("narrow", f"job retry {dead[0]} --space shop/")
+    must("narrow", "queue purge default --state dead --yes --space shop/")
+    assert groups() == []
+    must("narrow", f"job cancel {dead[0]} --space shop/")
+    must("operator", "queue resume default --space shop/")
+    retrying = must("operator", "job submit fail_slowly -A shop_of_roles:app").strip()
+    wait_for(lambda: groups() == [(0, 1)], 60, lambda: str(groups()))
+    must("narrow", f"job cancel {retrying} --space shop/")
+    assert groups() == []
+
+
+def test_a_role_for_schedules_alone_still_declares_them(tmp_path, caplog) -> None:
+    with started_cluster(tmp_path, nodes=1) as cluster:
+        with coord.connect(cluster.endpoints) as client:
+            writing = permission("write", SPACE + b"schedule/", prefix=True)
+            request = users_on(0, *user_ops("ci", "ci", *roles.viewer(SPACE), writing))
+            assert client.txn(request.compare, request.success).succeeded
+        with App(cluster.endpoints, space=SPACE, user="ci", password="ci") as app:
+            call = app.job(name="f")(lambda: None).call()
+            assert app.schedule("s", "@daily", call) < app.schedule("s", "@hourly", call)
+            assert "permission to write shop/declared/schedule/s" in caplog.text
+            app.schedules.remove("s")
+
+
+def test_a_role_that_cannot_read_subscriptions_logs_its_event_or_is_refused(tmp_path):
+    at = Places(SPACE)
+    for_jobs = [
+        permission("readwrite", each, prefix=True) for each in (at.queues, at.due, at.cancels)
+    ]
+    with started_cluster(tmp_path, nodes=1) as cluster:
+        with App(cluster.endpoints, space=SPACE) as app:
+            job = app.job(name="f")(lambda: None).enqueue().id
+        with coord.connect(cluster.endpoints) as client:
+            logging = user_ops("logs", "logs", *for_jobs, permission("write", at.logs, prefix=True))
+            request = users_on(0, *user_ops("mute", "mute", *for_jobs), *logging)
+            assert client.txn(request.compare, request.success).succeeded
+        with (
+            App(cluster.endpoints, space=SPACE, user="mute", password="mute") as app,
+            pytest.raises(Refused, match="shop/log/event/"),
+        ):
+            app.handle(job).cancel()
+        with App(cluster.endpoints, space=SPACE, user="logs", password="logs") as app:
+            app.handle(job).cancel()
+        with coord.connect(cluster.endpoints, user="root", password=ROOT_PASSWORD) as client:
+            (event,) = client.get(at.events, prefix=True).kvs
+        assert json.loads(event.value)["type"] == "job.cancelled"

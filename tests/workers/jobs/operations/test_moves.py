@@ -1,0 +1,170 @@
+"""A waiting job gets another queue or priority, and its old id still leads to it."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from coord.errors import Refused
+from coord.simulation.jobs.harness.job_world import JobWorld
+from coord.simulation.jobs.job_rules import JobRules
+from coord.testing.local import in_loop, settle
+from coord.workers import App, Flow, Job, JobStore, Kit, State
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.job import Attempt, decode_ending, encode_ending
+from coord.workers.pipelines.job_explanation import explain_job
+from coord.workers.pipelines.store import PipelineStore
+
+FAR_MS = 10**13
+
+
+def store_of(world: JobWorld) -> JobStore:
+    return JobStore(world.client, world.places, world.timer)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"limits": ("db",), "expires_unix_ms": FAR_MS},
+        {"due_unix_ms": FAR_MS, "unique": "k"},
+        {"unique": "k", "unique_until_unix_ms": FAR_MS},
+    ],
+)
+@in_loop
+async def test_all_that_belongs_to_a_job_moves_with_it_and_back(options: dict[str, Any]) -> None:
+    world = JobWorld()
+    store = store_of(world)
+    first = await world.enqueue(Job("f", {"n": 1}, **options))
+    before = await store.find(first)
+    second = await store.move(first, queue="other", priority=9)
+    assert (second.queue, second.priority, second.item[1:]) == ("other", 9, first.item[1:])
+    found = await store.find(first)
+    assert before
+    assert found
+    assert (found.id, found.state, found.job) == (second, before.state, before.job)
+    keys = (await world.client.get(world.places.space, prefix=True)).kvs
+    assert not [kv.key for kv in keys if first.encode() in kv.key]
+    assert await store.move(first, queue="q", priority=4) == first
+    assert await store.cancel(second) is State.CANCELLED
+    assert (await store.wait(first)).cause == ""
+    rules = JobRules(world.places)
+    for events in world.cluster.store.events(1, world.cluster.store.revision):
+        rules.feed(events)
+
+
+@in_loop
+async def test_a_moved_retry_keeps_its_attempts_and_its_place_among_the_errors() -> None:
+    world = JobWorld()
+    job = await world.enqueue(Job("f"))
+    held = await world.claim()
+    assert held
+    await world.retry(held, 60_000)
+    found = await store_of(world).find(await store_of(world).move(job, queue="other"))
+    assert found
+    assert found.job
+    assert (found.attempt, found.job.history) == (1, (Attempt(1, "it failed", "w"),))
+    rules = JobRules(world.places)
+    for events in world.cluster.store.events(1, world.cluster.store.revision):
+        rules.feed(events)
+
+
+@in_loop
+async def test_those_who_wait_get_the_result_of_the_moved_job_which_runs_first() -> None:
+    world = JobWorld()
+    store = store_of(world)
+    _, job = await store.enqueue_many([NewJob("q", Job("f"))] * 2)
+    one, many = asyncio.create_task(store.wait(job)), store.endings([job])
+    batch = asyncio.ensure_future(anext(many))
+    await settle()
+    moved = await store.move(job, priority=9)
+    held = await world.claim()
+    assert held
+    assert held.key.endswith(moved.item.encode())
+    await world.end(held)
+    assert (await one).state is State.DONE
+    assert await batch == [(0, await one)]
+    await many.aclose()
+
+
+@pytest.mark.parametrize(
+    ("options", "why"),
+    [({}, "it is running"), ({"group": "g"}, "a group"), ({"limits": ("@order.a",)}, "order key")],
+)
+@in_loop
+async def test_a_job_that_runs_or_is_part_of_other_work_stays(
+    options: dict[str, Any], why: str
+) -> None:
+    world = JobWorld()
+    job = await world.enqueue(Job("f", **options))
+    if not options:
+        await world.claim()
+    with pytest.raises(Refused, match=why):
+        await store_of(world).move(job, priority=9)
+
+
+def test_the_handle_of_a_moved_job_follows_it() -> None:
+    app = App()
+    double = app.job(name="double")(lambda number: 2 * number)
+    with Kit(app) as kit:
+        handle = double.options(delay=60).enqueue(2)
+        moved = app.jobs.move(handle.id, priority=9)
+        assert (handle.status().id, handle.status().state) == (moved, State.LATER)
+        kit.advance(minutes=2)
+        assert handle.result() == 4
+
+
+@in_loop
+async def test_the_old_id_serves_to_explain_and_wake_a_job_that_was_moved_twice() -> None:
+    world = JobWorld()
+    store = store_of(world)
+    first = await world.enqueue(Job("f", due_unix_ms=FAR_MS))
+    await store.move(first, queue="other")
+    last = await store.move(first, priority=9)
+    why = await explain_job(PipelineStore(world.client, world.places, world.timer), first)
+    assert (why.id, why.state) == (str(last), "later")
+    assert await store.wake(first) is State.READY
+    assert (await store.counts("other"))[State.READY] == 1
+
+
+def test_the_old_id_serves_to_retry_and_delete_a_dead_job() -> None:
+    app, runs = App(), []
+
+    @app.job(max_attempts=1)
+    def fail() -> None:
+        runs.append(1)
+        raise OSError
+
+    with Kit(app) as kit:
+        handle = fail.options(delay=60).enqueue()
+        moved = app.jobs.move(handle.id, priority=9)
+        kit.advance(minutes=2)
+        assert handle.wait().state is State.DEAD
+        app.jobs.replay(handle.id)
+        assert (handle.wait().state, len(runs)) == (State.DEAD, 2)
+        app.jobs.delete(handle.id, only_dead=True)
+        assert app.jobs.find(moved) is None
+
+
+def test_the_old_handle_of_a_durable_function_signals_it_and_reads_its_state() -> None:
+    app = App()
+
+    @app.job
+    def approve(flow: Flow) -> None:
+        flow.set_state("answer", flow.wait("answer"))
+
+    with Kit(app) as kit:
+        handle = approve.options(delay=60).enqueue()
+        app.jobs.move(handle.id, priority=9)
+        handle.signal("answer", "yes")
+        kit.advance(minutes=2)
+        assert handle.wait_for_state("answer") == handle.get_state("answer") == "yes"
+
+
+def test_the_record_of_a_move_is_that_of_the_golden_file() -> None:
+    golden = (Path(__file__).parents[3] / "golden/moved-job-2.json").read_bytes().strip()
+    ending = decode_ending(golden)
+    assert ending
+    assert (ending.state, ending.moved_to) == (State.CANCELLED, "other:000000000000000020000")
+    assert encode_ending(ending) == golden

@@ -1,0 +1,59 @@
+"""A purge of all waiting jobs also takes those that it moves itself, and no others."""
+
+import pytest
+
+from coord.testing.local import in_loop
+from coord.workers import App, Flow, Job, Kit, Limit, State
+from coord.workers.jobs.operations import purge
+
+app = App()
+ran = list[str]()
+
+
+@app.job(queue="q")
+def parent(flow: Flow) -> None:
+    child = leaf.options(delay=3600, priority=9).enqueue()
+    list(app.results([child]))
+    ran.append("parent")
+
+
+@app.job(queue="q")
+def leaf() -> None:
+    ran.append("leaf")
+
+
+@pytest.mark.parametrize("is_limited", [False, True])
+def test_parents_that_the_end_of_their_children_wakes_are_purged_too(is_limited):
+    ran.clear()
+    with Kit(app) as kit:
+        if is_limited:
+            app.limits.set("queue.q", Limit(concurrency=2))
+        for _ in range(100):
+            parent.enqueue()
+        kit.run()
+        app.jobs.pause("q")
+        assert app.jobs.purge_waiting("q") == 200
+        app.jobs.resume("q")
+        kit.run()
+        assert ran == []
+
+
+@in_loop
+async def test_jobs_that_move_during_a_purge_go_and_newer_changes_stay(store, monkeypatch):
+    delayed = Job("f", due_unix_ms=2**42)
+    _, moving, changed = [await store.enqueue("q", delayed) for _ in range(3)]
+    counted = (await store.client.txn()).revision
+    await store.wake(changed)
+    kept = [changed, await store.enqueue("q", Job("f"))]
+    drop = purge.drop
+
+    async def interrupted(site, *rest):
+        if len(kept) == 2:
+            await store.wake(moving)
+            kept.append(await store.enqueue("q", Job("f")))
+        return await drop(site, *rest)
+
+    monkeypatch.setattr(purge, "drop", interrupted)
+    assert await store.purge_waiting("q", until_revision=counted) == 2
+    assert (await store.find(moving)).state is State.CANCELLED
+    assert [found.id async for found in store.every("q", State.READY)] == kept

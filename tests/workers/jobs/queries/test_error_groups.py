@@ -1,0 +1,132 @@
+"""Dead and retrying jobs are counted by their kind of error, on every way in and out."""
+
+import hashlib
+
+import pytest
+
+from coord.client import ops
+from coord.workers import App, Kit, State
+from coord.workers.jobs.job import Attempt, Backoff, Job
+from coord.workers.jobs.lifecycle.error_kinds import kind_of
+from coord.workers.jobs.queries.error_groups import (
+    checked_groups,
+    counts_between,
+    error_groups,
+    jobs_of,
+)
+
+TRACE = 'Traceback (most recent call last):\n  File "a.py", line 3, in f\n    f()\n'
+
+
+@pytest.mark.parametrize(
+    ("cause", "text"),
+    [
+        (TRACE + "TimeoutError: order 17: within 3.5 s", "TimeoutError: order #: within # s"),
+        ("boto3.S3Error: 6f1c2a3e-aaaa-4bbb-cccc-ddddeeeeffff is gone", "boto3.S3Error: # is gone"),
+        ("Http404", "Http404"),
+        ("ValueError: ann.lee@example.org refused by 10.0.0.7:25", "ValueError: # refused by #:#"),
+        ("KeyError: 'größe'", "KeyError: #"),
+        ("OSError: [Errno 2] No such file: 'a b/c.png'", "OSError: [Errno 2] No such file: #"),
+        (r"E: can't read C:\in\a, /in/b or cat.png", "E: can't read #, # or #"),
+        ("E: HTTP Error 402 for https://pay.example/a?b=c", "E: HTTP Error 402 for #"),
+        ("E: 503 Server Error: order 503 failed", "E: 503 Server Error: order # failed"),
+        ("E: Client error '410 Gone' for url 'http://a/b'", "E: Client error '410 Gone' for url #"),
+        ("E: 'ls a' returned non-zero exit status 2.", "E: # returned non-zero exit status 2."),
+        ("E: (1213, 'Deadlock found')", "E: (1213, #)"),
+        ("NameError: name 'totl' is not defined", "NameError: name 'totl' is not defined"),
+        ("", ""),
+    ],
+)  # fmt: skip
+def test_what_varies_is_taken_out_of_an_error_and_codes_stay(cause, text):
+    assert kind_of(Job("f", history=(Attempt(1, cause),))).text == text
+
+
+@pytest.fixture
+def shop():
+    app = App()
+
+    @app.job(attempts_max=2, backoff=Backoff(60_000, jitter=0))
+    def pay(order: int) -> None:
+        raise TimeoutError(f"order {order}") if order < 7 else KeyError(order)
+
+    with Kit(app) as kit:
+        ids = [pay.enqueue(order).id for order in range(11)]
+        kit.run()
+        yield app, kit, ids
+
+
+def read(app, function, *args):
+    async def work():
+        return await function((await app.store()).site, *args)
+
+    return app.wait(work())
+
+
+def counted(app):
+    return {each.text: (each.dead, each.retrying) for each in read(app, error_groups)}
+
+
+def test_the_counts_follow_the_jobs(shop):
+    app, kit, ids = shop
+    assert counted(app) == {"TimeoutError: order #": (0, 7), "KeyError: #": (0, 4)}
+    app.jobs.cancel(ids[0])
+    app.jobs.wake(ids[1])
+    kit.run()
+    assert counted(app)["TimeoutError: order #"] == (1, 5)
+    kit.advance(minutes=1)
+    assert counted(app) == {"TimeoutError: order #": (6, 0), "KeyError: #": (4, 0)}
+    group = read(app, error_groups)[0]
+    first, last = group.first_unix_ms, group.last_unix_ms
+    assert read(app, counts_between, group.id, [first, last, last + 1]) == [1, 5]
+    assert read(app, jobs_of, group.id, 10, "", first) == ([ids[1]], "")
+    app.jobs.replay(ids[1])
+    kit.run()
+    assert counted(app)["TimeoutError: order #"] == (5, 1)
+    for state in (State.DEAD, State.LATER):
+        app.jobs.purge("default", state)
+    assert kit.client.get(app.places.errors, prefix=True).count == 0
+
+
+def test_what_an_older_version_has_done_is_repaired(shop):
+    app, kit, _ = shop
+    retrying = kit.client.get(app.places.errors, prefix=True).kvs
+    kit.advance(minutes=1)
+    right = read(app, error_groups)
+    for wrong in (
+        [ops.delete(app.places.errors, prefix=True)],
+        [ops.put(kv.key, kv.value) for kv in retrying],
+    ):
+        kit.client.txn(success=wrong)
+        assert read(app, error_groups) != right
+        assert read(app, checked_groups, ["default"]) == right
+
+
+def test_the_raising_statement_keeps_kinds_apart_but_not_its_folder_or_line():
+    moved = TRACE.replace('"a.py", line 3', '"/srv/v2/a.py", line 9')
+    first, same, other = (
+        kind_of(Job("f", history=(Attempt(1, trace + "KeyError: 1"),)))
+        for trace in (TRACE, moved, TRACE.replace("f()", "g()"))
+    )
+    assert first.origin == "a.py, in f: f()"
+    assert first.hash == same.hash != other.hash
+
+
+def test_kinds_without_an_origin_are_sorted_anew(shop):
+    app, kit, _ = shop
+    kit.advance(minutes=1)
+    right, kind = read(app, error_groups), b'["pay","Error: #"]'
+    old = app.places.errors_of("default", hashlib.sha256(kind).hexdigest()[:16])
+    for kv in kit.client.get(app.places.errors, prefix=True).kvs:
+        kit.client.txn(success=[ops.delete(kv.key), ops.put(old + kv.key[len(old) :], kind)])
+    assert [each.dead for each in read(app, error_groups)] == [11]
+    assert read(app, checked_groups, ["default"]) == right
+
+
+def test_a_purge_until_a_revision_spares_jobs_that_died_later(shop):
+    app, kit, ids = shop
+    app.jobs.wake(ids[0])
+    kit.run()
+    counted = kit.client.get("x").revision
+    kit.advance(minutes=1)
+    assert app.jobs.purge("default", State.DEAD, until_revision=counted) == 1
+    assert app.jobs.counts("default")[State.DEAD] == 10

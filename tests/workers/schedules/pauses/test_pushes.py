@@ -1,0 +1,240 @@
+"""What people do to pushes: skips, pauses until a time, moves within a day, titles and expiry."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from coord.errors import Misuse, Refused
+from coord.simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld, in_world
+from coord.workers import App, Kit
+from coord.workers.errors import ScheduleChanged
+from coord.workers.jobs.job import DAY_MS, Job
+from coord.workers.schedules.pauses.gaps import PAST_GAPS_KEPT, gaps_of
+from coord.workers.schedules.pauses.repeats import repeat_of
+from coord.workers.schedules.schedule import Cause, Cron, Once, Overlap, Schedule
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.testing.hand_timer import HandTimer
+from coord.workers.timetable.calendar import Calendar
+from coord.workers.timetable.intervals import Interval
+from coord.workers.timetable.times import next_due, parse_time
+
+HOUR_MS = 3_600_000
+NOON = Schedule("s", Job("f"), Cron("0 12 * * *"), overlap=Overlap.ALLOW)  # it is 22 Nov, 10:00:30
+
+
+async def started(world: ScheduleWorld, **changes: Any) -> None:
+    await world.steward()
+    await world.schedules.set(replace(NOON, **changes))
+
+
+async def sent_within(world: ScheduleWorld, days: int) -> list[str]:
+    await world.advance(days * DAY_MS, HOUR_MS)
+    return [due[8:16] for due in await world.dues()]
+
+
+@in_world
+async def test_each_skip_leaves_out_one_more_and_nothing_is_missed(world: ScheduleWorld) -> None:
+    await started(world)
+    await world.schedules.skip("s")
+    await world.schedules.skip("s")
+    revision = await world.schedules.skip("s", due="2026-11-25")
+    assert await world.schedules.skip("s", due="2026-11-25T12:00") == revision
+    assert len((await world.schedules.find("s")).skips_unix_ms) == 3
+    assert await sent_within(world, 5) == ["24T12:00", "26T12:00"]
+    assert await world.tally() == (2, 0, 0)
+    assert await world.schedules.intervals("s", holes=True) == ()
+
+
+@in_world
+async def test_a_skipped_day_stays_skipped_when_the_push_is_moved(world: ScheduleWorld) -> None:
+    await started(world)
+    await world.schedules.skip("s", due="2026-11-23")
+    await world.schedules.edit("s", rule=Cron("0 18 * * *"), calendar=Calendar())
+    assert await sent_within(world, 3) == ["22T18:00", "24T18:00"]
+
+
+@in_world
+async def test_a_move_that_loses_a_skip_says_so(world: ScheduleWorld) -> None:
+    await started(world, rule=Cron("0 12,18 * * *"))
+    await world.schedules.skip("s")
+    old = (await world.schedules.find("s")).schedule
+    new = replace(old, rule=replace(old.rule, line="0 13,18 * * *"))
+    (warning,) = (await world.schedules.preview(old, new)).warnings
+    assert "skipped due time 2026-11-22T12:00:00" in warning
+
+
+@in_world
+async def test_a_skip_is_taken_back_but_sends_nothing_late(world: ScheduleWorld) -> None:
+    await started(world)
+    await world.schedules.skip("s")
+    await world.advance_to("2026-11-22T12:10")
+    await world.schedules.unskip("s")
+    await world.schedules.skip("s")
+    await world.schedules.unskip("s")
+    assert await sent_within(world, 1) == ["23T12:00"]
+
+
+@in_world
+async def test_a_skip_costs_no_earlier_due_time_that_is_late(world: ScheduleWorld) -> None:
+    await world.schedules.set(NOON)
+    await world.advance_to("2026-11-22T12:10")
+    await world.schedules.skip("s")
+    await world.steward()
+    assert await sent_within(world, 2) == ["22T12:00", "24T12:00"]
+
+
+@in_world
+async def test_a_skip_that_comes_too_late_is_refused(world: ScheduleWorld) -> None:
+    await started(world)
+    await world.advance_to("2026-11-22T12:00:01")
+    with pytest.raises(Refused, match="has passed"):
+        await world.schedules.skip("s", due="2026-11-22")
+    behind = ScheduleStore(world.client, PLACES, HandTimer(parse_time("2026-11-22T11:59:59")))
+    with pytest.raises(Refused, match="has just been due"):
+        await behind.skip("s")
+
+
+@in_world
+async def test_old_skips_are_cleared_away(world: ScheduleWorld) -> None:
+    await started(world)
+    for _ in range(PAST_GAPS_KEPT + 5):
+        await world.schedules.skip("s")
+        await world.advance(DAY_MS)
+    assert len(gaps_of((await world.schedules.find("s")).schedule.rule)) == PAST_GAPS_KEPT + 1
+    assert await world.tally() == (0, 0, 0)
+
+
+@in_world
+async def test_a_pause_ends_by_itself_at_a_time_of_its_zone(world: ScheduleWorld) -> None:
+    await started(world, rule=Cron("0 0 * * *", "Asia/Shanghai"))
+    await world.schedules.pause("s", until="2026-11-25")
+    listed = await world.schedules.find("s")
+    assert listed.paused_until_unix_ms == listed.next_unix_ms == parse_time("2026-11-24T16:00")
+    assert await sent_within(world, 4) == ["24T16:00", "25T16:00"]
+    assert (await world.schedules.find("s")).paused_until_unix_ms is None
+    with pytest.raises(Misuse, match="has passed"):
+        await world.schedules.pause("s", until="2026-11-25")
+
+
+@in_world
+async def test_resuming_ends_a_pause_early_and_keeps_the_skips(world: ScheduleWorld) -> None:
+    await started(world)
+    await world.schedules.skip("s", due="2026-11-24")
+    await world.schedules.pause("s", until="2027-01-01")
+    await world.advance_to("2026-11-22T12:10")
+    await world.schedules.resume("s")
+    assert await sent_within(world, 3) == ["23T12:00", "25T12:00"]
+
+
+@in_world
+async def test_a_waiting_due_time_waits_for_the_end_of_the_pause(world: ScheduleWorld) -> None:
+    await started(world, rule=Cron("0 11,12 * * *"), overlap=Overlap.QUEUE)
+    await world.advance(3 * HOUR_MS, HOUR_MS)
+    await world.schedules.pause("s", until="2026-11-22T20:00")
+    await world.complete()
+    assert await world.dues() == []
+    await world.advance_to("2026-11-22T20:00")
+    assert await world.dues() == ["2026-11-22T12:00:00Z"]
+
+
+@in_world
+async def test_a_moved_push_warns_or_begins_tomorrow(world: ScheduleWorld) -> None:
+    await started(world)
+    await world.advance_to("2026-11-22T12:30")
+    preview = await world.schedules.preview(NOON, replace(NOON, rule=Cron("0 20 * * *")))
+    assert preview.repeats_in == "day"
+    assert "has run today already" in preview.warnings[0]
+    await world.schedules.edit("s", cron="0 20 * * *", next_period=True)
+    assert await sent_within(world, 2) == ["22T12:00", "23T20:00"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "ran", "unit", "then"),
+    [
+        ("0 9 * * *", "0 22 * * *", ["23T09"], "day", "11-24T22:00"),
+        ("0 9 * * MON", "0 9 * * THU", ["23T09"], "week", "12-03T09:00"),
+        ("0 9 2 * *", "0 9 28 * *", ["02T09"], "month", "12-28T09:00"),
+        ("0 * * * *", "45 * * * *", ["23T10"], "hour", "11-23T11:45"),
+        ("0 9,18 * * *", "0 11,18 * * *", ["23T09"], "day", "11-23T18:00"),
+        ("0 9 * * *", "0 8 * * *", ["23T09"], "", ""),
+        ("0 9 * * *", "0 9,18 * * *", ["23T09"], "", ""),
+        ("0 11 * * *", "0 22 * * *", ["22T11"], "", ""),
+        ("*/5 * * * *", "*/10 * * * *", ["23T10"], "", ""),
+    ],
+)
+def test_an_edit_repeats_a_run_if_its_period_gets_one_too_many(
+    old: str, new: str, ran: list[str], unit: str, then: str
+) -> None:
+    zone = "America/Los_Angeles"
+    now = parse_time("2026-11-23T10:30", zone)
+    dues = [parse_time(f"2026-11-{each}:00", zone) for each in ran]
+    firings = [Interval(due, Cause.DUE, due) for due in dues] + [Interval(now, Cause.RUN, now)]
+    repeat = repeat_of(Cron(old, zone), Cron(new, zone), firings, now)
+    assert (repeat.unit if repeat else "") == unit
+    if repeat:
+        rule = Cron(new, zone, Calendar(gaps=(repeat.gap,)))
+        assert next_due(rule, now) == parse_time(f"2026-{then}", zone)
+
+
+@in_world
+async def test_a_schedule_expires_with_all_its_keys_after_its_last_run(
+    world: ScheduleWorld,
+) -> None:
+    await started(world, rule=Once(parse_time("2026-11-22T12:00")), forget_after_ms=DAY_MS)
+    await world.advance(3 * DAY_MS, HOUR_MS)
+    assert await world.schedules.get("s")  # its job has not run
+    await world.complete()
+    await world.advance(DAY_MS, HOUR_MS)
+    keys = [kv.key for kv in (await world.client.get(PLACES.space, prefix=True)).kvs]
+    assert [key for key in keys if b"/s/" in key + b"/"] == []
+
+
+@in_world
+async def test_an_operator_deletes_what_has_expired(world: ScheduleWorld) -> None:
+    await started(world, rule=Once(parse_time("2026-11-22T12:00")), forget_after_ms=DAY_MS)
+    await world.advance_to("2026-11-22T12:00")
+    await world.complete()
+    await world.kill_all()
+    assert await world.schedules.expire() == ()
+    await world.advance(DAY_MS)
+    assert await world.schedules.expire() == ("s",)
+    assert await world.schedules.history("s") == ()
+
+
+@in_world
+async def test_a_duplicate_has_the_settings_but_not_the_skips(world: ScheduleWorld) -> None:
+    await started(world, priority=9)
+    await world.schedules.skip("s")
+    await world.schedules.duplicate("s", "t", title="Twin")
+    twin = (await world.schedules.find("t")).schedule
+    assert twin.says_the_same(replace(NOON, name="t", priority=9, title="Twin"))
+    with pytest.raises(ScheduleChanged):
+        await world.schedules.duplicate("s", "t")
+
+
+@in_world
+async def test_a_missed_push_does_not_expire(world: ScheduleWorld) -> None:
+    once = replace(NOON, rule=Once(parse_time("2026-11-22T12:00")), forget_after_ms=HOUR_MS)
+    await world.schedules.set(once)
+    await world.advance(DAY_MS)
+    await world.steward()
+    await world.advance(DAY_MS, HOUR_MS)
+    assert await world.schedules.expire() == ()
+    assert await world.tally() == (0, 0, 1)
+
+
+def test_a_deployment_keeps_a_skip_and_tells_no_difference() -> None:
+    app = App()
+
+    @app.job
+    def push(text: str) -> None: ...
+
+    with Kit(app):
+        app.schedule("s", "0 12 * * *", push.call("a"), title="早安 🌅", description="صباح\nالخير")
+        app.schedules.skip("s")
+        app.schedule("s", "0 12 * * *", push.call("b"), title="早安 🌅", overwrite=True)
+        listed = app.schedules.find("s")
+        assert (listed.schedule.title, listed.schedule.job.args) == ("早安 🌅", {"text": "b"})
+        assert len(listed.skips_unix_ms) == 1
+        assert app.schedules.drift()["s"].edits == ()

@@ -1,0 +1,236 @@
+"""A role for some schedules sends a test through the steward, and gains no other right."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import msgspec
+import pytest
+
+import coord
+import coord.aio
+from coord.errors import Refused, Unavailable
+from coord.recipes.parts.timer import WallTimer
+from coord.simulation.cluster.actors.users import user_ops, users_on
+from coord.simulation.jobs.harness.steward_term import new_term
+from coord.testing.local_cluster import started_cluster
+from coord.workers import Cron, Job, Pipeline, QueueSize, Schedule, Stage, roles
+from coord.workers.errors import NotEnded
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.chore import PipelineChore
+from coord.workers.pipelines.spec import JobTemplate
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.changes.manual_runs import site_of
+from coord.workers.schedules.starting import requested_runs
+from coord.workers.schedules.starting.firing import read_schedule
+from coord.workers.schedules.starting.requested_runs import RunRequest, RunRequestChore
+from coord.workers.schedules.starting.requested_stops import StopRequest
+from coord.workers.schedules.starting.unended import ALL_RUNS
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.timetable.intervals import Cause, Interval
+
+pytestmark = [pytest.mark.integration, pytest.mark.long]
+GOLDEN = Path(__file__).parents[3] / "golden" / "run-request-1.json"
+ROLES = {
+    "mia": roles.operator(b"coord/", (), ["push-*"]),
+    "operator": roles.operator(b"coord/"),
+    "worker": roles.worker(b"coord/"),
+    "signaller": roles.signaller(b"coord/"),
+}
+
+
+@pytest.fixture(scope="module")
+def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with started_cluster(tmp_path_factory.mktemp("requests"), nodes=1) as cluster:
+        with coord.connect(cluster.endpoints) as client:
+            people = (op for name, role in ROLES.items() for op in user_ops(name, name, *role))
+            request = users_on(0, *people)
+            assert client.txn(request.compare, request.success).succeeded
+        yield cluster.endpoints
+
+
+@asynccontextmanager
+async def acting(endpoints: str, user: str, *new: str) -> AsyncIterator[ScheduleStore]:
+    async with coord.aio.connect(endpoints, user=user, password=user) as client:
+        store = ScheduleStore(client)
+        for name in new:
+            await store.set(Schedule(name, Job("push"), Cron("0 9 1 1 *"), params={"to": "all"}))
+        yield store
+
+
+@asynccontextmanager
+async def steward(endpoints: str) -> AsyncIterator[None]:
+    async with coord.aio.connect(endpoints, user="worker", password="worker") as client:
+        tenure = await new_term(client, Places())
+        chore = asyncio.create_task(RunRequestChore(WallTimer()).run(tenure))
+        yield
+        assert not chore.done()
+        chore.cancel()
+        await asyncio.wait((chore,))
+
+
+def test_the_role_runs_its_own_schedules_once_and_nothing_else(endpoints: str) -> None:
+    async def work() -> None:
+        async with (
+            steward(endpoints),
+            acting(endpoints, "operator", "payout"),
+            acting(endpoints, "mia", "push-a") as store,
+        ):
+            first = await store.run("push-a", params={"to": "me"}, idempotency_key="k")
+            assert await store.run("push-a", params={"to": "me"}, idempotency_key="k") == first
+            with pytest.raises(NotEnded):
+                await store.run("push-a")
+            second = await store.run("push-a", overlap=True)
+            fired = await store.firings("push-a")
+            assert [(it.job_id, it.firing.params) for it in fired] == [
+                (first, {"to": "me"}),
+                (second, {}),
+            ]
+            with pytest.raises(Refused, match=r"may not|permission"):
+                await store.run("payout")
+            with pytest.raises(Refused, match=r"may not|permission"):
+                await JobStore(store.client).enqueue("default", Job("push"))  # type: ignore[arg-type]
+
+    asyncio.run(work())
+
+
+def test_counting_begins_with_the_edit_unless_the_role_must_leave_it_to_the_steward(
+    endpoints: str,
+) -> None:
+    stage = Stage("send", (JobTemplate("push"),), gate=QueueSize("uploads", 2, "done"))
+
+    async def is_counted_after_an_edit_by(user: str) -> bool:
+        night = Schedule.of_pipeline(f"push-{user}", Pipeline("night", (stage,)), Cron("0 9 1 1 *"))
+        async with acting(endpoints, user) as store:
+            await store.set(night)
+            return bool((await store.client.get(Places().success_total("uploads"))).kvs)
+
+    assert not asyncio.run(is_counted_after_an_edit_by("mia"))
+    assert asyncio.run(is_counted_after_an_edit_by("operator"))
+
+
+@pytest.mark.parametrize(
+    ("user", "has_steward", "is_warned"),
+    [("mia", False, True), ("mia", True, False), ("operator", False, False)],
+)
+def test_an_edit_warns_if_nobody_can_begin_its_count(
+    endpoints: str, user: str, has_steward: bool, is_warned: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    name = f"push-{user}-{has_steward}".lower()
+    stage = Stage("send", (JobTemplate("push"),), gate=QueueSize(name, 2, "done"))
+    night = Schedule.of_pipeline(name, Pipeline("night", (stage,)), Cron("0 9 1 1 *"))
+
+    async def work() -> None:
+        async with (
+            coord.aio.connect(endpoints, user="worker", password="worker") as worker,
+            acting(endpoints, user) as store,
+        ):
+            await worker.delete(Places().steward, prefix=True)
+            if has_steward:
+                await new_term(worker, Places())
+            await store.set(night)
+
+    asyncio.run(work())
+    assert caplog.text.count("may not begin to count") == is_warned
+
+
+def test_a_request_counts_only_from_an_editor_of_the_schedule(endpoints: str) -> None:
+    async def work() -> None:
+        async with (
+            steward(endpoints),
+            acting(endpoints, "mia", "push-b", "push-c") as store,
+            acting(endpoints, "signaller") as other,
+        ):
+            key = store.places.receipts_of("push-b") + b"request.1"
+            await other.client.put(key, GOLDEN.read_bytes())
+            await store.run("push-c")  # requests are answered in order
+            assert await store.firings("push-b") == ()
+            assert not (await store.client.get(key)).kvs
+
+    asyncio.run(work())
+
+
+def test_the_role_continues_a_failed_pipeline_but_no_other(endpoints: str) -> None:
+    async def work() -> None:
+        async with acting(endpoints, "operator") as operator:
+            pipelines, failed = PipelineStore(operator.client), {}  # type: ignore[arg-type]
+            night = Pipeline("night", (Stage("send", (JobTemplate("push"),)),))
+            for name in ("push-e", "wages"):
+                await operator.set(Schedule.of_pipeline(name, night, Cron("0 9 1 1 *")))
+                failed[name] = await operator.run(name, due="2020-01-01")
+                await pipelines.cancel(failed[name])
+            chore = PipelineChore(WallTimer())
+            tenure = await new_term(operator.client, Places())  # type: ignore[arg-type]
+            stepping = asyncio.create_task(chore.run(tenure))
+            for each in failed.values():
+                await pipelines.wait(each, timeout=30)
+            stepping.cancel()
+            await asyncio.wait((stepping,))
+        async with steward(endpoints), acting(endpoints, "mia") as store:
+            known = await read_schedule(store.client, store.places, "push-e")
+            assert known is not None
+            (fired,) = await store.firings("push-e")
+            other = msgspec.structs.replace(fired.firing, continues=failed["wages"])
+            site = site_of(store._context)
+            assert await requested_runs.request_run(site, known, other, overlap=True) is None
+            assert await store.run("push-e", due="2020-01-01") == failed["push-e"]
+            assert [it.job_id for it in await store.firings("push-e")] == [failed["push-e"]] * 2
+
+    asyncio.run(work())
+
+
+def test_without_a_steward_the_request_is_withdrawn(
+    endpoints: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def work() -> None:
+        async with acting(endpoints, "mia", "push-d") as store:
+            with pytest.raises(Unavailable, match="nothing was done"):
+                await store.run("push-d")
+            assert not (await store.client.get(store.places.receipts_of("push-d"), prefix=True)).kvs
+
+    monkeypatch.setattr(requested_runs, "ANSWER_S", 0.05)
+    asyncio.run(work())
+
+
+def test_a_request_is_read_as_it_was_written() -> None:
+    assert msgspec.json.decode(GOLDEN.read_bytes(), type=RunRequest) == RunRequest(
+        Interval(5, Cause.RUN, params={"to": "me"}), True, "http.a.", "http.a.b"
+    )
+
+
+def test_the_role_stops_the_runs_of_its_own_schedules_and_undoes_that(endpoints: str) -> None:
+    async def work() -> None:
+        async with (
+            steward(endpoints),
+            acting(endpoints, "mia") as mia,
+            acting(endpoints, "operator", "push-wrong", "push-too", "invoices") as operator,
+        ):
+            names = ["push-wrong", "push-too", "invoices"]
+            await operator.act_on_many("run", names)
+            done = await mia.act_on_many("remove", names, stop_runs=True)
+            assert (done.done, [*done.failed], done.warnings) == ((*names[:2],), names[2:], ())
+            with pytest.raises(Refused):
+                await mia.stop_runs("invoices")
+            assert [len(await mia.unended(name)) for name in names] == [0, 0, 1]
+            assert (await mia.undo_action(done.id)).done == done.done
+
+    asyncio.run(work())
+
+
+def test_a_request_to_stop_counts_only_from_an_editor(endpoints: str) -> None:
+    async def work() -> None:
+        async with (
+            steward(endpoints),
+            acting(endpoints, "operator", "payroll", "push-later") as operator,
+            acting(endpoints, "signaller") as signaller,
+            acting(endpoints, "mia") as mia,
+        ):
+            await operator.act_on_many("run", ["payroll", "push-later"])
+            request = msgspec.json.encode(StopRequest(ALL_RUNS, "no editor"))
+            await signaller.client.put(signaller.places.receipts_of("payroll") + b"stop.x", request)
+            assert (await mia.stop_runs("push-later")).cancelled == 1  # answered after that one
+            assert len(await operator.unended("payroll")) == 1
+
+    asyncio.run(work())

@@ -1,0 +1,101 @@
+"""A worker on which a function fails leaves its jobs to others, and only those."""
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+
+from coord.recipes.parts.timer import WallTimer
+from coord.testing.local import LocalCluster, in_loop, settle
+from coord.workers import App, Backoff, Job, JobStore, State
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.testing.inline_children import InlineChildPool
+from coord.workers.testing.kit_functions import KitFunctions
+from coord.workers.worker.claiming import circuit_breaker
+from coord.workers.worker.membership import registration
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
+from coord.workers.worker.shutdown import Urgency
+from coord.workers.worker.worker import Worker
+
+
+class Machine:
+    """`convert` fails while it is sick, and waits for `go` otherwise."""
+
+    worker: Worker
+
+    def __init__(self, *, is_sick: bool) -> None:
+        self.app, self.is_sick, self.go = App(), is_sick, asyncio.Event()
+        self.runs: Counter[str] = Counter()
+
+        @self.app.job
+        async def convert() -> None:
+            self.runs["convert"] += 1
+            if self.is_sick:
+                raise OSError("no space left")
+            await self.go.wait()
+
+        @self.app.job
+        async def mail() -> None:
+            self.runs["mail"] += 1
+
+    @asynccontextmanager
+    async def working(self, cluster: LocalCluster, name: str) -> AsyncIterator[None]:
+        crew, timer = PoolSettings("inline:app"), WallTimer()
+        pool = InlineChildPool(crew, timer, KitFunctions(self.app, timer), None)
+        self.worker = Worker(cluster.client(), WorkerSettings(name, crew), timer, crew=pool)
+        running = asyncio.create_task(self.worker.run())
+        try:
+            async with asyncio.timeout(60):
+                await settle(200)
+                yield
+        finally:
+            self.worker.shutdown.request(Urgency.NOW)
+            await running
+
+
+def jobs(name: str, count: int, attempts_max: int = 1_000) -> list[NewJob]:
+    job = Job(name, attempts_max=attempts_max, backoff=Backoff(base_ms=0))
+    return [NewJob("default", job)] * count
+
+
+@in_loop
+async def test_a_sick_worker_is_named_runs_other_functions_and_recovers(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(circuit_breaker, "TICK_S", 0.1)
+    sick, healthy = Machine(is_sick=True), Machine(is_sick=False)
+    store = JobStore(cluster.client())
+    async with healthy.working(cluster, "healthy"), sick.working(cluster, "sick"):
+        await store.enqueue_many(jobs("convert", 1))  # which keeps the healthy worker busy
+        await settle(200)
+        ids = await store.enqueue_many([*jobs("convert", 40, attempts_max=1), *jobs("mail", 20)])
+        for job in ids[40:]:
+            await store.wait(job)
+        assert sick.runs["mail"] == 20
+        assert sick.runs["convert"] < 20
+        assert "convert keep failing here" in sick.worker.entry().warnings[0]
+        assert not healthy.worker.entry().warnings
+        sick.is_sick = False
+        sick.go.set()
+        (last,) = await store.enqueue_many(jobs("convert", 1))
+        assert (await store.wait(last)).worker == "sick"
+        assert (sick.worker.entry().warnings, sick.worker.entry().failing) == ((), ())
+
+
+@pytest.mark.parametrize("is_alone", [False, True])
+@in_loop
+async def test_a_function_that_fails_everywhere_is_not_held_back(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch, is_alone: bool
+) -> None:
+    monkeypatch.setattr(registration, "UPDATE_S", 0.02)
+    monkeypatch.setattr(circuit_breaker, "TICK_S", 0.05)
+    first, second, store = Machine(is_sick=True), Machine(is_sick=True), JobStore(cluster.client())
+    async with AsyncExitStack() as stack:
+        for name, machine in {"a": first, "b": second}.items():
+            if machine is first or not is_alone:
+                await stack.enter_async_context(machine.working(cluster, name))
+        ids = await store.enqueue_many(jobs("convert", 60, attempts_max=1))
+        assert {(await store.wait(job)).state for job in ids} == {State.DEAD}
+        assert (first.worker.entry().failing, first.worker.entry().warnings) == (("convert",), ())

@@ -1,0 +1,171 @@
+"""What a durable function publishes while it runs, state and streams, and how clients follow it.
+
+A reader reads what is stored, and watches from the revision of that read. So it misses nothing, and
+sends no request while nothing changes.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
+from typing import Generic, TypeVar
+
+import msgspec
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch, only
+from coord.recipes.parts.paging import read_page
+from coord.recipes.progress import Progress
+from coord.workers.jobs.calls.checks import check_whole
+from coord.workers.jobs.errors import JobFailed
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.jobs.queries.lookup import find_moved, find_surely
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+
+PAGE_ITEMS = 1_000
+OFFSET_MAX = 2**63
+T = TypeVar("T")
+
+
+class StreamItem(msgspec.Struct, Generic[T], frozen=True, array_like=True):
+    """One item of a stream.
+
+    Attributes:
+        value: what was emitted.
+        offset: its position in the stream, from 0 and without gaps.
+        step: the `flow.key` of the step that has emitted it.
+        index: its position among the items of one attempt of that step, from 0. If a step that has
+            emitted before is at 0 again, it is being repeated, and its earlier items are obsolete.
+    """
+
+    value: T
+    offset: int
+    step: str
+    index: int
+
+
+_decode_item = msgspec.msgpack.Decoder(StreamItem[bytes]).decode
+
+
+def item_name(stream: str, offset: int) -> str:
+    """Return the key of an item, relative to the streams of its job."""
+    return f"{stream}/{offset:016x}"
+
+
+async def read_state(store: JobStore, job_id: JobId, name: str) -> bytes | None:
+    """Return the encoded value of a state; None if it was not set.
+
+    Raises:
+        UnknownJob: the job is unknown, or no longer known.
+    """
+    kv = only(await store.client.get(FlowKeys(store.places, job_id).state(name)))
+    if (found := await find_moved(store.site, job_id)).id != job_id:
+        return await read_state(store, found.id, name)
+    return kv.value if kv else None
+
+
+async def follow_state(store: JobStore, job_id: JobId, name: str) -> AsyncGenerator[bytes, None]:
+    """Yield the encoded value of a state once it has one, and after each change until the end.
+
+    Raises:
+        JobFailed, UnknownJob, NotKept: as when waiting for the result of the job.
+    """
+    job_id = (await find_moved(store.site, job_id)).id
+    key = FlowKeys(store.places, job_id).state(name)
+    async with aclosing(_follow_value(store, job_id, key)) as values:
+        async for value in values:
+            yield value
+
+
+async def follow_progress(store: JobStore, job_id: JobId) -> AsyncGenerator[Progress, None]:
+    """Yield the last progress report of a job, and each further one until the job has ended.
+
+    Raises:
+        JobFailed, UnknownJob, NotKept: as when waiting for the result of the job.
+    """
+    job_id = (await find_moved(store.site, job_id)).id
+    key = store.places.progress + job_id.encode()
+    async with aclosing(_follow_value(store, job_id, key)) as values:
+        async for value in values:
+            yield msgspec.json.decode(value, type=Progress)
+
+
+async def _follow_value(store: JobStore, job_id: JobId, key: bytes) -> AsyncGenerator[bytes, None]:
+    last = None
+    async with aclosing(_follow(store, job_id, key, ops.key_after(key), is_log=False)) as batches:
+        async for kvs in batches:
+            for kv in kvs:
+                if kv.value != last:
+                    yield (last := kv.value)
+
+
+async def follow_stream(
+    store: JobStore, job_id: JobId, name: str, offset: int
+) -> AsyncGenerator[list[StreamItem[bytes]], None]:
+    """Yield the items of a stream from an offset on, in batches, until the job has ended.
+
+    Raises:
+        JobFailed, UnknownJob, NotKept: as when waiting for the result of the job.
+    """
+    check_whole("offset", offset, 0, OFFSET_MAX)
+    first = item_name(check_name("stream", name), offset).encode()
+    job_id = (await find_moved(store.site, job_id)).id
+    streams = FlowKeys(store.places, job_id).streams
+    start = streams + first
+    end = ops.prefix_end(streams + f"{name}/".encode())
+    async with aclosing(_follow(store, job_id, start, end, is_log=True)) as batches:
+        async for kvs in batches:
+            items = []
+            for item in (_decode_item(kv.value) for kv in kvs):
+                if item.offset == offset:  # a write whose answer was lost is made twice
+                    items.append(item)
+                    offset += 1
+            if items:
+                yield items
+
+
+async def _follow(
+    store: JobStore, job_id: JobId, start: bytes, end: bytes, *, is_log: bool
+) -> AsyncGenerator[Sequence[KeyValue], None]:
+    """Yield the keys of a range and all later puts until a job has ended, some of them twice.
+
+    With `is_log`, keys are only appended, so that those before the last are not read again.
+    """
+    ended = asyncio.ensure_future(store.wait(job_id))
+    try:
+        while True:
+            had_ended = ended.done()
+            page, _ = await read_page(store.client, start, end, PAGE_ITEMS)
+            yield page.kvs
+            start = ops.key_after(page.kvs[-1].key) if is_log and page.kvs else start
+            if page.more:
+                continue
+            if had_ended:
+                break
+            with UntilCompacted():
+                async with store.client.watch(
+                    start, range_end=end, start_revision=page.revision + 1, no_delete=True
+                ) as watch:
+                    while (kvs := await _next_puts(watch, ended)) is not None:
+                        yield kvs
+                        start = ops.key_after(kvs[-1].key) if is_log and kvs else start
+        if ended.result().state is not State.DONE:
+            raise JobFailed(job_id, ended.result())
+        await find_surely(store.site, job_id)  # or the rest may have expired under a slow reader
+    finally:
+        ended.cancel()
+        await asyncio.gather(ended, return_exceptions=True)
+
+
+async def _next_puts(watch: Following, ended: asyncio.Future[JobOutcome]) -> list[KeyValue] | None:
+    """Return the next keys of a watch; None if it has none and the job has ended."""
+    batch = asyncio.ensure_future(next_batch(watch))
+    try:
+        await asyncio.wait((batch, ended), return_when=asyncio.FIRST_COMPLETED)
+        return [event.kv for event in batch.result().events] if batch.done() else None
+    finally:
+        batch.cancel()
+        await asyncio.gather(batch, return_exceptions=True)

@@ -1,0 +1,137 @@
+"""Checks the values of jobs: their types and ranges.
+
+Stored values are decoded strictly wherever they are read. A fraction instead of an integer, or an
+unknown enum value, must therefore be refused when it is given: once stored, nobody could read the
+job.
+"""
+
+import math
+from operator import attrgetter, le
+
+import msgspec
+
+from coord.aliases import unit_of
+from coord.errors import ErrorCode, error_from
+from coord.workers.jobs.fields.headers import check_headers
+from coord.workers.jobs.fields.limit_names import check_limit
+from coord.workers.jobs.fields.names import check_group, check_scoped_name
+from coord.workers.jobs.job import Backoff, Job
+
+YEAR_MS = 366 * 86_400_000
+TIME_MS_MAX = 10 * YEAR_MS  # maximum for waits and for how long endings are stored
+UNIX_MS_MAX = 253_402_300_799_000  # the end of the year 9999
+ATTEMPTS_MAX = 1_000_000
+JOB_LIMITS_MAX = 100  # each needs operations in one transaction
+TAGS_MAX = 1_000
+
+_BOUNDS = {
+    "created_unix_ms": (0, UNIX_MS_MAX),
+    "due_unix_ms": (0, UNIX_MS_MAX),
+    "expires_unix_ms": (0, UNIX_MS_MAX),
+    "unique_until_unix_ms": (0, UNIX_MS_MAX),
+    "attempts_max": (1, ATTEMPTS_MAX),
+    **{name: (0, TIME_MS_MAX) for name in Job.__struct_fields__ if unit_of(name) == "ms"},
+    "tries": (0, UNIX_MS_MAX),
+    "snoozes": (0, UNIX_MS_MAX),
+}
+_numbers = attrgetter(*_BOUNDS)
+_LOWEST = tuple(least for least, _ in _BOUNDS.values())
+_HIGHEST = tuple(most for _, most in _BOUNDS.values())
+_INT = {int}
+_NO_HEADERS: object = {}
+DEFAULT_BACKOFF = Backoff()  # needs no check
+
+
+def check_whole(name: str, number: object, least: int, most: int) -> None:
+    """Check a number.
+
+    Raises:
+        Misuse: it is not an integer from `least` to `most`.
+    """
+    if type(number) is not int or not least <= number <= most:
+        detail = f"{name} {number!r:.100}: a whole number from {least} to {most}"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+
+def check_types(what: str, value: msgspec.Struct) -> None:
+    """Check that a value and everything in it have the declared types.
+
+    Raises:
+        Misuse: a part has another type; the message says where.
+    """
+    try:
+        msgspec.convert(msgspec.to_builtins(value), type(value))
+    except (msgspec.MsgspecError, TypeError, ValueError, OverflowError, RecursionError) as error:
+        raise error_from(ErrorCode.INVALID_OPTION, f"{what} cannot be kept: {error}") from None
+
+
+def check_backoff(backoff: object) -> None:
+    """Check the waits between attempts.
+
+    Raises:
+        Misuse: a value is not a number, or out of range.
+    """
+    if backoff is DEFAULT_BACKOFF:
+        return
+    if not isinstance(backoff, Backoff):
+        detail = f"backoff {backoff!r:.100}: a Backoff"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+    check_whole("backoff.base_ms", backoff.base_ms, 0, TIME_MS_MAX)
+    check_whole("backoff.max_ms", backoff.max_ms, 0, TIME_MS_MAX)
+    for name, most in (("factor", 1e6), ("jitter", 1.0)):
+        number = getattr(backoff, name)
+        if type(number) not in (int, float) or not 0 <= number <= most or not math.isfinite(number):
+            detail = f"backoff.{name} {number!r:.100}: a number from 0 to {most:g}"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+
+def check_names(what: str, names: object, most: int) -> None:
+    """Check a tuple of texts.
+
+    Raises:
+        Misuse: it is not a tuple of str, or has too many.
+    """
+    if not isinstance(names, tuple) or not all(isinstance(name, str) for name in names):
+        raise error_from(ErrorCode.INVALID_OPTION, f"{what} {names!r:.100}: a tuple of str")
+    if len(names) > most:
+        raise error_from(ErrorCode.INVALID_OPTION, f"{len(names)} {what}; {most} are allowed")
+
+
+def check_job(job: Job, own_limit: str = "") -> None:
+    """Check everything in a job except whether it can be encoded.
+
+    Args:
+        job: the job.
+        own_limit: the limit of its queue, whose name is not checked.
+
+    Raises:
+        Misuse: the message names what is wrong, and what is allowed.
+    """
+    numbers = _numbers(job)
+    # This runs for every enqueued job, so the usual case is fast. Only errors take the slow path.
+    is_within = (
+        set(map(type, numbers)) == _INT
+        and all(map(le, _LOWEST, numbers))
+        and all(map(le, numbers, _HIGHEST))
+    )
+    if not is_within:
+        for name, (least, most) in _BOUNDS.items():
+            check_whole(f"job.{name}", getattr(job, name), least, most)
+    check_backoff(job.backoff)
+    if job.unique:
+        check_scoped_name("unique key", job.unique)
+    if job.group != "":
+        check_group(job.group)
+    if job.tags != ():
+        check_names("tags", job.tags, TAGS_MAX)
+    if job.headers != _NO_HEADERS:
+        check_headers(job.headers)
+    if job.limits != ():
+        check_names("limits", job.limits, JOB_LIMITS_MAX)
+    for limit in job.limits:
+        if limit != own_limit:
+            check_limit(limit)
+    if not job.name:
+        raise error_from(ErrorCode.INVALID_OPTION, "a job needs the name of its function")
+    if set(map(type, (job.name, *job.args))) != {str}:
+        raise error_from(ErrorCode.INVALID_OPTION, "a job's name and its arguments' names are str")

@@ -1,0 +1,79 @@
+"""A job to be enqueued, and what to do if its unique key is taken."""
+
+from enum import Enum
+
+import msgspec
+
+from coord.errors import ErrorCode, error_from
+from coord.protocol.requests import Compare, DeleteRange
+from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_whole
+from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId
+
+
+class WhenTaken(Enum):
+    """What to do with a job if another one has its unique key."""
+
+    REJECT = "reject"  #: raise DuplicateJob, whose job_id is the job that has the key
+    KEEP = "keep"  #: use the job that has the key
+    REPLACE = "replace"  #: cancel that job if it still waits; otherwise as REJECT
+    DEBOUNCE = "debounce"  #: update and postpone that job if it still waits; otherwise run after it
+
+    @property
+    def prefers_later(self) -> bool:
+        """Whether the later of two calls counts, as long as the job of the first one waits."""
+        return self in (WhenTaken.REPLACE, WhenTaken.DEBOUNCE)
+
+
+class Origin(msgspec.Struct, frozen=True):
+    """Where a checked job has waited to be enqueued.
+
+    Attributes:
+        id: its id, which it keeps, and thus its position in its queue and for its order key.
+        compare: conditions of each transaction that enqueues it, or lets it join another job.
+        ops: operations of that transaction, which delete it there.
+        revision: when it was called. It gives way to calls with its unique key that came later.
+    """
+
+    id: JobId
+    compare: tuple[Compare, ...]
+    ops: tuple[DeleteRange, ...]
+    revision: int
+
+
+class NewJob(msgspec.Struct, frozen=True):
+    """A job for `enqueue_many`; see `JobStore.enqueue` for the first fields.
+
+    Attributes:
+        note: a prefix under which its transaction also writes its id; b"" for none.
+        guards: further conditions of that transaction.
+        note_lease: the lease of the note and the receipts; 0 for none.
+        origin: for a pending spawn, where it comes from; not for `enqueue_many`.
+        quota_wait_ms: how long to wait for room in a full quota.
+        receipts: prefixes like `note`, which are also written if another job stands for it.
+    """
+
+    queue: str
+    job: Job
+    priority: int = PRIORITY_DEFAULT
+    when_taken: WhenTaken = WhenTaken.REJECT
+    wait_max_ms: int = 0
+    note: bytes = b""
+    guards: tuple[Compare, ...] = ()
+    note_lease: int = 0
+    origin: Origin | None = None
+    quota_wait_ms: int = 0
+    receipts: tuple[bytes, ...] = ()
+
+
+def check_debounce(policy: WhenTaken, wait_max_ms: int, *, has_window: bool) -> None:
+    """Check the options of a unique key that concern debouncing.
+
+    Raises:
+        Misuse: they do not fit the policy, or the wait is out of range.
+    """
+    check_whole("wait_max_ms", wait_max_ms, 0, TIME_MS_MAX)
+    if wait_max_ms and policy is not WhenTaken.DEBOUNCE:
+        raise error_from(ErrorCode.INVALID_OPTION, "a maximum wait needs the policy debounce")
+    if has_window and policy is WhenTaken.DEBOUNCE:
+        detail = "the policy debounce has no window; the delay of the job is its quiet time"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)

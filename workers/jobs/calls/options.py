@@ -1,0 +1,390 @@
+"""The table of job options: each field of `JobOptions` is one row.
+
+Checks, commands, Django's `@task`, pipelines, schedules and the HTTP API take their lists from it,
+and `make api` writes `option_types.py` and the table in the docs. An option that workers need is
+also a field of the two stored forms, `Job` and a pipeline's `Call`, and is copied there by name.
+"""
+
+import math
+from collections.abc import Callable, Mapping
+from datetime import datetime
+from functools import cached_property, partial
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Literal, get_args
+
+import attrs
+import msgspec
+from attrs import field, frozen
+
+from coord.aliases import ALIAS, Aliases, Duration, alias_of, aliased, resolved_names, unit_of
+from coord.errors import ErrorCode, Misuse, error_from
+from coord.workers.jobs.calls.checks import (
+    ATTEMPTS_MAX,
+    DEFAULT_BACKOFF,
+    JOB_LIMITS_MAX,
+    TAGS_MAX,
+    TIME_MS_MAX,
+    UNIX_MS_MAX,
+    check_backoff,
+    check_names,
+    check_whole,
+)
+from coord.workers.jobs.calls.new_job import WhenTaken, check_debounce
+from coord.workers.jobs.calls.order import (
+    Order,
+    check_order,
+    split_order,
+    with_order,
+)
+from coord.workers.jobs.fields.headers import check_headers
+from coord.workers.jobs.fields.names import check_group, check_name
+from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job, rank, wait_ms
+
+ARGS = "args"
+Scope = Literal["job", "queue", "space"]
+
+
+def _policy(value: WhenTaken | str) -> WhenTaken:
+    try:
+        return WhenTaken(value)
+    except ValueError:
+        allowed = ", ".join(policy.value for policy in WhenTaken)
+        raise Misuse(f"policy {value!r:.100}; {allowed}", ErrorCode.INVALID_OPTION) from None
+
+
+if TYPE_CHECKING:
+
+    @attrs.frozen(kw_only=True)
+    class _UniqueAliases:
+        window: Duration = ALIAS
+        max_wait: Duration = ALIAS
+else:
+    _UniqueAliases = object
+
+
+@aliased
+@attrs.frozen(kw_only=True)
+class Unique(_UniqueAliases):
+    """A unique key: only one job at a time can have the same key.
+
+    Attributes:
+        key: "args" for all arguments; a template of arguments, such as "{user}"; or a function that
+            gets them by name, in plain form, and returns the key.
+        window: the key is taken for so long after enqueuing, even if the job has ended; 0 for
+            until the job has ended.
+        policy: what to do with the next job: "reject" it, "keep" the first, or "replace" the first
+            while it waits. With "debounce", the first gets its arguments and its delay while it
+            waits; once the first has started, the next runs after it.
+        scope: whether the key is unique among jobs of the same name, of the same queue, or of the
+            whole space.
+        max_wait: with "debounce", the job is due at the latest so long after the first of the
+            calls it stands for; 0 for no maximum.
+        per_run: whether each run of a schedule has the key for itself, so that the job can read
+            `ctx.run`.
+        per_queue: whether each queue has the key for itself, as isolated roles require.
+    """
+
+    key: str | Callable[..., str] = ARGS
+    window_ms: int = 0
+    policy: WhenTaken = attrs.field(default=WhenTaken.REJECT, converter=_policy)
+    scope: Scope = "job"
+    wait_max_ms: int = 0
+    per_run: bool = False
+    per_queue: bool = False
+
+    def __attrs_post_init__(self) -> None:
+        check_whole("window_ms", self.window_ms, 0, TIME_MS_MAX)
+        check_debounce(self.policy, self.wait_max_ms, has_window=self.window_ms > 0)
+        if self.scope not in get_args(Scope):
+            allowed = ", ".join(get_args(Scope))
+            raise Misuse(f"scope {self.scope!r:.100}; {allowed}", ErrorCode.INVALID_OPTION)
+        if self.per_queue and self.scope == "space":
+            detail = "per_queue and the scope space exclude each other; use the scope queue"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        if not isinstance(self.key, str) and not callable(self.key):
+            raise Misuse(f"key {self.key!r:.100}; a str or a function", ErrorCode.INVALID_OPTION)
+
+
+def _names(value: tuple[str, ...] | list[str] | str) -> tuple[str, ...]:
+    if isinstance(value, list):
+        return tuple(value)
+    return (value,) if isinstance(value, str) else value
+
+
+def _order(value: Order | str | None) -> Order | None:
+    return value if value is None or isinstance(value, Order) else Order(value)
+
+
+@frozen
+class Option:
+    """A row of the table.
+
+    Attributes:
+        help: what the option means, in one sentence.
+        default: its default, in words.
+        check: raises Misuse for an invalid value. The range of a duration is checked without it.
+        flags: its names on the command line, the standard one first.
+        from_dict: makes the value from keywords, if it is an object.
+    """
+
+    help: str
+    default: str
+    check: Callable[[Any], object] | None = None
+    flags: tuple[str, ...] = ()
+    from_dict: Callable[..., object] | None = None
+
+
+def _row(help: str, default: str, *flags: str, **more: Any) -> dict[str, Option]:
+    return {"row": Option(help, default, flags=flags, **more)}
+
+
+def _check_at(at: object) -> None:
+    if not isinstance(at, datetime):
+        raise Misuse(f"at {at!r:.100}; a datetime", ErrorCode.INVALID_OPTION)
+    if at.tzinfo is None:
+        raise Misuse(f"at {at}: the time zone is missing", ErrorCode.INVALID_OPTION)
+    if at.timestamp() * 1000 > UNIX_MS_MAX:
+        raise Misuse(f"at {at}: at most the year 9999, in UTC", ErrorCode.INVALID_OPTION)
+
+
+def _check_unique(unique: object) -> None:
+    if not isinstance(unique, Unique):
+        raise Misuse(f"unique {unique!r:.100}; a Unique or None", ErrorCode.INVALID_OPTION)
+
+
+def _attempts_for(window_ms: int, backoff: Backoff) -> int:
+    """Return after how many attempts the waits add up to a time, even if each is the shortest."""
+    count, last_ms = 1, -1
+    while window_ms > 0 and (each_ms := wait_ms(backoff, count, lambda: 1.0)) > last_ms:
+        count, window_ms, last_ms = count + 1, window_ms - each_ms, each_ms
+    if window_ms > 0:  # the waits grow no more
+        is_endless = backoff.factor < 1 or not last_ms
+        count += ATTEMPTS_MAX if is_endless else math.ceil(window_ms / last_ms)
+    if count > ATTEMPTS_MAX:
+        detail = f"retry_for needs more than {ATTEMPTS_MAX} attempts; give the backoff longer waits"
+        raise Misuse(f"{detail}, or less jitter", ErrorCode.INVALID_OPTION)
+    return count
+
+
+@attrs.frozen(kw_only=True)
+class JobOptions:
+    """The options of a job. A duration of 0 means none."""
+
+    queue: str = field(
+        default="default",
+        metadata=_row(
+            "Queue of the job.", "'default'", "--queue", check=partial(check_name, "queue")
+        ),
+    )
+    priority: int = field(
+        default=PRIORITY_DEFAULT,
+        metadata=_row("0 to 9; higher runs sooner.", "4", "--priority", check=rank),
+    )
+    delay_ms: int = field(default=0, metadata=_row("Time before it may start.", "none", "--delay"))
+    at: datetime | None = field(
+        default=None, metadata=_row("Earliest start.", "at once", "--at", check=_check_at)
+    )
+    expires_after_ms: int = field(
+        default=0,
+        metadata=_row(
+            "Time within which it must start, or it expires.",
+            "never",
+            "--expires-after",
+            "--expires",
+        ),
+    )
+    attempts_max: int = field(
+        default=5,
+        metadata=_row(
+            "Attempts before the job is dead.",
+            "5",
+            "--max-attempts",
+            "--attempts",
+            check=partial(check_whole, "max_attempts", least=1, most=ATTEMPTS_MAX),
+        ),
+    )
+    backoff: Backoff = field(
+        default=DEFAULT_BACKOFF,
+        metadata=_row(
+            "Waits between attempts.",
+            "1 s, doubled each time, at most 10 min, 20 % random",
+            check=check_backoff,
+            from_dict=Backoff,
+        ),
+    )
+    retry_for_ms: int = field(
+        default=0,
+        metadata=_row(
+            "Time for which a failing job is retried at least; it sets max_attempts.",
+            "none",
+            "--retry-for",
+        ),
+    )
+    soft_limit_ms: int = field(
+        default=0,
+        metadata=_row("Time after which an attempt is asked to stop.", "none", "--soft-limit"),
+    )
+    hard_limit_ms: int = field(
+        default=0, metadata=_row("Time after which an attempt is killed.", "none", "--hard-limit")
+    )
+    total_limit_ms: int = field(
+        default=0,
+        metadata=_row(
+            "Time from the first start after which the job is dead.", "none", "--total-limit"
+        ),
+    )
+    result_ttl_ms: int = field(
+        default=DAY_MS,
+        metadata=_row("Time to keep the result or failure.", "one day", "--result-ttl", "--keep"),
+    )
+    quota_wait_ms: int = field(
+        default=0,
+        metadata=_row(
+            "Time that enqueuing waits for room in a full quota.", "none", "--quota-wait"
+        ),
+    )
+    unique: Unique | None = field(
+        default=None,
+        metadata=_row(
+            "Unique key: only one job at a time can have it.",
+            "none",
+            check=_check_unique,
+            from_dict=Unique,
+        ),
+    )
+    order: Order | None = field(
+        default=None,
+        converter=_order,
+        metadata=_row("Order key: its jobs run one at a time, in order.", "none", from_dict=Order),
+    )
+    limits: tuple[str, ...] = field(
+        default=(),
+        converter=_names,
+        metadata=_row(
+            "Names of limits, or templates such as tenant.{tenant}.",
+            "none",
+            "--limit",
+            check=partial(check_names, "limits", most=JOB_LIMITS_MAX),
+        ),
+    )
+    tags: tuple[str, ...] = field(
+        default=(),
+        converter=_names,
+        metadata=_row(
+            "Labels to search for.",
+            "none",
+            "--tag",
+            check=partial(check_names, "tags", most=TAGS_MAX),
+        ),
+    )
+    group: str = field(
+        default="",
+        metadata=_row("Group in which the job is counted.", "none", "--group", check=check_group),
+    )
+    headers: dict[str, str] = field(
+        factory=dict,
+        hash=False,
+        metadata=_row("Texts for programs, by name.", "none", "--header", check=check_headers),
+    )
+
+    def __attrs_post_init__(self) -> None:
+        for name, default, check in _CHECKS:
+            if (value := getattr(self, name)) is not default:
+                check(value)
+        is_debounced = self.unique is not None and self.unique.policy is WhenTaken.DEBOUNCE
+        check_order(with_order(self.limits, self.order), is_debounced=is_debounced)
+        if self.hard_limit_ms and self.soft_limit_ms > self.hard_limit_ms:
+            raise Misuse("soft_limit is greater than hard_limit", ErrorCode.INVALID_OPTION)
+        if self.at is not None and self.delay_ms:
+            raise Misuse("delay and at are mutually exclusive", ErrorCode.INVALID_OPTION)
+        if self.retry_for_ms:
+            object.__setattr__(self, "attempts_max", _attempts_for(self.retry_for_ms, self.backoff))
+
+    def changed(self, changes: Mapping[str, object]) -> "JobOptions":
+        """Return these options with some of them changed, which may have either spelling.
+
+        Raises:
+            Misuse: an option does not exist, or its value is invalid.
+        """
+        values = dict(zip(OPTIONS, _all_values(self), strict=True))
+        given = resolve_options(changes)
+        if self.retry_for_ms and given.keys() & {"attempts_max", "retry_for_ms"}:
+            del values["attempts_max"], values["retry_for_ms"]  # either replaces both
+        changed = JobOptions(**values | given)
+        if changed.attempts_max != given.get("attempts_max", changed.attempts_max):
+            raise Misuse(
+                "retry_for and max_attempts are mutually exclusive", ErrorCode.INVALID_OPTION
+            )
+        return changed
+
+    @cached_property
+    def job_template(self) -> Job:
+        """A job that has only the STORED options; shared by all calls with these options."""
+        return stored_job(self)
+
+
+_FIELDS = attrs.fields_dict(JobOptions)
+OPTIONS: dict[str, Option] = {name: each.metadata["row"] for name, each in _FIELDS.items()}
+"""The rows, by the names of the fields."""
+_OF_ONE_JOB = ("group", "unique")  # schedules and pipelines have their own
+STORED = tuple(
+    name for name in OPTIONS if name in Job.__struct_fields__ and name not in _OF_ONE_JOB
+)
+"""The options that schedules and pipelines pass on to their jobs, as fields of the same name."""
+
+_ALIASES = Aliases(OPTIONS)
+_ALIASES.add_properties(JobOptions)
+_CHECKS = [
+    (name, each.default, check)
+    for name, each in _FIELDS.items()
+    for check in (
+        unit_of(name) and partial(check_whole, name, least=0, most=TIME_MS_MAX),
+        OPTIONS[name].check,
+    )
+    if callable(check)
+]
+_BLANK_JOB = Job("")
+_all_values = attrgetter(*OPTIONS)
+
+
+def resolve_options(given: Mapping[str, object]) -> dict[str, Any]:
+    """Return options in the names and units of the fields; their ranges are not yet checked.
+
+    Raises:
+        Misuse: one does not exist, or is given twice.
+    """
+    resolved = _ALIASES.resolve(given)
+    for name in resolved:
+        if name not in OPTIONS:
+            known = ", ".join(alias_of(each) or each for each in OPTIONS)
+            raise error_from(ErrorCode.INVALID_OPTION, f"no option {name!r}; there are {known}")
+    return resolved
+
+
+def options_from_data(data: Mapping[str, object]) -> dict[str, Any]:
+    """Like `resolve_options`, for JSON or YAML, where objects are dicts and times are texts."""
+    resolve_options(dict.fromkeys(data))  # refuses unknown names in the same words
+    options = resolved_names(data, tuple(OPTIONS))
+    for name, value in options.items():
+        try:
+            if isinstance(value, dict) and (from_dict := OPTIONS[name].from_dict):
+                options[name] = from_dict(**resolved_names(value, tuple(from_dict.__annotations__)))
+            elif name == "at":
+                options[name] = msgspec.convert(value, datetime | None)
+        except (Misuse, TypeError, msgspec.ValidationError) as error:
+            raise error_from(ErrorCode.INVALID_OPTION, f"{name}: {error}") from None
+    return options
+
+
+def stored_job(source: object) -> Job:
+    """Return a job that has nothing but the STORED options of `source`."""
+    return msgspec.structs.replace(_BLANK_JOB, **{name: getattr(source, name) for name in STORED})
+
+
+def options_like(job: object, **given: Any) -> JobOptions:
+    """Return the options that a stored job or a job of a pipeline has under the same names."""
+    names = (name for name in OPTIONS if hasattr(job, name))
+    found = {name: getattr(job, name) for name in names}
+    if isinstance(job, Job):
+        found["limits"], found["order"] = split_order(job.limits, skip=job.skip_if_dead)
+    return JobOptions(**found | given)

@@ -1,0 +1,193 @@
+"""Order per key: jobs with one order key run one at a time, in the order of enqueuing.
+
+An order key is a built-in limit of one job at a time, ``@order.KEY``. Besides waiting for it like
+for any other, each job has an entry in the line of that limit from its enqueuing to its end, so
+also while it waits for a time or a retry. The steward admits only the first job of a line. A dead
+job stays in line until it is replayed or deleted, unless it is to be skipped.
+
+The children of `flow.fan_out` share an order key with a width: so many jobs at the start of its
+line are admitted. A steward of 0.3.0 admits one.
+"""
+
+import re
+from collections.abc import Iterable
+from typing import Literal
+
+import msgspec
+
+from coord.client import ops
+from coord.errors import ErrorCode, error_from
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import (
+    Compare,
+    CompareResult,
+    CompareTarget,
+    DeleteRange,
+    Put,
+    TxnReply,
+)
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.jobs.calls.checks import check_whole
+from coord.workers.jobs.fields.names import ORDER_LIMITS
+from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.keys import Places
+
+WIDTH_MAX = 1_000_000
+FAN_OUT_KEYS = "@fan_out."
+_FAN_OUT = re.compile(re.escape(ORDER_LIMITS + FAN_OUT_KEYS) + r"([1-9][0-9]{0,6})\.[0-9a-f]{32}")
+
+
+class Order(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """An order key: jobs with the same one run one at a time, in the order of enqueuing.
+
+    Attributes:
+        key: a text, or a template of arguments such as "account.{account}". It is shared by all
+            functions and queues of the space.
+        on_dead: what a dead job does to the later ones: "block" them until it is replayed or
+            deleted, or let them "skip" it.
+
+    Raises:
+        Misuse: a field is invalid.
+    """
+
+    key: str
+    on_dead: Literal["block", "skip"] = "block"
+
+    def __post_init__(self) -> None:
+        if type(self.key) is not str or not self.key:
+            detail = f"order key {self.key!r:.100}: a text, or a template such as 'account.{{id}}'"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
+        if str(self.on_dead) not in ("block", "skip"):
+            detail = f"on_dead {self.on_dead!r:.100}: 'block' or 'skip'"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+
+def fan_out_order(key: str, concurrency: int) -> Order:
+    """Return the order key for the children of one fan-out, which 32 hexadecimal digits name.
+
+    Raises:
+        Misuse: the concurrency is invalid.
+    """
+    check_whole("concurrency", concurrency, 1, WIDTH_MAX)
+    return Order(f"{FAN_OUT_KEYS}{concurrency}.{key}", "skip")
+
+
+def width_of(limit: str) -> int:
+    """Return how many jobs a built-in limit allows at a time."""
+    fan_out = _FAN_OUT.fullmatch(limit)
+    return int(fan_out[1]) if fan_out else 1
+
+
+def with_order(limits: tuple[str, ...], order: Order | None) -> tuple[str, ...]:
+    """Return the names or templates of a job's limits, with that of its order key."""
+    return limits if order is None else (*limits, ORDER_LIMITS + order.key)
+
+
+def split_order(limits: tuple[str, ...], *, skip: bool) -> tuple[tuple[str, ...], Order | None]:
+    """Undo `with_order`; `skip` is whether the job is skipped once it is dead."""
+    if not (limit := order_limit_in(limits)):
+        return limits, None
+    order = Order(limit.removeprefix(ORDER_LIMITS), "skip" if skip else "block")
+    return tuple(each for each in limits if each != limit), order
+
+
+def skips_dead(order: Order | None) -> bool:
+    """Tell whether a job with this order key is skipped once it is dead."""
+    return order is not None and order.on_dead == "skip"
+
+
+def check_order(limits: Iterable[str], *, is_debounced: bool) -> None:
+    """Check the order key among the limits of a job, if it has one.
+
+    Raises:
+        Misuse: it has several, or is debounced too.
+    """
+    count = sum(name.startswith(ORDER_LIMITS) for name in limits)
+    if count > 1:
+        raise error_from(ErrorCode.INVALID_OPTION, f"a job has one order key, not {count}")
+    if count and is_debounced:
+        detail = "an order key and the policy debounce exclude each other: a later call would take"
+        raise error_from(ErrorCode.INVALID_OPTION, f"{detail} the place of an earlier one")
+
+
+def order_limit(job: Job) -> str:
+    """Return the name of the limit for a job's order key; "" if it has none."""
+    return order_limit_in(job.limits) if job.limits else ""
+
+
+def order_limit_in(limits: Iterable[str]) -> str:
+    """Return the one of these limits that is an order key; "" if none is."""
+    for name in limits:
+        if name.startswith(ORDER_LIMITS):
+            return name
+    return ""
+
+
+def line_key(places: Places, limit: str, job_id: JobId) -> bytes:
+    """Return the key of a job's entry; without the rank of its priority, so they sort by age."""
+    return places.line(limit) + job_id.item[1:].encode()
+
+
+def job_in_line(kv: KeyValue) -> JobId:
+    """Return the job of an entry.
+
+    Raises:
+        Misuse: the key is not an entry.
+    """
+    return JobId.parse((kv.value + kv.key.rpartition(b"/")[2]).decode(errors="replace"))
+
+
+def entering_new(places: Places, job: Job, stem: bytes) -> list[Put]:
+    """Return the operations that put the job enqueued in the same transaction in line.
+
+    Args:
+        places: the keys of the space.
+        job: the job; without an order key, there are no operations.
+        stem: the job id without its number: queue, colon, rank.
+    """
+    limit = order_limit(job)
+    return [ops.put(places.line(limit), stem, same_sequence=True)] if limit else []
+
+
+def entering(places: Places, job_id: JobId, job: Job) -> list[Put]:
+    """Return the operations that put a replayed job in line, at its old position."""
+    limit, stem = order_limit(job), f"{job_id.queue}:{job_id.item[0]}"
+    return [ops.put(line_key(places, limit, job_id), stem)] if limit else []
+
+
+def leaving(places: Places, job_id: JobId, job: Job) -> list[DeleteRange]:
+    """Return the operations that take a job out of its line."""
+    limit = order_limit(job)
+    return [ops.delete(line_key(places, limit, job_id))] if limit else []
+
+
+def nobody_before(places: Places, job_id: JobId, job: Job) -> list[Compare]:
+    """Return the conditions that no older job is in a job's line, unless that has a width."""
+    if not (limit := order_limit(job)) or width_of(limit) > 1:
+        return []
+    start, own = places.line(limit), line_key(places, limit, job_id)
+    return [Compare(start, CompareTarget.CREATE, CompareResult.EQUAL, 0, own)]
+
+
+async def first_in_line(client: KeyStore, places: Places, limit: str) -> JobId | None:
+    """Return the job that the others of an order key wait for; None if it has no jobs."""
+    kv = only(await client.get(places.line(limit), prefix=True, limit=1))
+    return job_in_line(kv) if kv else None
+
+
+async def dead_heads(client: KeyStore, places: Places, limits: Iterable[str]) -> dict[str, JobId]:
+    """Return those of some hundred order keys that a dead job blocks, each with that job."""
+    names = sorted(limits)
+    if not names:
+        return {}
+    reads = [ops.get(places.line(limit), prefix=True, limit=1) for limit in names]
+    found = zip(names, map(only, (await client.txn(success=reads)).replies), strict=True)
+    firsts = {limit: job_in_line(kv) for limit, kv in found if kv is not None}
+    # A job may have died since, and left its line because it is skipped.
+    checks = [
+        ops.txn([ops.exists(dead), ops.exists(line_key(places, limit, job))])
+        for limit, job in firsts.items()
+        for dead in [places.queue(job.queue).dead + job.item.encode()]
+    ]
+    replies = zip(firsts.items(), (await client.txn(success=checks)).replies, strict=True)
+    return dict(first for first, each in replies if isinstance(each, TxnReply) and each.succeeded)

@@ -1,0 +1,81 @@
+"""Names built from a job's arguments, such as "tenant.{tenant}"."""
+
+from collections.abc import Collection, Mapping
+from string import Formatter
+
+from coord.errors import ErrorCode, error_from
+from coord.workers.jobs.fields.bad_arguments import BadArguments
+from coord.workers.jobs.fields.limit_names import limit_name, name_of_text
+
+
+def filled(job: str, template: str, args: Mapping[str, object]) -> str:
+    """Return a template filled in with arguments.
+
+    Raises:
+        BadArguments: an argument, or the used part of it, is missing; the message names the job.
+    """
+    if "{" not in template:
+        return template
+    try:
+        return template.format_map(args)
+    except (KeyError, IndexError, AttributeError, ValueError, TypeError) as error:
+        cause = repr(error)
+        if isinstance(error, KeyError) and (missing := _arguments(template) - args.keys()):
+            cause = f"pass the argument {min(missing)!r}; templates do not use default values"
+        raise BadArguments(f"{job}: {template!r} cannot be filled in: {cause}") from None
+
+
+def limit_of(job: str, template: str, args: Mapping[str, object]) -> str:
+    """Return the name of the limit that a template gives; the arguments may be any text.
+
+    The name has no braces, and gives itself if it is used as a template.
+
+    Raises:
+        BadArguments: see `filled`.
+        Misuse: it has no arguments, and is empty, a pattern, or has a blank at either end.
+    """
+    if "{" in template:
+        return name_of_text(filled(job, template, args))
+    if template.endswith(".*") or template != template.strip(" "):
+        detail = f"{job}: limit {template!r:.200}: neither a pattern, nor a blank at either end"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+    return limit_name(template)
+
+
+def limit_names(
+    job: str, templates: tuple[str, ...], args: Mapping[str, object]
+) -> tuple[str, ...]:
+    """Return the names of a job's limits, without duplicates.
+
+    Raises:
+        BadArguments, Misuse: see `limit_of`.
+    """
+    if not templates:
+        return ()
+    return tuple(dict.fromkeys(limit_of(job, template, args) for template in templates))
+
+
+def named_early(
+    job: str, templates: tuple[str, ...], args: Mapping[str, object]
+) -> tuple[str, ...]:
+    """Return the names of a job's limits; templates whose arguments are missing stay unchanged.
+
+    Raises:
+        BadArguments, Misuse: see `limit_names`.
+    """
+    return tuple(
+        each if _arguments(each) - args.keys() else limit_of(job, each, args) for each in templates
+    )
+
+
+def without(templates: tuple[str, ...], awaited: Collection[str]) -> tuple[str, ...]:
+    """Return the templates that need none of the arguments in `awaited`."""
+    return tuple(each for each in templates if not _arguments(each) & set(awaited))
+
+
+def _arguments(template: str) -> set[str]:
+    try:
+        fields = [field for _, field, _, _ in Formatter().parse(template) if field is not None]
+    except ValueError:  # invalid template; `filled` reports it
+        return set()
+    return {field.partition(".")[0].partition("[")[0] for field in fields}

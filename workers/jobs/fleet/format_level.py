@@ -1,0 +1,102 @@
+"""The format level of a job space: the newest stored format that all its living workers know.
+
+Each release that stores something new has the next level. Two rules let it run beside the release
+before it:
+
+1. Nothing above the level of the space is written. A stored field names the level that introduced
+   it, as in ``retry_for_ms: Annotated[int, Since(2)] = 0`` (see `stored_fields`), and so does a new
+   struct, as ``since: ClassVar[int] = 2``. A field at its default needs no level.
+   Whoever stores a record awaits `FormatLevel.check`. For a new key or a new meaning, await
+   `require`; where the old format can serve meanwhile, ask `is_reached`.
+2. No program drops a field that it does not know; see `unknown_fields`.
+
+A worker announces its levels under ``feature/level-N/WORKER``, in the transaction and under the
+lease of its registry entry. The space has a level if that has as many keys as the registry.
+"""
+
+import msgspec
+
+from coord.client import ops
+from coord.errors import Refused
+from coord.protocol.requests import Put, RangeReply
+from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.timer import Timer
+from coord.workers.jobs.fields.stored_fields import (
+    NEWEST_LEVEL,
+    OLDEST_LEVEL,
+    RELEASES,
+    newer_parts,
+    unlike,
+)
+from coord.workers.jobs.keys import Places
+
+TRUSTED_MS = 1_000  # a level falls when an older worker starts, so an answer is not kept for long
+# Level 1 has no number in the store. Its programs count these flags instead.
+_FLAGS_OF_LEVEL_1 = (
+    "order", "limit-costs", "waiting-claims", "direct-admission", "repairs", "pushes",
+)  # fmt: skip
+
+
+def announcing(places: Places, worker: str, lease: int, level: int = NEWEST_LEVEL) -> list[Put]:
+    """Return the operations with which a worker announces the levels up to `level`."""
+    names = (*_FLAGS_OF_LEVEL_1, *map(_name, range(OLDEST_LEVEL + 1, level + 1)))
+    return [ops.put(places.feature(name) + worker.encode(), lease=lease) for name in names]
+
+
+class FormatLevel:
+    """Reads the level of one space. With a timer, a positive answer is reused for TRUSTED_MS."""
+
+    def __init__(self, client: KeyStore, places: Places, timer: Timer | None = None) -> None:
+        self._client = client
+        self._places = places
+        self._timer = timer
+        self._trusted_ms: dict[int, range] = {}
+
+    async def is_reached(self, level: int) -> bool:
+        """Tell whether every living worker knows a level; True if there is no worker."""
+        if level <= OLDEST_LEVEL:
+            return True
+        now_unix_ms = self._timer.now_unix_ms() if self._timer else 0
+        if now_unix_ms in self._trusted_ms.get(level, ()):
+            return True
+        prefixes = (self._places.workers, self._places.feature(_name(level)))
+        counting = [ops.get(prefix, prefix=True, count_only=True) for prefix in prefixes]
+        living, knowing = (await self._client.txn(success=counting)).replies
+        assert isinstance(living, RangeReply)
+        assert isinstance(knowing, RangeReply)
+        if knowing.count < living.count:
+            return False
+        if self._timer:
+            self._trusted_ms[level] = range(now_unix_ms, now_unix_ms + TRUSTED_MS)
+        return True
+
+    async def require(self, level: int, what: str) -> None:
+        """Check that every living worker knows a level.
+
+        Args:
+            level: the level.
+            what: what needs it, for the error: "a gate that rearms".
+
+        Raises:
+            Refused: a worker of a lower level is running.
+        """
+        if not await self.is_reached(level):
+            raise Refused(
+                f"{what} needs format level {level}, and a running worker has a lower one; upgrade "
+                f"all workers to coord {RELEASES[level]} or later, without --format-level. "
+                "Nothing was done"
+            )
+
+    async def check(self, *records: msgspec.Struct) -> None:
+        """Check that every living worker knows all that is set in some records, at any depth.
+
+        Raises:
+            Refused: a worker of a lower level is running; the message names the field.
+        """
+        looked_at = records[0] if len(records) == 1 else unlike(records)
+        if newest := max(newer_parts(looked_at), default=None):
+            await self.require(*newest)
+
+
+def _name(level: int) -> str:
+    return f"level-{level}"

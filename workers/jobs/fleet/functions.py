@@ -1,0 +1,184 @@
+"""The job functions that a worker knows, and what a worker needs to run a job.
+
+Each worker publishes its functions in one record under its lease. Programs and other workers read
+it. If there is no record, or one of a later version, the worker may know any function.
+"""
+
+import hashlib
+from collections.abc import Collection
+from functools import cached_property
+
+import msgspec
+from msgspec.structs import replace
+
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.fields.encoded import MARK, SEAL, codecs_text
+from coord.workers.jobs.job import FLOW, FLOW_FORMAT, Job
+from coord.workers.jobs.keys import Places
+
+BAD_ARGUMENTS = "bad arguments"  # begins the fault of a job whose function is known
+VERSION = 1
+_HASH_CHARS = 16
+
+
+class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+    """The parameters of a job function.
+
+    Attributes:
+        required: names of required arguments.
+        optional: names of other arguments.
+        extra: whether it accepts any other name.
+        types: a hash of the types of its arguments.
+        limits: the limits it is declared with, as names or templates of arguments.
+        version: the version of a durable function; 0 for any other.
+        codecs: the names of the codecs that its application can decode.
+        options: its declared options that are not the defaults, as JSON; "" if unknown.
+        shapes: the types of its arguments by name, as JSON; see `coord.workers.app.shapes`.
+        journal_format: the latest format of journals that its worker reads.
+        requires_seal: whether it runs only sealed calls.
+        unprotected: the protections that are off in its application; 0.4.0 names none.
+        schema: its arguments as JSON Schema; "" if unknown. See `coord.workers.app.schemas`.
+    """
+
+    required: tuple[str, ...] = ()
+    optional: tuple[str, ...] = ()
+    extra: bool = False
+    types: str = ""
+    limits: tuple[str, ...] = ()
+    version: int = 0
+    codecs: tuple[str, ...] = ()
+    options: str = ""
+    shapes: str = ""
+    journal_format: int = 1
+    requires_seal: bool = False
+    unprotected: tuple[str, ...] = ()
+    schema: str = ""
+
+    def fault(self, args: Collection[str]) -> str:
+        """Return why it cannot be called with arguments of these names; "" if it can."""
+        for name in self.required:
+            if name not in args:
+                return f"missing a required argument: {name!r}"
+        for name in args:
+            if name.startswith(FLOW_FORMAT):
+                needed = name.removeprefix(FLOW_FORMAT)
+                if not needed.isdecimal() or int(needed) > self.journal_format:
+                    return "its journal was written by a later version of coord"
+            elif name.startswith(FLOW):
+                needed = name.partition(".")[2] or "1"
+                if not needed.isdecimal() or int(needed) > self.version:
+                    return f"it was started by version {needed} of a durable function"
+            elif name.startswith(MARK):
+                if name != SEAL and (codec := name.removeprefix(MARK)) not in self.codecs:
+                    return f"one is {codecs_text(codec)}, which this application cannot undo"
+            elif not (self.extra or name in self.required or name in self.optional):
+                return f"got an unexpected argument {name!r}"
+        return ""
+
+
+class Batching(msgspec.Struct, frozen=True, array_like=True):
+    """A call of a batch function starts with `size` jobs, or once one has waited for `wait_ms`."""
+
+    size: int
+    wait_ms: int
+
+
+class Wanted(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a worker must know to run a left job.
+
+    Attributes:
+        name: the name of the function.
+        args: the names of the arguments, sorted.
+        refused: hashes of parameters that do not accept the values, sorted.
+        why: the reason given by the first worker that left such a job.
+    """
+
+    name: str
+    args: tuple[str, ...] = ()
+    refused: tuple[str, ...] = ()
+    why: str = ""
+
+    @property
+    def kind(self) -> str:
+        """A name for all jobs with the same requirements."""
+        encoded = msgspec.json.encode((self.args, self.refused))
+        return f"{self.name}:{hashlib.sha256(encoded).hexdigest()[:_HASH_CHARS]}"
+
+
+RELEASED = Wanted("@released")
+"""The kind of ready jobs that pass a closed gate; any worker of their queue may claim them."""
+
+
+class KnownFunctions(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
+    """The functions of one release of an application, by name."""
+
+    version: int = VERSION
+    functions: dict[str, Parameters] = {}
+
+    @cached_property
+    def hash(self) -> str:
+        """A hash of these functions and their parameters."""
+        return hashlib.sha256(encode_functions(self)).hexdigest()[:_HASH_CHARS]
+
+    def has_durable(self, among: Collection[str] | None = None) -> bool:
+        """Tell whether one of these functions, or of those with some names, is durable."""
+        names = self.functions.keys() if among is None else self.functions.keys() & among
+        return any(self.functions[name].version for name in names)
+
+    def can_run(self, wanted: Wanted) -> bool:
+        """Tell whether such jobs can be run, judging by names."""
+        return not self.fault(wanted.name, wanted.args, wanted.refused)
+
+    def fault(self, name: str, args: Collection[str], refused: Collection[str] = ()) -> str:
+        """Return why a job cannot be run; "" if it can, judging by names."""
+        if self.version > VERSION:
+            return ""
+        parameters = self.functions.get(name)
+        if parameters is None:
+            return f"no job function named {name!r}"
+        if fault := parameters.fault(args):
+            return f"{BAD_ARGUMENTS}: {name}: {fault}"
+        return f"{BAD_ARGUMENTS}: {name}: refused before" if parameters.types in refused else ""
+
+
+def wanted_by(job: Job, refused: Collection[str] = (), why: str = "") -> Wanted:
+    """Return what a worker needs to run a job."""
+    return Wanted(job.name, tuple(sorted(job.args)), tuple(sorted(refused)), why)
+
+
+def last_functions_key(places: Places, application: str = "") -> bytes:
+    """Return the key of the record that outlives an application's workers; the prefix for ""."""
+    return places.space + b"application/" + application.encode()
+
+
+def encode_functions(known: KnownFunctions) -> bytes:
+    """Return an encoded record; the same functions always give the same bytes.
+
+    With thousands of functions, schemas, shapes and options are left out in turn to make it fit.
+    """
+    value = msgspec.json.encode(known, order="deterministic")
+    for detail in ("schema", "shapes", "options"):
+        if len(value) > VALUE_BYTES_MAX // 2:
+            less = {name: replace(each, **{detail: ""}) for name, each in known.functions.items()}
+            # They are those of the application, so one function is enough to tell them.
+            less |= {name: replace(less[name], unprotected=()) for name in sorted(less)[1:]}
+            known = replace(known, functions=less)
+            value = msgspec.json.encode(known, order="deterministic")
+    return value
+
+
+def decode_functions(value: bytes) -> KnownFunctions | None:
+    """Return a decoded record; None if it is unreadable."""
+    try:
+        return msgspec.json.decode(value, type=KnownFunctions)
+    except UNREADABLE:
+        return None
+
+
+def decode_wanted(value: bytes) -> Wanted | None:
+    """Return decoded requirements; None if they are unreadable."""
+    try:
+        return msgspec.json.decode(value, type=Wanted)
+    except UNREADABLE:
+        return None

@@ -1,0 +1,106 @@
+"""Kinds of errors, and the index of dead and retrying jobs by kind. No I/O.
+
+Jobs have the same kind of error if their function, the statement that raised it and its message
+are equal, apart from numbers, ids, paths and quoted names. Status and error codes keep kinds apart.
+
+The step that buries or retries a job writes its entry, and the step that takes it out of that state
+deletes it. So the store can count a kind without reading its jobs.
+"""
+
+import hashlib
+import re
+from collections.abc import Callable
+
+import msgspec
+
+from coord.client import ops
+from coord.protocol.requests import DeleteRange, Put
+from coord.workers.jobs.fields.tracebacks import origin, short_headline
+from coord.workers.jobs.job import Attempt, Job, JobId
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.states import State
+
+TEXT_CHARS_MAX = 200
+_EXCEPTION = re.compile(r"[A-Za-z_][\w.]*(: |$)")
+_CODE = re.compile(
+    r"""
+    (?i: \b (?: https?(?:/[\d.]+)? | status | (?:status|error|exit|return)[ _]?code | error
+              | errno | winerror | sqlstate | signal | occurred | returned )
+         [\s:=('"]+ -? \d\w{0,4} \b )
+    | \b [1-5]\d\d ,? \s (?= [A-Z][a-z] | message= )  # 503 Service Unavailable
+    | ^ \( \d{3,4} ,                                  # (1213, 'Deadlock found')
+    """,
+    re.VERBOSE,
+)
+_QUOTED = re.compile(r"""(?<!\w)b?(['"`]).*?(\1(?!\w)|$)""")
+_WORD = re.compile(r"[/\\]?\w+((:[/\\]+|[-.@+/\\?&=%])\w+)*")
+_VARIES = re.compile(r"[\d@/\\]|\.\w{2,4}$")
+_ABOUT_CODE = ("AttributeError", "ImportError", "ModuleNotFoundError", "NameError", "TypeError")
+"""Exceptions that quote names from the program, not from its data."""
+_NO_ATTEMPT = Attempt(0, "")
+
+
+class ErrorKind(msgspec.Struct, frozen=True, array_like=True):
+    """A job function, the line of its error with "#" for what varies, and where it was raised."""
+
+    name: str
+    text: str
+    origin: str = ""
+
+    @property
+    def hash(self) -> str:
+        """Its name in keys."""
+        return hashlib.sha256(msgspec.json.encode(self)).hexdigest()[:16]
+
+
+def kind_of(job: Job) -> ErrorKind:
+    """Return the kind of a job's last error."""
+    cause = last_failure(job).cause
+    line = short_headline(cause, 5 * TEXT_CHARS_MAX)
+    start = found.end() if (found := _EXCEPTION.match(line)) else 0
+    message = _template(line[start:], keeps_quotes=line.startswith(_ABOUT_CODE))
+    text = line[:start] + message
+    return ErrorKind(job.name, text[:TEXT_CHARS_MAX], origin(cause)[:TEXT_CHARS_MAX])
+
+
+def _template(message: str, *, keeps_quotes: bool) -> str:
+    """Return a message with "#" for each part that varies and has no code in it."""
+
+    def masked(text: str, parts: re.Pattern[str], varies: Callable[[str], object]) -> str:
+        codes = [each.span() for each in _CODE.finditer(text)]
+
+        def mask(part: re.Match[str]) -> str:
+            has_code = any(low < part.end() and part.start() < high for low, high in codes)
+            return "#" if varies(part[0]) and not has_code else part[0]
+
+        return parts.sub(mask, text)
+
+    return masked(masked(message, _QUOTED, lambda _: not keeps_quotes), _WORD, _VARIES.search)
+
+
+def error_entry(places: Places, job_id: JobId, job: Job, state: State) -> Put:
+    """Return the entry of a job that is DEAD, or waits for its next attempt (LATER)."""
+    kind, unix_ms = kind_of(job), max(last_failure(job).ended_unix_ms, 0)
+    prefix = places.errors_of(job_id.queue, kind.hash) + state.value.encode()
+    return ops.put(
+        b"%s/%016x/%s" % (prefix, unix_ms, job_id.item.encode()), msgspec.json.encode(kind)
+    )
+
+
+def without_entry(places: Places, job_id: JobId, job: Job, state: State) -> list[DeleteRange]:
+    """Return the operations for a job that leaves the state DEAD or LATER."""
+    has_entry = state is State.DEAD or is_retrying(job)
+    return [ops.delete(error_entry(places, job_id, job, state).key)] if has_entry else []
+
+
+def is_retrying(job: Job) -> bool:
+    """Tell whether a job that waits for a time does so after a failed attempt, or one of a step."""
+    return job.failed_step is not None or (attempts.used(job) > 0 and bool(job.history))
+
+
+def last_failure(job: Job) -> Attempt:
+    """Return the attempt by which a job is listed; one without a cause if it has none."""
+    if job.failed_step is not None and not attempts.used(job):
+        return job.failed_step
+    return job.history[-1] if job.history else _NO_ATTEMPT

@@ -1,0 +1,105 @@
+"""Cancels one job, whatever its state."""
+
+from coord.client import ops
+from coord.errors import ErrorCode, Refused
+from coord.recipes.errors import Contended
+from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.lifecycle.durable import AT_ONCE, FlowKeys
+from coord.workers.jobs.lifecycle.transitions import Move, ask_to_end, end_waiting
+from coord.workers.jobs.operations.wakeup import act, resuming
+from coord.workers.jobs.queries.lookup import JobStatus, find_moved
+from coord.workers.jobs.role_fallback import send
+from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.jobs.states import ENDED, State
+
+WAITING = (State.READY, State.LATER, State.PARKED)
+"""The states of a job that has not ended and is not held by a worker."""
+UNDONE = "it was dead, and retried to run its undos"
+
+
+async def cancel(site: Site, job_id: JobId, reason: str, now: bool = False, by: str = "") -> State:
+    """Cancel a job; see `JobStore.cancel`."""
+    for _ in range(TRIES_MAX):
+        found = await find_moved(site, job_id)
+        job_id = found.id
+        if found.state in ENDED:
+            return found.state
+        if found.job is not None and found.job.is_durable and not now:
+            move = await undoing(site, found, reason, by)
+            if (await send(site.client, site.places, move.compare, move.ops)).succeeded:
+                return State.HELD
+            continue
+        if found.state is State.HELD:
+            move = ask_to_end(site.places, job_id, found.kv, AT_ONCE * now + reason)
+            if (await site.client.txn(move.compare, move.ops)).succeeded:
+                return State.HELD
+            continue
+        move = await cancelled(site, found, reason)
+        if await take(site, move):
+            return State.CANCELLED
+    raise Contended
+
+
+async def undo_dead(site: Site, job_id: JobId, by: str) -> None:
+    """Let a dead durable function run its undos; see `JobStore.replay`."""
+    for _ in range(TRIES_MAX):
+        found = await find_moved(site, job_id)
+        if found.state is not State.DEAD:
+            hint = "" if found.state in ENDED else "; cancel it to run its undos"
+            raise NotReplayable(f"job {job_id} is {found.state.label}, not dead{hint}")
+        if found.job is None or not found.job.is_durable:
+            raise NotReplayable(f"job {job_id} is no durable function, so it has no undos")
+        move = await undoing(site, found, UNDONE, by)
+        if (await send(site.client, site.places, move.compare, move.ops)).succeeded:
+            return
+    raise Contended
+
+
+async def undoing(site: Site, found: JobStatus, reason: str, by: str = "") -> Move:
+    """Return the step that asks a started durable function to undo its work, and wakes it."""
+    asking = FlowKeys(site.places, found.id).asking_to_undo(act(site, reason, by))
+    if found.state is State.HELD:  # its key changes now and then, so only the claim is compared
+        return Move((ops.created(found.kv.key, "==", found.kv.create_revision),), (asking,))
+    move = await resuming(site, found, with_key=False)  # it does no new work
+    return Move(move.compare, (*move.ops, asking))
+
+
+async def cancelled(site: Site, found: JobStatus, reason: str, log: str = "") -> Move:
+    """Return the step that ends a waiting job as cancelled.
+
+    Raises:
+        Refused: its value is not a job; purge it instead.
+    """
+    if found.job is None:
+        raise Refused(f"the value at {found.id} is not a job", ErrorCode.MALFORMED)
+    job = found.job
+    now = site.timer.now_unix_ms()
+    ending = JobOutcome(
+        State.CANCELLED,
+        job.name,
+        attempt=found.attempt,
+        cause=reason,
+        log=log,
+        created_unix_ms=job.created_unix_ms,
+        ended_unix_ms=now,
+        tags=job.tags,
+        history=job.history,
+    )
+    kept_ms = job.kept_ms
+    lease = await site.leases.lease_for(kept_ms) if kept_ms else 0
+    return end_waiting(site.places, found.id, found.kv, job, ending, lease)
+
+
+async def take(site: Site, move: Move) -> bool:
+    """Send a move that stores an ending; return whether it was done.
+
+    The lease for endings may have expired, such as after this machine was suspended. Then nothing
+    was done, and the next ending gets a new lease.
+    """
+    try:
+        return (await send(site.client, site.places, move.compare, move.ops)).succeeded
+    except Refused as error:
+        if not site.leases.forget_if_lost(error):
+            raise
+        return False

@@ -1,0 +1,163 @@
+"""Steps of debounced jobs: a call joins the job that waits with its key, and postpones it.
+
+A call that finds the job running takes the key from it, and enqueues another. All jobs of one key
+are under a limit of one at a time, so that the next run begins after the end of this one.
+"""
+
+from contextlib import suppress
+
+import msgspec
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, TxnOp
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.admission.limit_units import units_of
+from coord.workers.jobs.fields.limit_names import rule_names
+from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS
+from coord.workers.jobs.job import Job, JobId, encode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.error_kinds import without_entry
+from coord.workers.jobs.lifecycle.transitions import (
+    DueKind,
+    Move,
+    due_delete,
+    due_put,
+    into_line,
+    limits_of,
+    queue_limit,
+    still_unlimited,
+)
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+
+
+class _Costing(msgspec.Struct):
+    """The part of a stored rule that names the cost."""
+
+    cost: str = ""
+
+
+def is_debounced(job: Job) -> bool:
+    """Tell whether later calls with its unique key may join a job."""
+    return DEBOUNCE_LIMITS + job.unique in job.limits
+
+
+def debounced(job: Job, wait_max_ms: int, waiting: Job | None = None) -> Job:
+    """Return a job under the limit of its key, and due within the maximum wait.
+
+    Args:
+        job: the job of a call.
+        wait_max_ms: the maximum wait, from the first call that has had no run yet; 0 for none.
+        waiting: the job of earlier calls, if one waits.
+    """
+    first = job if waiting is None or waiting.was_started else waiting
+    latest_unix_ms = first.created_unix_ms + wait_max_ms if wait_max_ms else job.due_unix_ms
+    return msgspec.structs.replace(
+        job,
+        created_unix_ms=first.created_unix_ms,
+        due_unix_ms=min(job.due_unix_ms, latest_unix_ms),
+        # Earlier callers may be waiting for the ending.
+        result_ttl_ms=max(job.result_ttl_ms, (waiting or job).result_ttl_ms),
+        limits=job.limits if is_debounced(job) else (*job.limits, DEBOUNCE_LIMITS + job.unique),
+    )
+
+
+def can_stand_for(job: Job, other: Job) -> bool:
+    """Tell whether one debounced job may run in place of another.
+
+    Not across the border of a stage: that would no longer wait for the run, or take it along when
+    its pipeline stops.
+    """
+    return job.group == other.group or not (job.is_staged or other.is_staged)
+
+
+def can_join(queue: str, waiting: Job, job: Job) -> bool:
+    """Tell whether the index entries of a waiting job are also those of `job`."""
+
+    def indexed(each: Job) -> tuple[object, ...]:
+        own_limits = limits_of(each, queue, queue_limited=False)
+        return each.name, each.args.keys(), each.group, own_limits
+
+    return indexed(waiting) == indexed(job)
+
+
+async def may_cost_more(site: Site, admitted: Job, job: Job) -> bool:
+    """Tell whether a job might need more units than an admitted one with its limits has got."""
+    limits = [each for each in admitted.limits if not each.startswith(BUILT_IN_LIMITS)]
+    names = (*job.args, *job.headers) if limits else ()
+    grown = {it for it in names if (units_of(job, it) or 1) > (units_of(admitted, it) or 1)}
+    if not grown:
+        return False
+    with if_permitted(), suppress(*UNREADABLE):
+        for limit in limits:
+            reads = [ops.get(site.places.rule(name)) for name in rule_names(limit)]
+            rules = map(only, (await site.client.txn(success=reads)).replies)
+            rule = next(filter(None, rules), None)
+            if rule and msgspec.json.decode(rule.value, type=_Costing).cost in grown:
+                return True
+        return False
+    return True
+
+
+def join(
+    places: Places, job_id: JobId, kv: KeyValue, waiting: Job, job: Job, now_unix_ms: int
+) -> Move:
+    """Return the step that gives a waiting job the arguments and options of a later call.
+
+    A job that is already parked or ready keeps its position.
+
+    Args:
+        places: the keys of the space.
+        job_id: the id of the waiting job.
+        kv: its key, as read.
+        waiting: its decoded value.
+        job: the job of the call, from `debounced`; see `enqueue` about the limit of its queue.
+        now_unix_ms: the current time.
+    """
+
+    def moved(kind: DueKind, from_unix_ms: int, to_unix_ms: int) -> list[TxnOp]:
+        if from_unix_ms == to_unix_ms:
+            return []
+        gone = due_delete(places, from_unix_ms, job_id, kind)
+        return [gone, due_put(places, to_unix_ms, job_id, kind)] if to_unix_ms else [gone]
+
+    compare: list[Compare] = [
+        ops.modified(kv.key, "==", kv.mod_revision),
+        ops.exists(_key(places, job_id, job)),
+    ]
+    steps = moved(DueKind.EXPIRE, waiting.expires_unix_ms, job.expires_unix_ms)
+    # The revision of this entry tells pending spawns that a later call was made.
+    steps.append(ops.put(_key(places, job_id, job)))
+    is_later = kv.key.startswith(places.queue(job_id.queue).later)
+    steps += without_entry(places, job_id, waiting, State.LATER) if is_later else []
+    if not is_later:
+        job = msgspec.structs.replace(
+            job, limits=waiting.limits, due_unix_ms=waiting.due_unix_ms, metered=waiting.metered,
+            was_claimed=attempts.was_claimed(waiting),
+            in_line_revision=waiting.in_line_revision, costs=waiting.costs,
+        )  # fmt: skip
+        steps.append(ops.put(kv.key, encode_job(job)))
+    elif job.due_unix_ms > now_unix_ms:
+        steps += moved(DueKind.RUN, waiting.due_unix_ms, job.due_unix_ms)
+        steps.append(ops.put(kv.key, encode_job(job)))
+    else:
+        # Not left to the steward, whose step would fail for as long as calls keep coming.
+        limited = queue_limit(job_id.queue) in job.limits
+        compare += still_unlimited(places, job_id.queue, queue_limited=limited)
+        steps += [ops.delete(kv.key), *moved(DueKind.RUN, waiting.due_unix_ms, 0)]
+        steps += into_line(places, job_id, job, queue_limited=limited)
+    return Move(tuple(compare), tuple(steps))
+
+
+def release_key(places: Places, job_id: JobId, job: Job) -> Move:
+    """Return the step after which calls no longer join a job, but enqueue the next one."""
+    key = _key(places, job_id, job)
+    return Move((ops.exists(key),), (ops.delete(key),))
+
+
+def _key(places: Places, job_id: JobId, job: Job) -> bytes:
+    return places.unique(job.unique) + job_id.encode()

@@ -1,0 +1,190 @@
+"""Marks that a queue has got only some of the jobs that belong together; a batch gate then waits.
+
+    group/@filling/ID/STAGE/QUEUE    of a stage of a pipeline           value: QUEUE/
+    queue/Q/left/@filling/call/SEQ   of `enqueue_many`, under a lease   value: STALLED or none
+    queue/Q/left/@filling/turn       a gate waits for those, and no other may begin; likewise
+    queue/Q/left/@filling/gate-NAME  the queue has a batch gate that does not always keep it shut
+
+A batch that takes one job of a call takes all of them. A call that waits for room in a quota is
+stalled: the gate may then open, and owes it the rest. The marks of calls are under `left/`, which
+a role for only that queue may write.
+"""
+
+import logging
+from collections.abc import Iterable
+from contextlib import suppress
+
+from attrs import frozen
+
+from coord.client import ops
+from coord.errors import CoordError, ErrorCode, Refused
+from coord.protocol.requests import DeleteReply, PutReply, Range, TxnReply
+from coord.recipes.errors import Contended
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queries.lookup import range_replies
+from coord.workers.jobs.site import Site
+
+MARK_MS = 5_000  # so long does a mark outlast a call that has died or lost the cluster
+RENEW_MS = MARK_MS // 5
+TURN_WAIT_MS = 60_000  # so long does a call wait for its turn, beyond its wait for room
+STALLED = b"stalled"
+_ASK_MS = 50  # between two attempts of a call whose turn has not come
+_QUEUES_AT_ONCE = 500  # each needs two reads
+
+log = logging.getLogger("coord.workers")
+
+
+def filling_prefix(places: Places) -> bytes:
+    """Return the prefix of the marks of stages."""
+    return places.groups + b"@filling/"
+
+
+def filling_read(places: Places, queue: str, revision: int = 0) -> Range:
+    """Return a read that finds a mark of a stage for one queue."""
+    value = queue.encode() + b"/"
+    return ops.get(
+        filling_prefix(places), prefix=True, limit=1, value_prefix=value, revision=revision
+    )
+
+
+@frozen
+class CallKeys:
+    """The keys with which calls of `enqueue_many` and the batch gates of one queue take turns."""
+
+    places: Places
+    queue: str
+
+    @property
+    def _prefix(self) -> bytes:
+        return self.places.queue(self.queue).left_jobs + b"@filling/"
+
+    @property
+    def calls(self) -> bytes:
+        """The prefix of the marks."""
+        return self._prefix + b"call/"
+
+    @property
+    def turn(self) -> bytes:
+        """The key that keeps further calls from beginning."""
+        return self._prefix + b"turn"
+
+    def gate(self, name: str = "") -> bytes:
+        """Return the key that tells calls of a gate with `admit_late`, or the prefix of all."""
+        return self._prefix + b"gate-" + name.encode()
+
+
+@frozen
+class Filling:
+    """What is still putting jobs into a queue.
+
+    Attributes:
+        is_busy: whether a stage or a call is, that a batch has to wait for.
+        has_calls: whether any call has not ended, stalled or not.
+    """
+
+    is_busy: bool = False
+    has_calls: bool = False
+
+
+async def read_filling(client: KeyStore, places: Places, queue: str, revision: int = 0) -> Filling:
+    """Return what was filling a queue at a revision; 0 for now."""
+    marks = ops.get(CallKeys(places, queue).calls, prefix=True, revision=revision)
+    reads = [filling_read(places, queue, revision), marks]
+    stages, calls = range_replies(await client.txn(success=reads))
+    return Filling(any(kv.value != STALLED for kv in (*stages.kvs, *calls.kvs)), bool(calls.kvs))
+
+
+class CallMarks:
+    """The marks of one call of `enqueue_many`.
+
+    Attributes:
+        begun: the queues into which it has put jobs; the caller adds them.
+    """
+
+    def __init__(self, site: Site, queues: Iterable[str]) -> None:
+        self._site = site
+        self._queues = queues
+        self._gated: list[str] | None = None
+        self._stalled: set[str] = set()
+        self._marks: dict[str, bytes] = {}
+        self._keys: list[bytes] = []
+        self._renew_unix_ms = 0
+        self.begun: set[str] = set()
+
+    async def put(self, wait_ms: int = 0) -> None:
+        """Mark those of the queues that have a gate, or renew the marks if that is due.
+
+        Raises:
+            Contended: a gate has waited for other calls longer than `wait_ms` and `TURN_WAIT_MS`.
+            Refused: the user's role does not allow it.
+        """
+        timer = self._site.timer
+        until_unix_ms = timer.now_unix_ms() + wait_ms + TURN_WAIT_MS
+        try:
+            if self._gated is None:
+                self._gated = await self._with_gates()
+            while not await self._mark(self._gated):
+                if (now_unix_ms := timer.now_unix_ms()) >= until_unix_ms:
+                    raise Contended(
+                        f"a batch gate of {', '.join(self._gated)} still waits for the end of "
+                        "other calls of enqueue_many, and lets no further one begin"
+                    )
+                await timer.until(now_unix_ms + _ASK_MS)
+        except Refused as error:
+            if error.code is ErrorCode.PERMISSION_DENIED:
+                error.add_note(
+                    "so that no gate splits it, a large enqueue_many reads shut/ and left/ of its "
+                    "queues, and writes left/ of those with a gate"
+                )
+            raise
+
+    async def stall(self) -> None:
+        """Let the gates open while the call waits for room, which only a batch can make."""
+        self._stalled |= self.begun.intersection(self._gated or ())
+        await self._mark(sorted(self._stalled))
+
+    async def delete(self) -> None:
+        """Let the gates go on. The call must not fail for this: the marks expire anyway."""
+        with suppress(CoordError):
+            await self._mark([])
+
+    async def _with_gates(self) -> list[str]:
+        places, queues, found = self._site.places, list(dict.fromkeys(self._queues)), []
+        for first in range(0, len(queues), _QUEUES_AT_ONCE):
+            signs = [
+                (queue, ops.get(prefix, prefix=True, limit=1))
+                for queue in queues[first : first + _QUEUES_AT_ONCE]
+                for prefix in (places.queue(queue).shut + b"gate-", CallKeys(places, queue).gate())
+            ]
+            reply = await self._site.client.txn(success=[read for _, read in signs])
+            found += [each for (each, _), at in zip(signs, reply.replies, strict=True) if only(at)]
+        return list(dict.fromkeys(found))
+
+    async def _mark(self, queues: list[str]) -> bool:
+        """Have marks for exactly these queues; return False if it is not the turn of this call."""
+        marks = {queue: STALLED if queue in self._stalled else b"" for queue in queues}
+        now_unix_ms = self._site.timer.now_unix_ms()
+        if marks == self._marks and (not marks or now_unix_ms < self._renew_unix_ms):
+            return True
+        reply = await self._site.leases.retrying(lambda: self._write(marks))
+        if not reply.succeeded:
+            return False
+        if any(isinstance(each, DeleteReply) and not each.deleted for each in reply.replies):
+            log.warning(
+                "enqueue_many has stood still for more than %d s, so a batch gate of %s may have "
+                "released only some of its jobs",
+                *(MARK_MS // 1000, ", ".join(self._marks)),
+            )
+        self._keys = [each.key for each in reply.replies if isinstance(each, PutReply)]
+        self._marks, self._renew_unix_ms = marks, now_unix_ms + RENEW_MS
+        return True
+
+    async def _write(self, marks: dict[str, bytes]) -> TxnReply:
+        site = self._site
+        lease = await site.leases.lease_for(MARK_MS, len(marks)) if marks else 0
+        keys = {queue: CallKeys(site.places, queue) for queue in marks}
+        puts = [ops.put(keys[it].calls, marks[it], lease=lease, sequence=True) for it in marks]
+        # A call that has marks must not wait: a gate may be waiting for it.
+        turns = [] if self._keys else [ops.missing(each.turn) for each in keys.values()]
+        return await site.client.txn(turns, [*puts, *map(ops.delete, self._keys)])

@@ -1,0 +1,145 @@
+"""Removes jobs: a single one, or all of a queue that wait or have one state.
+
+Each transaction handles many jobs, each in a nested transaction with its own conditions: a job that
+has changed its state meanwhile is skipped.
+"""
+
+import logging
+from collections.abc import Callable, Sequence
+from typing import TypeAlias
+
+from coord.client import ops
+from coord.errors import ErrorCode, Misuse, Refused
+from coord.protocol.requests import TxnOp, TxnReply
+from coord.recipes.errors import Contended
+from coord.workers.jobs.fleet.functions import wanted_by
+from coord.workers.jobs.job import JobId, enqueued_revision
+from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.jobs.lifecycle.transitions import Move, purge_dead, retract_left
+from coord.workers.jobs.operations.cancellation import WAITING, cancelled
+from coord.workers.jobs.queries.listing import every_job
+from coord.workers.jobs.queries.lookup import JobStatus, find_moved, find_surely
+from coord.workers.jobs.queries.undos import skipped_by_removal
+from coord.workers.jobs.role_fallback import send
+from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.jobs.states import State
+
+log = logging.getLogger("coord.workers")
+
+Warn: TypeAlias = Callable[[str], object] | None
+CHUNK_JOBS = 64  # per transaction; each job needs about ten operations
+REASON = "purged"
+NOT_UNDONE = "warning: if it has planned undos, they have not run; only a cancellation runs them"
+
+
+async def purge(
+    site: Site, queue: str, state: State, until_revision: int = 0, warn: Warn = None
+) -> int:
+    """Remove the jobs of one state from a queue; see `JobStore.purge`."""
+    if state is State.HELD:
+        detail = "cancel running jobs instead"
+        raise Misuse(f"nothing is purged from {state.value!r}: {detail}", ErrorCode.INVALID_OPTION)
+    return await _sweep(
+        site, queue, state, lambda found: not 0 < until_revision < found.kv.mod_revision, warn
+    )
+
+
+async def purge_waiting(site: Site, queue: str, until_revision: int = 0, warn: Warn = None) -> int:
+    """Cancel the jobs of a queue that wait in any state; see `JobStore.purge_waiting`.
+
+    The purge itself moves jobs: the end of one wakes its parent, or admits the next under a limit.
+    """
+    began = (await site.client.txn()).revision
+    until = until_revision or began
+
+    def is_meant(found: JobStatus) -> bool:
+        if found.kv.mod_revision > began:
+            return enqueued_revision(found.id.item.encode()) <= until
+        return found.kv.mod_revision <= until
+
+    # Ready jobs go last, or a worker could start the jobs that have waited for them.
+    states = (State.LATER, State.PARKED, State.READY)
+    gone = 0
+    while swept := sum([await _sweep(site, queue, state, is_meant, warn) for state in states]):
+        gone += swept
+    return gone
+
+
+async def _sweep(
+    site: Site, queue: str, state: State, is_meant: Callable[[JobStatus], bool], warn: Warn
+) -> int:
+    chunk: list[JobStatus] = []
+    gone = 0
+    kinds: set[str] = set()
+    async for found in every_job(site, queue, state):
+        if not is_meant(found):
+            continue
+        chunk.append(found)
+        if state is State.PARKED and found.job is not None:
+            kinds.add(wanted_by(found.job).kind)
+        if len(chunk) == CHUNK_JOBS:
+            gone += await drop(site, chunk, warn)
+            chunk = []
+    gone += await drop(site, chunk, warn) if chunk else 0
+    for kind in sorted(kinds):
+        move = retract_left(site.places.queue(queue), kind)
+        await site.client.txn(move.compare, move.ops)
+    return gone
+
+
+async def delete(site: Site, job_id: JobId, *, only_dead: bool = False, warn: Warn = None) -> None:
+    """Remove one job; see `JobStore.delete`."""
+    # Deleting the listed record of a move must not cancel the job that goes on.
+    found = await (find_moved if only_dead else find_surely)(site, job_id)
+    if only_dead and found.state is not State.DEAD:
+        raise Refused(f"job {job_id} is no longer dead")
+    if found.state is State.HELD:
+        raise Refused("the job is running; cancel it first")
+    if not await drop(site, [found], warn):
+        raise Refused("the job has changed in the meantime; try again")
+
+
+async def drop(site: Site, chunk: Sequence[JobStatus], warn: Warn = None) -> int:
+    """Remove at most 64 jobs as `purge` does; return how many were removed."""
+    skipped = await skipped_by_removal(site, chunk)  # first, as the journals go with the jobs
+    removed = await _drop(site, chunk)
+    for job_id in removed:
+        if job_id in skipped:
+            text = f"the planned undos of job {job_id} have not run, and no longer can"
+            (warn or log.warning)(text)
+    return len(removed)
+
+
+async def _drop(site: Site, chunk: Sequence[JobStatus]) -> list[JobId]:
+    for _ in range(TRIES_MAX):
+        try:
+            return await _drop_at_once(site, chunk)
+        except Refused as error:
+            # The lease for endings has expired, such as after this machine was suspended; nothing
+            # was done.
+            if not site.leases.forget_if_lost(error):
+                raise
+        except Misuse as error:
+            # A durable function and one of its children cannot end in the same transaction.
+            if error.code is not ErrorCode.DUPLICATE_KEY or len(chunk) == 1:
+                raise
+            return [job_id for found in chunk for job_id in await _drop(site, [found])]
+    raise Contended
+
+
+async def _drop_at_once(site: Site, chunk: Sequence[JobStatus]) -> list[JobId]:
+    steps: list[TxnOp] = [(await _dropping(site, found)).nested() for found in chunk]
+    reply = await send(site.client, site.places, (), steps)
+    replies = zip(chunk, reply.replies, strict=True)
+    return [found.id for found, each in replies if isinstance(each, TxnReply) and each.succeeded]
+
+
+async def _dropping(site: Site, found: JobStatus) -> Move:
+    if found.state in WAITING and found.job is not None:
+        return await cancelled(site, found, REASON, NOT_UNDONE if found.job.is_durable else "")
+    if found.state is State.DEAD:
+        return purge_dead(site.places, found.id, found.kv, found.job)
+    unchanged = ops.modified(found.kv.key, "==", found.kv.mod_revision)
+    is_durable = found.ending is not None and found.ending.journal
+    journal = [ops.delete(FlowKeys(site.places, found.id).history)] if is_durable else []
+    return Move((unchanged,), (ops.delete(found.kv.key), *journal))

@@ -1,0 +1,242 @@
+"""Receipts make a repeated request harmless: each is written in the transaction of its effect.
+
+So no crash separates the two, and every program finds the receipt. Rows of an outbox and signals
+have one `Receipt` each. A request that is known by an idempotency key has `Receipts`:
+PLACE/http.KEY.REQUEST.INDEX/ID, with hashes of that key and of the request, the position in a
+batch, and the id of what was created. PLACE is one that the roles for this effect may write.
+"""
+
+import hashlib
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Any, Self, cast
+
+import msgspec
+from attrs import frozen
+from msgspec.structs import replace
+
+from coord.client import ops
+from coord.errors import ErrorCode, MaybeDone, Misuse, NotDone, Refused, Unavailable
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
+from coord.recipes.errors import Contended
+from coord.recipes.mirror import read_all
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.interfaces import JobClient, user_of
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.job import DAY_MS, JobId
+from coord.workers.jobs.site import Site
+
+KEPT_MS = DAY_MS
+
+
+class IdempotencyKeyReused(Misuse):
+    """The key was used for a request with another body."""
+
+
+def check_key(key: object) -> str:
+    """Return an idempotency key; raise Misuse if it is no text, or empty."""
+    if not isinstance(key, str) or not key:
+        detail = f"idempotency key {key!r:.100}: a text of at least one character"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return key
+
+
+def digest(data: bytes) -> bytes:
+    """Return the hash that stands for some data in the key of a receipt."""
+    return hashlib.sha256(data).hexdigest()[:32].encode()
+
+
+@frozen
+class Receipt:
+    """The receipt of one job, whose id follows `at` if that ends with "/", or else is its value."""
+
+    at: bytes
+
+    @property
+    def missing(self) -> Compare:
+        """The condition that it has not been written."""
+        return ops.missing(self.at, prefix=self._is_folder)
+
+    @property
+    def get(self) -> TxnOp:
+        """The operation that reads it; see `jobs_at`."""
+        return ops.get(self.at, prefix=self._is_folder, limit=1)
+
+    def put(self, job_id: JobId, lease: int) -> TxnOp:
+        """Return the operation that writes it."""
+        if self._is_folder:
+            return ops.put(self.at + job_id.encode(), lease=lease)
+        return ops.put(self.at, job_id, lease=lease)
+
+    @property
+    def _is_folder(self) -> bool:
+        return self.at.endswith(b"/")
+
+
+async def jobs_at(client: KeyStore, reads: Sequence[TxnOp]) -> list[JobId | None]:
+    """Return the job of the first receipt that each read finds."""
+    found = map(only, (await client.txn(success=reads)).replies if reads else ())
+    return [JobId.parse(kv.value.decode() or created_id(kv)) if kv else None for kv in found]
+
+
+def created_id(receipt: KeyValue) -> str:
+    """Return the id in the key of a receipt."""
+    return receipt.key.rpartition(b"/")[2].decode()
+
+
+@frozen
+class Receipts:
+    """The receipts of one request, which begin with `prefix`; all of its key begin with `scope`."""
+
+    site: Site
+    scope: bytes
+    prefix: bytes
+
+    @classmethod
+    def of(
+        cls,
+        site: Site,
+        place: bytes,
+        owner: tuple[str, str, str],
+        request: object,
+        fingerprint: Callable[[bytes], bytes] | None = None,
+    ) -> Self:
+        """Return the receipts of a request.
+
+        Args:
+            site: the space.
+            place: the prefix of their keys.
+            owner: the user, the operation, and the idempotency key.
+            request: plain data, which a repetition must have too.
+            fingerprint: that of the codecs, or encrypted arguments could be guessed from the hash.
+        """
+        owned = msgspec.json.encode(owner)
+        content = owned + msgspec.json.encode(request, order="sorted")
+        scope = place + b"http.%s." % digest(owned)
+        return cls(site, scope, scope + digest(fingerprint(content) if fingerprint else content))
+
+    @staticmethod
+    def written_by(client: object) -> "Receipts | None":
+        """Return the receipts for which `once` has made a client; None for any other client."""
+        return client.receipts if isinstance(client, _ReceiptClient) else None
+
+    def at(self, index: int) -> bytes:
+        """Return the key of a receipt, without its id."""
+        return self.prefix + b".%d/" % index
+
+    def guards(self, index: int) -> tuple[Compare, ...]:
+        """Return the conditions that there is neither this receipt nor one for another body."""
+        return (
+            Receipt(self.at(index)).missing,
+            replace(ops.missing(self.scope), range_end=self.prefix),
+            replace(ops.missing(ops.prefix_end(self.prefix)), range_end=ops.prefix_end(self.scope)),
+        )
+
+    def added_to(self, new: NewJob, index: int, lease: int) -> NewJob:
+        """Return a job that is only enqueued together with its receipt."""
+        return replace(new, receipts=(self.at(index),), guards=self.guards(index), note_lease=lease)
+
+    async def complete(
+        self, count: int, attempt: Callable[[list[int], int], Awaitable[object]]
+    ) -> list[KeyValue]:
+        """Call `attempt` with the indexes that lack a receipt and a lease; return all receipts.
+
+        A refusal only counts if no concurrent repetition has got further meanwhile.
+
+        Raises:
+            IdempotencyKeyReused: another request has receipts for this key.
+        """
+        leases, found = self.site.leases, await self._read()
+        while missing := [index for index in range(count) if index not in found]:
+            try:
+                await attempt(missing, await leases.lease_for(KEPT_MS, len(missing)))
+            except (NotDone, Misuse) as error:
+                if leases.forget_if_lost(error):
+                    continue
+                if isinstance(error, Unavailable) and not (found or isinstance(error, Contended)):
+                    raise
+                before, found = found, await self._read_afterwards()
+                if len(found) > len(before):
+                    continue
+                if found:  # its own note counts only the last attempt
+                    error.__notes__ = [f"{len(found)} of the {count} jobs were enqueued"]
+                raise
+            found = await self._read_afterwards()
+            break
+        return [found[index] for index in sorted(found)]
+
+    async def once(
+        self,
+        effect: bytes,
+        change: Callable[[JobClient], Awaitable[object]],
+        summary: Callable[[bytes], bytes] = lambda _: b"",
+    ) -> KeyValue | None:
+        """Make a change unless it has a receipt; return that, or None if nothing was to change.
+
+        Args:
+            effect: the change takes effect with the transaction that puts a key with this prefix.
+                The rest of that key is the id in the receipt.
+            change: makes the change through the given client.
+            summary: returns the value of the receipt for the value of that key.
+        """
+
+        async def attempt(_: list[int], lease: int) -> None:
+            await change(cast("JobClient", _ReceiptClient(self, effect, summary, lease)))
+
+        return next(iter(await self.complete(1, attempt)), None)
+
+    async def _read(self) -> dict[int, KeyValue]:
+        found, _ = await read_all(self.site.client, self.scope, prefix=True)
+        if not all(key.startswith(self.prefix) for key in found):
+            raise IdempotencyKeyReused("this idempotency key was used for another request")
+        start = len(self.prefix) + 1
+        return {int(key[start:].partition(b"/")[0]): kv for key, kv in found.items()}
+
+    async def _read_afterwards(self) -> dict[int, KeyValue]:
+        try:
+            return await self._read()
+        except NotDone as error:  # which would say that the attempt had no effect
+            raise MaybeDone(f"the receipt could not be read: {error}") from error
+
+
+@frozen
+class _ReceiptClient:
+    """A client that adds a receipt to the transaction that has the effect."""
+
+    receipts: Receipts
+    _effect: bytes
+    _summary: Callable[[bytes], bytes]
+    _lease: int
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.receipts.site.client, name)
+
+    async def whoami(self) -> str:  # `isinstance` with a protocol does not ask `__getattr__`
+        return await user_of(self.receipts.site.client)
+
+    async def txn(
+        self,
+        compare: Iterable[Compare] = (),
+        success: Iterable[TxnOp] = (),
+        failure: Iterable[TxnOp] = (),
+    ) -> TxnReply:
+        receipts, client, steps = self.receipts, self.receipts.site.client, tuple(success)
+        puts = (op for op in steps if isinstance(op, Put) and op.key.startswith(self._effect))
+        if (put := next(puts, None)) is None:
+            return await client.txn(compare, steps, failure)
+        receipt = ops.put(
+            receipts.at(0) + put.key.removeprefix(self._effect),
+            self._summary(put.value),
+            lease=self._lease,
+            same_sequence=put.sequence or put.same_sequence,
+        )
+        change = ops.txn(compare, (*steps, receipt), failure)
+        try:
+            reply = await client.txn(receipts.guards(0), [change])
+        except Refused as error:
+            if error.code is ErrorCode.LEASE_NOT_FOUND:  # the caller would retry with this lease
+                raise Unavailable(str(error), error.code) from None
+            raise
+        if not reply.succeeded:
+            raise Contended
+        return cast("TxnReply", reply.replies[0])

@@ -1,0 +1,75 @@
+"""Finding a job by its unique key, such as the number of an order.
+
+A job frees its unique key when it ends. A durable function then leaves an entry under ``holder/``,
+so that it can be found for as long as its ending is kept. If it runs again, it takes the key back.
+"""
+
+from msgspec.structs import replace
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import SortOrder
+from coord.recipes.parts.interfaces import only
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import transitions
+from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.queries.lookup import JobStatus, find, range_replies
+from coord.workers.jobs.site import Site
+
+HOLDERS_MAX = 16  # entries that are tried; those of deleted jobs stay until their lease ends
+
+
+def has_key(unique: bytes, kv: KeyValue) -> JobId:
+    """Return the id of the job that has a unique key, from the entry `kv` under its prefix."""
+    return JobId.parse(kv.key.removeprefix(unique).decode())
+
+
+async def find_by_key(site: Site, unique: str) -> JobStatus | None:
+    """Return the job that has a unique key, else the newest durable one that had it.
+
+    Args:
+        site: the space.
+        unique: the hash of the key.
+    """
+    current, former = site.places.unique(unique), site.places.holders(unique)
+    reads = (
+        ops.get(current, prefix=True, limit=1),
+        ops.get(former, prefix=True, limit=HOLDERS_MAX, sort_order=SortOrder.DESCEND),
+    )
+    holding, held = range_replies(await site.client.txn(success=reads))
+    ids = [has_key(current, kv) for kv in holding.kvs]
+    ids += [JobId.parse(kv.value.decode()) for kv in held.kvs]
+    for job_id in ids:
+        if found := await find(site, job_id):
+            return found
+    return None
+
+
+async def replaying(
+    client: JobClient, places: Places, job_id: JobId, kv: KeyValue, job: Job
+) -> Move:
+    """Return `transitions.replay` for a job that has ended; a durable one takes its key back.
+
+    Raises:
+        NotReplayable: another job has the key now.
+    """
+    key = Move((), ())
+    # Whoever may write a queue can name any key in a job. Only its entry shows that it had it.
+    keys = FlowKeys(places, job_id)
+    if job.unique and job.is_durable and (await client.get(keys.holder(job.unique))).kvs:
+        unique = places.unique(job.unique)
+        taken = only(await client.get(unique, prefix=True, limit=1))
+        if taken is None:  # also its window, if it had one, is over
+            job = replace(job, unique_until_unix_ms=0)
+            key = Move((ops.missing(unique, prefix=True),), (ops.put(unique + job_id.encode()),))
+        elif (holder := has_key(unique, taken)) == job_id:
+            key = Move((ops.exists(taken.key),), ())
+        else:
+            raise NotReplayable(f"the unique key of job {job_id} is now taken by job {holder}")
+    limit = await client.get(places.queue(job_id.queue).limit)
+    move = transitions.replay(places, job_id, kv, job, queue_limited=bool(limit.kvs))
+    return Move((*move.compare, *key.compare), (*move.ops, *key.ops))

@@ -1,0 +1,236 @@
+"""Finding a job by its id: reads every place where it may be, at one revision.
+
+The key of a running job starts with the name of its worker, so the id is not enough. The store
+knows the key to which a job was claimed.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+from attrs import evolve, frozen
+
+from coord.client import ops
+from coord.errors import Refused
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import ClaimReply, Range, RangeReply, TxnOp, TxnOpReply, TxnReply
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.jobs.errors import UnknownJob
+from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, own_args
+from coord.workers.jobs.keys import QueueKeys
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+
+FIND_JOBS = 128  # in one transaction; each takes eight operations
+
+
+@frozen
+class JobStatus:
+    """One job at one revision.
+
+    Attributes:
+        id: its id.
+        state: its state.
+        kv: its key, as read.
+        job: the decoded job; None if only its ending is left, or the value is not a job.
+        ending: how it ended; None if it has not.
+        worker: the worker that holds it; "" if none does.
+        cancel_reason: the reason given when its cancellation was requested; None if it was not.
+    """
+
+    id: JobId
+    state: State
+    kv: KeyValue
+    job: Job | None = None
+    ending: JobOutcome | None = None
+    worker: str = ""
+    cancel_reason: str | None = None
+
+    @property
+    def name(self) -> str:
+        """Name of the job function; "" if the value is unreadable."""
+        known = self.job or self.ending
+        return known.name if known else ""
+
+    @property
+    def attempt(self) -> int:
+        """The number of the current or last attempt; 0 before the first."""
+        if self.ending is not None:
+            return self.ending.attempt
+        if self.job is None:
+            return self.kv.claims
+        if self.state is State.HELD:
+            return attempts.current(self.job)
+        return attempts.used(self.job)
+
+    @property
+    def args(self) -> dict[str, object] | None:
+        """The arguments by name, in plain form; None if not kept. See `JobOutcome.args`."""
+        known = self.job or self.ending
+        return own_args(known.args) if known and known.args is not None else None
+
+    @property
+    def tags(self) -> tuple[str, ...]:
+        """The tags of the job."""
+        known = self.job or self.ending
+        return known.tags if known else ()
+
+    @property
+    def created_unix_ms(self) -> int:
+        """When it was enqueued, by the clock of the program that did."""
+        known = self.job or self.ending
+        return known.created_unix_ms if known else 0
+
+    def __iter__(self) -> Iterator[tuple[str, Any]]:
+        """Yield all details by name in plain form, so that `dict(found)` is ready for JSON."""
+        ending = self.ending
+        yield "id", str(self.id)
+        yield "queue", self.id.queue
+        yield "state", self.state.value
+        yield "name", self.name
+        yield "priority", self.id.priority
+        yield "attempt", self.attempt
+        yield "worker", self.worker or (ending.worker if ending else "")
+        yield "tags", list(self.tags)
+        yield "created_unix_ms", self.created_unix_ms
+        yield "cancel_reason", self.cancel_reason
+        yield "job", dict(self.job) if self.job else None
+        yield "ending", dict(ending) if ending else None
+
+
+Found = JobStatus  # its former name
+
+
+def status_from_key(job_id: JobId, state: State, kv: KeyValue, worker: str = "") -> JobStatus:
+    """Return a job that has not ended or is dead, from its key."""
+    return JobStatus(job_id, state, kv, decode_job(kv.value), None, worker)
+
+
+def ended(job_id: JobId, kv: KeyValue) -> JobStatus:
+    """Return a job of which only the ending is left."""
+    ending = decode_ending(kv.value)
+    return JobStatus(job_id, ending.state if ending else State.DONE, kv, None, ending)
+
+
+async def find(site: Site, job_id: JobId) -> JobStatus | None:
+    """Return a job as it is now; None if it is unknown, or no longer known."""
+    found, _ = await find_at(site, job_id)
+    return found
+
+
+async def find_at(site: Site, job_id: JobId) -> tuple[JobStatus | None, int]:
+    """Return the result of `find`, and its revision."""
+    (found,), revision = await _find(site, [job_id])
+    return found, revision
+
+
+async def find_all(site: Site, job_ids: Sequence[JobId]) -> list[JobStatus | None]:
+    """Return the results of `find` for several jobs of one queue.
+
+    Up to FIND_JOBS of them are read at one revision.
+    """
+    found: list[JobStatus | None] = []
+    for first in range(0, len(job_ids), FIND_JOBS):
+        found += (await _find(site, job_ids[first : first + FIND_JOBS]))[0]
+    return found
+
+
+async def _find(site: Site, job_ids: Sequence[JobId]) -> tuple[list[JobStatus | None], int]:
+    at, items = site.places.queue(job_ids[0].queue), [each.item.encode() for each in job_ids]
+    reads: list[TxnOp] = [read for item in items for read in held_reads(at, item)]
+    for job_id, item in zip(job_ids, items, strict=True):
+        places = (at.ready, at.later, at.parked, at.dead, at.done)
+        reads += [ops.get(place + item) for place in places]
+        reads.append(ops.get(site.places.cancel(job_id)))
+    reply = await site.client.txn(success=reads)
+    held, others = reply.replies[: 2 * len(items)], reply.replies[2 * len(items) :]
+    running = await held_keys(site.client, at, items, held, reply.revision)
+    answers = [only(_read(answer)) for answer in others]
+    return [
+        _found(job_id, at, [*answers[6 * number : 6 * number + 6], running.get(item)])
+        for number, (job_id, item) in enumerate(zip(job_ids, items, strict=True))
+    ], reply.revision
+
+
+def _found(job_id: JobId, at: QueueKeys, kvs: list[KeyValue | None]) -> JobStatus | None:
+    """Return a job from the keys read in all its possible places."""
+    ready, later, parked, dead, done, cancel, held = kvs
+    reason = cancel.value.decode(errors="replace") if cancel else None
+    for state, kv in ((State.READY, ready), (State.LATER, later), (State.PARKED, parked)):
+        if kv is not None:
+            # The request was for a worker that has returned the job; the next one will cancel it.
+            return evolve(status_from_key(job_id, state, kv), cancel_reason=reason)
+    if dead is not None:
+        found = status_from_key(job_id, State.DEAD, dead)
+        return evolve(found, ending=decode_ending(done.value) if done else None)
+    if done is not None:
+        return ended(job_id, done)
+    if held is None:
+        return None
+    found = status_from_key(job_id, State.HELD, held, holder_of(at.held, held.key))
+    return evolve(found, cancel_reason=reason)
+
+
+async def find_moved(site: Site, job_id: JobId) -> JobStatus:
+    """Like `find_surely`, but a job that was moved is found under its present id."""
+    found = await find_surely(site, job_id)
+    while found.ending is not None and found.ending.moved_to:
+        found = await find_surely(site, JobId.parse(found.ending.moved_to))
+    return found
+
+
+async def find_surely(site: Site, job_id: JobId) -> JobStatus:
+    """Return a job as it is now.
+
+    Raises:
+        UnknownJob: the job is unknown, or no longer known.
+    """
+    found = await find(site, job_id)
+    if found is None:
+        raise UnknownJob(job_id)
+    return found
+
+
+def holder_of(held: bytes, key: bytes) -> str:
+    """Return the name of the worker in a key under held/."""
+    return key.removeprefix(held).rpartition(b"/")[0].decode(errors="replace")
+
+
+def range_replies(reply: TxnReply) -> list[RangeReply]:
+    """Return the replies of a transaction that only reads."""
+    return list(map(_read, reply.replies))
+
+
+def _read(answer: object) -> RangeReply:
+    assert isinstance(answer, RangeReply), answer
+    return answer
+
+
+def held_reads(at: QueueKeys, item: bytes) -> tuple[Range, Range]:
+    """Return reads for the key of a running job, for a transaction that only reads.
+
+    The job was claimed either from the queue, or from the jobs left to workers that can run them.
+    """
+    return ops.claimed(at.ready + item), ops.claimed(at.parked + item)
+
+
+async def held_keys(
+    client: KeyStore,
+    at: QueueKeys,
+    items: Sequence[bytes],
+    answers: Iterable[TxnOpReply],
+    revision: int,
+) -> dict[bytes, KeyValue]:
+    """Return the keys of the running ones among some jobs of a queue, by item.
+
+    `answers` are the replies to the `held_reads` of each job, in order.
+
+    Raises:
+        Refused: the member that answered is too old to report claims.
+    """
+    found: dict[bytes, KeyValue] = {}
+    for item, answer in zip((item for item in items for _ in range(2)), answers, strict=True):
+        if not isinstance(answer, ClaimReply):
+            raise Refused("a member is too old to find running jobs: upgrade all members first")
+        found.update((item, kv) for kv in answer.kvs if kv.key.startswith(at.held))
+    return found

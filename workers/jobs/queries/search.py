@@ -1,0 +1,138 @@
+"""Searches the jobs of several queues, with a bounded amount of work per call.
+
+After SCANNED_MAX jobs, the search returns with the position to continue from. A page without
+results may therefore be followed by others. One call reads at one revision, so a job that changes
+its state meanwhile is found exactly once.
+"""
+
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence, Set
+from itertools import product
+
+from coord.client import ops
+from coord.errors import ErrorCode, error_from
+from coord.protocol.requests import SortOrder
+from coord.recipes.parts.interfaces import UntilCompacted
+from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.job import ending_prefix
+from coord.workers.jobs.queries.listing import Page, found_at, place_of
+from coord.workers.jobs.queries.lookup import JobStatus
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import ENDED, State
+
+SCANNED_MAX = 2_000  # jobs read per search
+READ_AT_ONCE = 200
+PLACES: tuple[frozenset[State], ...] = (
+    frozenset({State.HELD}),
+    frozenset({State.READY}),
+    frozenset({State.PARKED}),
+    frozenset({State.LATER}),
+    frozenset({State.DEAD}),
+    frozenset({State.DONE, State.CANCELLED, State.EXPIRED}),
+)
+"""States that share one place, in the order in which they are searched."""
+
+
+async def search(
+    site: Site,
+    queues: Iterable[str],
+    states: Set[State],
+    wanted: Callable[[JobStatus], bool],
+    limit: int,
+    after: str = "",
+) -> Page:
+    """Return a page of matching jobs: queue by queue, running jobs first, ended ones last.
+
+    Waiting jobs are in the order in which they will run, ended ones newest first.
+
+    Args:
+        site: the store to search.
+        queues: the names of the queues, in ascending order.
+        states: the states to search.
+        wanted: returns whether a job matches.
+        limit: maximum number of jobs per page.
+        after: `after` of the previous page. A page with a non-empty `after` is not the last, even
+            if it has no jobs.
+
+    Raises:
+        Misuse: `after` is not from a page, or the name of a queue is invalid.
+    """
+    begin, queues = _parse_cursor(after), list(queues)
+    while True:
+        with UntilCompacted():
+            revision = (await site.client.txn()).revision
+            return await _search_at(site, revision, queues, states, wanted, limit, begin)
+
+
+async def find_all(
+    site: Site, queues: Sequence[str], states: Set[State], wanted: Callable[[JobStatus], bool]
+) -> list[JobStatus]:
+    """Return all matching jobs at one revision, however many have to be read."""
+    while True:
+        with UntilCompacted():
+            revision = (await site.client.txn()).revision
+            return [
+                found
+                for queue, place in product(queues, (each for each in PLACES if each & states))
+                async for found, _ in _scan_place(site, queue, place, "", b"", revision)
+                if found.state in states and wanted(found)
+            ]
+
+
+async def _search_at(
+    site: Site,
+    revision: int,
+    queues: Iterable[str],
+    states: Set[State],
+    wanted: Callable[[JobStatus], bool],
+    limit: int,
+    begin: tuple[str, int, str],
+) -> Page:
+    jobs: list[JobStatus] = []
+    scanned = 0
+    for queue in queues:
+        for number, place in enumerate(PLACES):
+            if (queue, number) < begin[:2] or not states & place:
+                continue
+            start = begin[2] if (queue, number) == begin[:2] else ""
+            value_prefix = ending_prefix(states & place)
+            async for found, at in _scan_place(site, queue, place, start, value_prefix, revision):
+                scanned += 1
+                if found.state in states and wanted(found):
+                    jobs.append(found)
+                if len(jobs) == limit or scanned == SCANNED_MAX:
+                    return Page(tuple(jobs), f"{queue}/{number}/{at}")
+    return Page(tuple(jobs), "")
+
+
+async def _scan_place(
+    site: Site, queue: str, states: frozenset[State], after: str, value_prefix: bytes, revision: int
+) -> AsyncIterator[tuple[JobStatus, str]]:
+    """Yield the jobs of one place, each with the position to continue after it."""
+    prefix = place_of(site, queue, next(iter(states)))
+    first, end, order = prefix, ops.prefix_end(prefix), SortOrder.NONE
+    if states <= ENDED:
+        end, order = prefix + after.encode() if after else end, SortOrder.DESCEND
+    elif after:
+        first = ops.key_after(prefix + after.encode())
+    async for page in Pages(
+        site.client,
+        first,
+        end,
+        limit=READ_AT_ONCE,
+        sort_order=order,
+        value_prefix=value_prefix,
+        revision=revision,
+    ):
+        for kv in page.kvs:
+            if (found := found_at(queue, states, prefix, kv)) is not None:
+                yield found, kv.key.removeprefix(prefix).decode()
+
+
+def _parse_cursor(after: str) -> tuple[str, int, str]:
+    if not after:
+        return "", 0, ""
+    queue, _, rest = after.partition("/")
+    number, _, place = rest.partition("/")
+    if not number.isdecimal() or not place:
+        raise error_from(ErrorCode.INVALID_OPTION, f"after {after!r:.200}: not from a page")
+    return queue, int(number), place

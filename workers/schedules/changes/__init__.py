@@ -1,0 +1,9 @@
+"""What people do to one schedule.
+
+edits, history      the transaction of an edit; versions and their undo
+switches            pausing, resuming, skipping and removing as edits (no I/O)
+under_way, removed  stops the runs of a paused or removed schedule; lists removed ones
+manual_runs         runs on request, and backfills
+days                a signal to a day, and marking one as done
+kind                schedules that a program or a file declares
+"""

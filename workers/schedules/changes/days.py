@@ -1,0 +1,124 @@
+"""What people and producers tell a schedule about one day: a signal, or that it is done."""
+
+from itertools import islice
+
+import msgspec
+
+from coord.client import ops
+from coord.errors import ErrorCode, Misuse, Refused
+from coord.protocol.requests import TxnOp
+from coord.recipes.errors import Contended
+from coord.workers.gates.conditions import SignalRecord, encode_given
+from coord.workers.interfaces import user_of
+from coord.workers.jobs.run_info import RunInfo, RunOutcome, local_time
+from coord.workers.jobs.site import TRIES_MAX
+from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.repair import decision
+from coord.workers.pipelines.run_gates import signal_prefixes
+from coord.workers.schedules.changes.edits import EditContext
+from coord.workers.schedules.changes.manual_runs import (
+    Day,
+    intervals,
+    known_schedule,
+    site_of,
+    span,
+)
+from coord.workers.schedules.schedule import encode
+from coord.workers.schedules.starting.firing import ScheduleSnapshot, unchanged
+from coord.workers.schedules.starting.intervals import IntervalRecord
+from coord.workers.schedules.starting.stored_form import encode_state
+from coord.workers.timetable.intervals import KEPT_MS, NO_PIPELINE, Cause, Interval
+from coord.workers.timetable.times import dues, iso, next_due
+
+MARKED_AT_ONCE = 200  # each takes four operations
+
+
+async def signal(
+    context: EditContext, name: str, due: Day, given: str, message: str, by: str
+) -> None:
+    """Give a signal to the runs of a day or due time; see `ScheduleStore.signal`."""
+    known, now_unix_ms = await known_schedule(context, name), context.timer.now_unix_ms()
+    schedule, space = known.schedule, context.places.space
+    names, rule = schedule.pipeline.signal_names if schedule.pipeline else [], schedule.rule
+    if given not in names:
+        there = ", ".join(names) or "none"
+        raise _invalid(f"no stage of {name} waits for the signal {given!r}; there are: {there}")
+    first, last = span(due, rule.zone)
+    is_due = any(islice(dues(rule, max(first - 1, 0), last), 1))
+    if not is_due and (first > now_unix_ms or not await intervals(context, known, due, due)):
+        following = next_due(rule, max(last, 0))
+        hint = "" if following is None else f"; the next due time is {iso(following, rule.zone)}"
+        raise _invalid(f"schedule {name!r} is not due at {due}{hint}")
+    await site_of(context).levels.require(2, "a signal to a day")
+    of_day, of_time = signal_prefixes(space, RunInfo(first, first, rule.zone, schedule=name))
+    record = SignalRecord(now_unix_ms, by, message, await user_of(context.client))
+    oldest = local_time(max(min(now_unix_ms, first) - KEPT_MS, 0), "UTC").date()
+    signals = space.day_signals(name)
+    steps: list[TxnOp] = [
+        ops.put((of_time if first == last else of_day) + given.encode(), encode_given(record)),
+        ops.delete(signals, range_end=signals + str(oldest).encode()),
+    ]
+    await context.client.txn(success=steps)
+
+
+async def mark_done(
+    context: EditContext, name: str, first: Day, last: Day, reason: str, by: str
+) -> list[IntervalRecord]:
+    """Let the holes of a period count as done, and return them; see `ScheduleStore.mark_done`."""
+    site = site_of(context)
+    said, marked, tries = (
+        await decision(site, "marked as done", reason, by),
+        list[IntervalRecord](),
+        0,
+    )
+    await site.levels.require(2, "marking a due time as done")
+    while tries < TRIES_MAX:
+        known = await known_schedule(context, name)
+        records = await intervals(context, known, first, last)
+        holes = [each for each in records if each.is_hole or each.state == "unknown"]
+        if not holes and not marked:
+            states = ", ".join(sorted({each.state for each in records})) or "not due"
+            raise Refused(f"nothing of {name} has failed or is missing then; it is {states}")
+        if not holes:
+            return marked
+        some = holes[:MARKED_AT_ONCE]
+        # A retry of a failed pipeline deletes its outcome, and does not change the state.
+        idle = [ops.missing(PipelinePlaces(site.places).run(it.id)) for it in some if it.id]
+        guards = [*unchanged(context.places, known), *idle]
+        if (await context.client.txn(guards, _marking(context, known, some, said))).succeeded:
+            marked += some
+        else:
+            tries += 1
+    raise Contended
+
+
+def _marking(
+    context: EditContext, known: ScheduleSnapshot, holes: list[IntervalRecord], said: str
+) -> list[TxnOp]:
+    """Return the operations that add a successful run without jobs for each hole."""
+    assert known.state is not None
+    name, space, now_unix_ms = (
+        known.schedule.name,
+        context.places.space,
+        context.timer.now_unix_ms(),
+    )
+    outcome = msgspec.json.encode(RunOutcome("done", now_unix_ms, said))
+    steps: list[TxnOp] = []
+    for number, hole in enumerate(holes, known.state.firings + 1):
+        record = Interval(hole.due_unix_ms, Cause.RUN, now_unix_ms, hole.start_unix_ms, {})
+        run = RunInfo(hole.due_unix_ms, hole.start_unix_ms, schedule=name)
+        steps += (
+            ops.put(space.firing(name, number) + NO_PIPELINE.encode(), encode(record)),
+            ops.put(space.run_outcome(name, number), outcome),
+            ops.put(space.run_steps(name, number), "false"),
+            ops.delete(PipelinePlaces(space).failed_of(run), prefix=True),
+        )
+    count = len(holes)
+    state = msgspec.structs.replace(
+        known.state, firings=known.state.firings + count, backfilled=known.state.backfilled + count
+    )
+    return [*steps, ops.put(context.places.state(name), encode_state(state))]
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)

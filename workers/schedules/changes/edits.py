@@ -1,0 +1,415 @@
+"""What people do to schedules: edits with their history, and undoing them.
+
+An edit writes the schedule, its state and an entry in the history in one transaction.
+"""
+
+import logging
+from collections.abc import Callable, Iterable
+from functools import partial
+
+import msgspec
+from attrs import evolve, frozen
+
+from coord.client import ops
+from coord.errors import ErrorCode, Refused, Unavailable, error_from
+from coord.process.user import this_person
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import SortOrder, TxnOp
+from coord.recipes.errors import Contended
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.timer import Timer
+from coord.workers.codecs.chain import Codecs
+from coord.workers.errors import (
+    NothingToUndo,
+    ScheduleChanged,
+    UnknownSchedule,
+)
+from coord.workers.interfaces import user_of
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fields.unknown_fields import check_known
+from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.jobs.lifecycle.events import LifecycleEvent, emit
+from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.site import TRIES_MAX
+from coord.workers.pipelines.run_gates import counting_for
+from coord.workers.pipelines.start import check_gates
+from coord.workers.schedules.changes.history import (
+    read_history,
+    restored,
+    rests_on_an_action,
+)
+from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule, is_large
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.pauses.gaps import adding, gaps_of, with_gaps
+from coord.workers.schedules.pauses.repeats import RUNS_COMPARED, Repeat, lost_skips, repeat_of
+from coord.workers.schedules.schedule import (
+    Edit,
+    Schedule,
+    ScheduleState,
+    encode,
+)
+from coord.workers.schedules.starting.firing import edit_skip_event
+from coord.workers.schedules.starting.plan import after_edit, is_settled_ahead
+from coord.workers.schedules.starting.runs import read_firings
+from coord.workers.schedules.starting.stored_form import decode_state, encode_state
+from coord.workers.timetable.times import next_due
+
+Change = Callable[[Schedule | None], Schedule | None]
+"""Returns the new schedule for the current one; None stands for no schedule."""
+
+_COUNTED_LATE = (
+    "no worker is running, and this role may not begin to count the jobs that a stage waits for; "
+    "those that end while the first worker starts count only if their results are kept"
+)
+
+log = logging.getLogger("coord.workers")
+
+
+@frozen
+class EditAuthor:
+    """The kind, author and reason of an edit; `user` is the logged-in user.
+
+    If there is neither author nor user, the edit is signed with the process's user and machine.
+    """
+
+    what: str
+    by: str = ""
+    why: str = ""
+    restores: int | None = None
+    user: str = ""
+
+
+@frozen
+class EditContext:
+    """What all edits need: client, keys, clock, and the application's codecs if at hand.
+
+    With `action`, the edits are part of the action on many schedules that has this id.
+    """
+
+    client: KeyStore
+    places: SchedulePlaces
+    timer: Timer
+    codecs: Codecs | None = None
+    action: str = ""
+
+    async def edit(
+        self, name: str, signed: EditAuthor, change: Change, revision: int | None = None
+    ) -> int:
+        """Carry out an edit, and repeat it after a concurrent change.
+
+        Args:
+            name: the name of the schedule.
+            signed: the kind, author and reason, for the history.
+            change: returns the new schedule; may be called more than once. Its exceptions are
+                raised here.
+            revision: the expected revision of the schedule (0: there is none); None for any.
+
+        Returns:
+            The revision of the schedule afterwards, which is the old one if nothing changes.
+
+        Raises:
+            ScheduleChanged: the schedule has another revision.
+        """
+        check_name("schedule", name)
+        reads = [ops.get(self.places.spec(name)), ops.get(self.places.state(name))]
+        signed = await self.with_user(signed)
+        for _ in range(TRIES_MAX):
+            spec, state = map(only, (await self.client.txn(success=reads)).replies)
+            stands_at = spec.mod_revision if spec else 0
+            if revision is not None and stands_at != revision:
+                raise ScheduleChanged(name, stands_at)
+            old = decode_schedule(spec.value) if spec else None
+            new = change(old)
+            is_same = new is old or bool(new and old and new.says_the_same(old))
+            if is_same and not (old and await self._must_note(name, signed.what)):
+                return stands_at
+            move = await self._edited(name, signed, (spec, state), old, old if is_same else new)
+            if self.action:
+                move = await self._in_action(move, spec, old)
+            done = await self.client.txn(move.compare, move.ops)
+            if done.succeeded:
+                return done.revision
+        raise Contended
+
+    async def put(
+        self, name: str, signed: EditAuthor, new: Schedule | None, revision: int | None
+    ) -> int:
+        """Like `edit`, for a schedule that does not depend on the current one."""
+        if new is not None and new.name != name:
+            raise error_from(ErrorCode.INVALID_OPTION, f"schedule {name!r} cannot be renamed")
+        return await self.edit(name, signed, lambda _: new, revision)
+
+    async def read(self, name: str) -> tuple[Schedule | None, int]:
+        """Return a schedule and its revision; None and 0 if there is none."""
+        spec = only(await self.client.get(self.places.spec(check_name("schedule", name))))
+        return (decode_schedule(spec.value), spec.mod_revision) if spec else (None, 0)
+
+    async def prepare(
+        self, name: str, signed: EditAuthor, old: Schedule | None, new: Schedule | None
+    ) -> Move:
+        """Return the transaction of an edit; the caller must require that `old` is still stored."""
+        reads = [ops.get(self.places.spec(name)), ops.get(self.places.state(name))]
+        spec, state = map(only, (await self.client.txn(success=reads)).replies)
+        return await self._edited(name, await self.with_user(signed), (spec, state), old, new)
+
+    async def check_storable(
+        self, old: Schedule | None, new: Schedule, warn: Callable[[str], object] | None = None
+    ) -> None:
+        """Check a valid schedule against the clock and the cluster; `warn` replaces the log.
+
+        Raises:
+            Misuse: its rule is new, and never due.
+            Refused: it is above the format level of the space.
+        """
+        if _has_new_times(old, new):
+            self.check_ever_due(new)
+        await FormatLevel(self.client, self.places.space).check(new)
+        if new.pipeline is not None:
+            await check_gates(self.client, self.places.space, new.pipeline, new.name)
+        if is_large(new):
+            await FormatLevel(self.client, self.places.space).require(2, "so large a pipeline")
+        tell(new.name, await self.warnings(old, new), warn)
+
+    async def warnings(self, old: Schedule | None, new: Schedule) -> list[str]:
+        """Return what an edit would do against the likely intention of its author."""
+        late = [_COUNTED_LATE] if await self._is_counted_late(old, new) else []
+        if old is None:
+            return late
+        repeat = await self.repeat(old, new)
+        lost = lost_skips(old.rule, new.rule, self.timer.now_unix_ms())
+        return [repeat.warning, *lost, *late] if repeat else [*lost, *late]
+
+    async def repeat(self, old: Schedule | None, new: Schedule) -> Repeat | None:
+        """Return how an edit would repeat a run of the present period; None if it would not."""
+        if old is None or old.rule == new.rule:
+            return None
+        kept = only(await self.client.get(self.places.state(old.name)))
+        state = decode_state(kept.value, old.rule) if kept else None
+        after = state.firings - RUNS_COMPARED if state else 0
+        fired = await read_firings(self.client, self.places, old.name, after)
+        firings = (each.firing for each in fired)
+        return repeat_of(old.rule, new.rule, firings, self.timer.now_unix_ms())
+
+    async def as_stored(
+        self, old: Schedule | None, new: Schedule, *, next_period: bool
+    ) -> Schedule:
+        """Return a valid schedule as an edit would store it."""
+        new = as_meant(new)
+        return await self.without_repeat(old, new) if next_period else new
+
+    async def without_repeat(self, old: Schedule | None, new: Schedule) -> Schedule:
+        """Return a schedule that skips the runs of the present period that it would repeat."""
+        repeat = await self.repeat(old, new)
+        return adding(new, repeat.gap, self.timer.now_unix_ms()) if repeat else new
+
+    async def undo(
+        self,
+        name: str,
+        to: int | None,
+        by: str,
+        why: str,
+        revision: int | None = None,
+        *,
+        warn: Callable[[str], object] | None = None,
+        next_period: bool = False,
+    ) -> int:
+        """Restore a version; see `ScheduleStore.undo`."""
+        # First, and required below, so that an edit made since then is not overwritten.
+        old, stands_at = await self.read(name)
+        if not (history := await read_history(self.client, self.places, name)):
+            raise NothingToUndo(f"schedule {name!r} was never edited")
+        number, new = restored(history, to, old)
+        if revision not in (None, stands_at):
+            raise ScheduleChanged(name, stands_at)
+        if new is not None:
+            new = await self.without_repeat(old, new) if next_period else new
+            tell(name, await self.warnings(old, new), warn)
+        if to is None and (last := history[-1].edit.what) in ("pause", "skip"):
+            tell(name, [f"this restores the settings of version {number}; the {last} stays"], warn)
+        return await self.put(name, EditAuthor("undo", by, why, number), new, stands_at)
+
+    def check_ever_due(self, schedule: Schedule) -> None:
+        """Check that a rule has a due time in the future.
+
+        Raises:
+            Misuse: it has none.
+        """
+        _check_due_after(schedule, self.timer.now_unix_ms())
+
+    async def with_user(self, signed: EditAuthor) -> EditAuthor:
+        """Return an author with the logged-in user, or else with that of this process."""
+        user = await user_of(self.client)
+        return evolve(signed, user=user, by=signed.by or ("" if user else this_person()))
+
+    async def _must_note(self, name: str, what: str) -> bool:
+        """Tell whether a pause or skip that is in force must be stored again as this author's.
+
+        Otherwise the undo of an action on many would end what two people have asked for.
+        """
+        if what not in ("pause", "skip"):
+            return False
+        return bool(self.action) or rests_on_an_action(
+            await read_history(self.client, self.places, name), what
+        )
+
+    async def _in_action(self, move: Move, spec: KeyValue | None, old: Schedule | None) -> Move:
+        """Return an edit that takes effect only while its action lives, and that can be undone."""
+        alive, steps = self.places.living_action(self.action), move.ops
+        history = self.places.history(old.name if old else "")
+        last = ops.get(history, prefix=True, limit=1, keys_only=True, sort_order=SortOrder.DESCEND)
+        lives, noted = map(only, (await self.client.txn(success=[ops.get(alive), last])).replies)
+        if lives is None:
+            raise Unavailable("the action has stalled for too long, and was given up")
+        if spec and old and (noted is None or noted.mod_revision != spec.mod_revision):
+            as_a_key = Edit("set", old, at_unix_ms=self.timer.now_unix_ms())  # which has no history
+            steps = (ops.put(history, encode(as_a_key), sequence=True), *steps)
+        return Move((*move.compare, ops.exists(alive)), steps)
+
+    async def _edited(
+        self,
+        name: str,
+        signed: EditAuthor,
+        read: tuple[KeyValue | None, KeyValue | None],
+        old: Schedule | None,
+        new: Schedule | None,
+    ) -> Move:
+        places, now = self.places, self.timer.now_unix_ms()
+        spec, kept = read
+        if new is not None and new is not old:
+            new = msgspec.structs.replace(
+                new,
+                note=signed.why,
+                edited_by=signed.by,
+                edited_unix_ms=now,
+                edited_user=signed.user,
+            )
+            check_schedule(new)
+        if new is not None and spec:
+            check_known(spec.value, Schedule, f"schedule {name!r}")
+        before = decode_state(kept.value, old.rule if old else None) if kept else None
+        if signed.what == "skip" and old and new and before:
+            _check_in_time(old, new, before)
+        state = after_edit(old, before, new, now)
+        if new is not None:
+            _check_still_due(signed.what, old, new, (before, state), now)
+        edit = Edit(
+            what=signed.what,
+            schedule=new,
+            by=signed.by,
+            why=signed.why,
+            at_unix_ms=now,
+            restores=signed.restores,
+            user=signed.user,
+            action=self.action,
+        )
+        steps: list[TxnOp] = [
+            ops.put(places.history(name), encode(edit), sequence=True),
+            ops.put(places.state(name), encode_state(state)),
+        ]
+        if old and before and (event := edit_skip_event(old, before, state, now)):
+            steps += await self._emitting(event)
+        if new is None:
+            steps += [ops.delete(places.spec(name)), ops.delete(places.backfill(name))]
+        else:
+            steps.append(ops.put(places.spec(name), encode(new)))
+            # The steward does this too, but workers can end jobs and drop their results before.
+            if (counting := self._counting(old, new)) and await self._is_permitted(name, counting):
+                steps += counting
+        return Move(
+            (
+                ops.modified(places.spec(name), "==", spec.mod_revision if spec else 0),
+                # Otherwise the edit could overwrite a concurrent firing, which would repeat.
+                ops.modified(places.state(name), "==", kept.mod_revision if kept else 0),
+            ),
+            tuple(steps),
+        )
+
+    async def _emitting(self, event: LifecycleEvent) -> list[TxnOp]:
+        """Return the operation that logs an event; none if the role does not allow it."""
+        steps: list[TxnOp] = [emit(self.places.space, event)]
+        if await self._is_permitted(event.name, steps):
+            return steps
+        log.warning("%s; no event can tell of this", event)
+        return []
+
+    def _counting(self, old: Schedule | None, new: Schedule) -> list[TxnOp]:
+        """Return the operations that begin to count what the stages of a new pipeline wait for."""
+        if new.pipeline is None or (old and old.pipeline == new.pipeline):
+            return []
+        return counting_for(self.places.space, new.pipeline)
+
+    async def _is_counted_late(self, old: Schedule | None, new: Schedule) -> bool:
+        """Tell whether neither an edit nor a steward can begin its count now."""
+        if not (steps := self._counting(old, new)) or await self._is_permitted(new.name, steps):
+            return False
+        with if_permitted():
+            stewards = self.places.space.steward
+            return not (await self.client.get(stewards, prefix=True, count_only=True)).count
+        return True
+
+    async def _is_permitted(self, name: str, steps: list[TxnOp]) -> bool:
+        """Tell whether the role allows some further steps, which would otherwise cost an edit."""
+        with if_permitted():
+            never = ops.modified(self.places.spec(name), "<", 0)
+            await self.client.txn([never], steps)
+            return True
+        return False
+
+
+def tell(name: str, warnings: Iterable[str], warn: Callable[[str], object] | None) -> None:
+    """Pass the warnings about a schedule to `warn`, or else log them."""
+    for warning in warnings:
+        (warn or partial(log.warning, "schedule %s: %s", name))(warning)
+
+
+def _has_new_times(old: Schedule | None, new: Schedule) -> bool:
+    """Tell whether an edit changes more of a rule than its calendar, which may end a schedule."""
+    return old is None or msgspec.structs.replace(old.rule, calendar=new.rule.calendar) != new.rule
+
+
+def _check_still_due(
+    what: str,
+    old: Schedule | None,
+    new: Schedule,
+    states: tuple[ScheduleState | None, ScheduleState],
+    now_unix_ms: int,
+) -> None:
+    """Refuse new times that are over when they take effect; warn if old ones return too late.
+
+    The last due time may have passed since the rule was checked, or by the steward's clock.
+    """
+    before, state = states
+    since = now_unix_ms if is_settled_ahead(state, now_unix_ms) else state.settled_unix_ms
+    if what == "set" and _has_new_times(old, new):
+        _check_due_after(new, since)
+    elif what in ("resume", "undo") and not state.owed and next_due(new.rule, since) is None:
+        # A single push that has gone out long ago loses nothing.
+        was_over = before and next_due(with_gaps(new.rule, ()), before.settled_unix_ms) is None
+        if not was_over or (old and _has_new_times(old, new)):
+            log.warning("schedule %s: its rule is never due any more", new.name)
+
+
+def _check_due_after(schedule: Schedule, unix_ms: int) -> None:
+    if next_due(schedule.rule, unix_ms) is None:
+        detail = f"schedule {schedule.name!r}: its rule is never due any more"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+
+def _check_in_time(old: Schedule, new: Schedule, state: ScheduleState) -> None:
+    """Refuse to skip a due time that the steward has decided since the skip was asked for."""
+    for gap in {*gaps_of(new.rule)} - {*gaps_of(old.rule)}:
+        due = next_due(old.rule, gap.first_unix_ms - 1)
+        if due and gap.covers(due) and due <= state.settled_unix_ms:
+            raise Refused(f"schedule {old.name} has just been due; nothing was skipped")
+
+
+def there(schedule: Schedule | None, name: str) -> Schedule:
+    """Return a schedule that must exist.
+
+    Raises:
+        UnknownSchedule: it does not.
+    """
+    if schedule is None:
+        raise UnknownSchedule(name)
+    return schedule

@@ -1,0 +1,136 @@
+"""The history of a schedule: which version an undo restores, and whose pauses hold it.
+
+The edits of a schedule are numbered from 1. Pauses and skips are among them, but are no versions
+of its settings.
+"""
+
+from collections.abc import Sequence
+from itertools import pairwise
+
+from attrs import frozen
+
+from coord.recipes.mirror import read_all
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.errors import NothingToUndo
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.pauses.stops import has_same_settings, is_paused, with_stops_of
+from coord.workers.schedules.schedule import Edit, Schedule, decode
+
+
+@frozen
+class Version:
+    """One edit with its number, and the store's revision that wrote it."""
+
+    number: int
+    revision: int
+    edit: Edit
+
+
+async def read_history(client: KeyStore, places: SchedulePlaces, name: str) -> tuple[Version, ...]:
+    """Return the edits of a schedule, oldest first; none if there is no such schedule."""
+    kvs, _ = await read_all(client, places.history(name), prefix=True)
+    return tuple(
+        Version(number, kvs[key].mod_revision, edit)
+        for number, key in enumerate(sorted(kvs), 1)
+        if (edit := decode(kvs[key].value, Edit)) is not None
+    )
+
+
+def settings_versions(history: Sequence[Version]) -> list[Version]:
+    """Return the edits of a history without those that have only paused, resumed or skipped."""
+    return [*history[:1]] + [
+        each
+        for before, each in pairwise(history)
+        if each.edit.restores is not None
+        or not has_same_settings(before.edit.schedule, each.edit.schedule)
+    ]
+
+
+def version_before(history: Sequence[Version]) -> int:
+    """Return the number of the version that an undo restores; 0 means that there was no schedule.
+
+    An undo after an undo goes one version further back; after any other edit, it starts again.
+
+    Raises:
+        NothingToUndo: there is no earlier version.
+    """
+    if not (versions := settings_versions(history)):
+        raise NothingToUndo("it was never edited")
+    last = versions[-1]
+    shown = last.number if last.edit.restores is None else last.edit.restores
+    if shown == 0:
+        raise NothingToUndo("there is no version before the first")
+    number = 0
+    if earlier := [each for each in versions if each.number <= shown][:-1]:
+        restores = earlier[-1].edit.restores
+        number = earlier[-1].number if restores is None else restores
+    if number == 0 and last is not history[-1]:  # who has just paused it does not mean to remove it
+        raise NothingToUndo("its settings have no earlier version; an undo ends no pause or skip")
+    return number
+
+
+def find_version(history: Sequence[Version], number: int) -> Version:
+    """Return the version with a number.
+
+    Raises:
+        NothingToUndo: there is no such version.
+    """
+    for version in history:
+        if version.number == number:
+            return version
+    raise NothingToUndo(f"no version {number}; there are {len(history)}")
+
+
+def last_schedule(history: Sequence[Version]) -> Schedule | None:
+    """Return a schedule as it is, or as it was when it was removed."""
+    return next(filter(None, (each.edit.schedule for each in reversed(history))), None)
+
+
+def restored(
+    history: Sequence[Version], to: int | None, present: Schedule | None
+) -> tuple[int, Schedule | None]:
+    """Return the number of the version that an undo restores, and the schedule afterwards.
+
+    That has the present stops. Only directly after the end of a stop does an undo bring one back.
+
+    Raises:
+        NothingToUndo: there is no such version.
+    """
+    if to is None and len(history) > 1 and history[-1].edit.what in ("resume", "unskip"):
+        return history[-2].number, history[-2].edit.schedule
+    number = version_before(history) if to is None else to
+    was = find_version(history, number).edit.schedule if number else None
+    return number, was and with_stops_of(was, present or last_schedule(history) or was)
+
+
+def pauses_in_force(history: Sequence[Version], now_unix_ms: int) -> list[Version]:
+    """Return the edits that have asked for the present pause, oldest first."""
+    found: list[Version] = []
+    before: Schedule | None = None
+    for each in history:
+        if (schedule := each.edit.schedule) is None:
+            continue
+        if before is None or not is_paused(before, each.edit.at_unix_ms):
+            found = [each]
+        elif each.edit.what == "pause" or schedule.paused > before.paused:
+            found.append(each)
+        before = schedule
+    if before is None or not is_paused(before, now_unix_ms):
+        return []
+    return [it for it in found if it.edit.schedule and is_paused(it.edit.schedule, now_unix_ms)]
+
+
+def is_repetition(before: Version, version: Version) -> bool:
+    """Tell whether an edit has only asked again for a pause or skip that was in force."""
+    old, new = before.edit.schedule, version.edit.schedule
+    return old is not None and new is not None and new.says_the_same(old)
+
+
+def rests_on_an_action(history: Sequence[Version], what: str) -> bool:
+    """Tell whether the undo of an action on many could end the "pause" or "skip" in force."""
+    for before, each in reversed([*zip([None, *history], history, strict=False)]):
+        if each.edit.what == what and each.edit.action:
+            return True
+        if each.edit.what == what and before and is_repetition(before, each):
+            break
+    return False

@@ -1,0 +1,651 @@
+"""Runs on request: one for now or for a chosen day, or a backfill of a past period.
+
+A backfill is one key, which the steward advances in the transaction that starts each of its runs.
+"""
+
+import logging
+from collections.abc import Callable, Collection, Mapping, Sequence, Sized
+from contextlib import suppress
+from datetime import date, datetime
+from functools import partial
+from itertools import islice
+from typing import Any, TypeAlias, cast
+
+import msgspec
+from attrs import evolve, field, frozen
+
+from coord.client import ops
+from coord.errors import ErrorCode, Misuse, Refused, Unavailable
+from coord.protocol.requests import PutReply, RangeReply
+from coord.recipes.errors import Contended
+from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.interfaces import only
+from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.params import readable_params, stored_params
+from coord.workers.errors import (
+    NoBackfill,
+    NotEnded,
+    ScheduleChanged,
+    StillFilling,
+    UnknownSchedule,
+)
+from coord.workers.interfaces import JobClient, user_of
+from coord.workers.jobs.calls.checks import UNIX_MS_MAX, check_whole
+from coord.workers.jobs.fields.encoded import is_encoded
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.run_info import plain_params
+from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.pipelines.retries import prepare_retry
+from coord.workers.pipelines.retry_plan import RetryRequest
+from coord.workers.pipelines.store import PipelineStore, stage_names
+from coord.workers.schedules.changes.edits import EditContext
+from coord.workers.schedules.changes.history import Version, read_history
+from coord.workers.schedules.schedule import (
+    BACKFILL_MAX,
+    Backfill,
+    Cause,
+    Overlap,
+    Rule,
+    Schedule,
+    ScheduleState,
+    StartedId,
+)
+from coord.workers.schedules.starting.firing import (
+    ScheduleSnapshot,
+    active_job,
+    no_new_backfill,
+    read_schedule,
+    run_now,
+    unchanged,
+)
+from coord.workers.schedules.starting.intervals import (
+    FAILED,
+    IntervalRecord,
+    complete_since,
+    read_intervals,
+)
+from coord.workers.schedules.starting.outdated import with_outdated
+from coord.workers.schedules.starting.owed import requested
+from coord.workers.schedules.starting.repairs import Repairs, Rerun, continuing
+from coord.workers.schedules.starting.requested_runs import request_run
+from coord.workers.schedules.starting.runs import read_firings, read_runs
+from coord.workers.schedules.starting.stored_form import encode_backfill
+from coord.workers.schedules.starting.unended import cancel_run
+from coord.workers.timetable.intervals import Fired, Interval, last_runs
+from coord.workers.timetable.timeline import RuleVersion, Timeline
+from coord.workers.timetable.times import (
+    dues,
+    interval_start,
+    iso,
+    next_due,
+    parse_time,
+    previous_due,
+)
+
+Day: TypeAlias = date | datetime | str
+"""A whole day or one time, also as ISO 8601 text; without an offset, in the schedule's zone."""
+
+_RECORDS_BYTES_MAX = 512 * 1024  # of a backfill, which is written again at each of its steps
+
+log = logging.getLogger("coord.workers")
+
+
+async def known_schedule(
+    context: EditContext, name: str, revision: int | None = None
+) -> ScheduleSnapshot:
+    """Return a schedule with its state, which is a new one if it has none yet.
+
+    Raises:
+        UnknownSchedule: there is no schedule of this name.
+        ScheduleChanged: it does not have the given revision.
+    """
+    check_name("schedule", name)
+    known = await read_schedule(context.client, context.places, name)
+    if known is None:
+        raise UnknownSchedule(name)
+    if revision not in (None, known.revision):
+        raise ScheduleChanged(name, known.revision)
+    if known.state is None:
+        known = evolve(known, state=ScheduleState(settled_unix_ms=context.timer.now_unix_ms()))
+    return known
+
+
+def site_of(context: EditContext) -> Site:
+    """Return what is needed to read and cancel the jobs of schedules."""
+    client = cast(JobClient, context.client)  # every client is one; edits alone need less
+    return Site(client, context.places.space, context.timer, ExpiryLeases(client, context.timer))
+
+
+async def _timeline(context: EditContext, schedule: Schedule, firings: Sequence[Fired]) -> Timeline:
+    history = await read_history(context.client, context.places, schedule.name)
+    return timeline_of(schedule, history, firings)
+
+
+def timeline_of(
+    schedule: Schedule, history: Sequence[Version], firings: Sequence[Fired]
+) -> Timeline:
+    """Return the due times that a schedule with these edits and firings has had."""
+    versions = [
+        RuleVersion(it.rule, each.edit.at_unix_ms, it.overlap is Overlap.QUEUE_ALL)
+        for each in history
+        if (it := each.edit.schedule)
+    ]
+    return Timeline(schedule.rule, versions, firings)
+
+
+async def intervals(
+    context: EditContext, known: ScheduleSnapshot, first: Day | None, last: Day | None
+) -> list[IntervalRecord]:
+    """Return the records of a period; see `ScheduleStore.intervals`."""
+    schedule, now = known.schedule, context.timer.now_unix_ms()
+    firings = await read_firings(context.client, context.places, schedule.name)
+    history = await read_history(context.client, context.places, schedule.name)
+    after, until = period(first or iso(0), last, schedule.rule.zone, now)
+    if first is None:
+        kept = [each.firing.due_unix_ms - 1 for each in firings]
+        created = history[0].edit.at_unix_ms if history else now
+        after = min([complete_since(firings) or created, *kept])
+    starts = timeline_of(schedule, history, firings).interval_starts(after, until, BACKFILL_MAX + 1)
+    if len(starts) > BACKFILL_MAX:
+        raise _invalid(f"more than {BACKFILL_MAX} intervals; ask for a shorter period")
+    return await read_intervals(site_of(context), known, firings, starts)
+
+
+# --- one run --------------------------------------------------------------------------------------
+
+
+async def run(
+    context: EditContext,
+    name: str,
+    *,
+    overlap: bool,
+    due: Day | None = None,
+    params: Mapping[str, object] | None = None,
+    revision: int | None = None,
+    again: bool = False,
+    removed: Collection[str] | None = None,
+    stage: str = "",
+) -> StartedId:
+    """Start one run of a schedule; see `ScheduleStore.run`."""
+    prefix = context.places.standing(name)
+    if stage and due is None:
+        raise _invalid("a run of one stage needs the due time that it is for")
+    for _ in range(TRIES_MAX):
+        known, now = await known_schedule(context, name, revision), context.timer.now_unix_ms()
+        schedule, site = known.schedule, site_of(context)
+        given, fire = _overrides(schedule, params or {}, context.codecs), Interval(now, Cause.RUN)
+        if due is not None:
+            firings = await read_firings(context.client, context.places, name)
+            times = await _only_interval(context, schedule, firings, due, now)
+            last = await _record_of(context, known, firings, *times)
+            rerun = Rerun(given, again, stage_names(removed), stage=stage)
+            if await _repair_running(site, schedule, last, rerun):
+                return str(last.id)
+            if last.id == known.standing:  # better advice than that to repeat its steps
+                _check_free(known, overlap=overlap)
+            overlap = overlap or (bool(known.standing) and _waits_for_itself(schedule))
+            repairs = Repairs(site, known, firings, context.codecs, rerun)
+            fire = await repairs.next_run(last, Cause.RUN)
+        fire = msgspec.structs.replace(fire, params=(fire.params or {}) | given)
+        retry = await continuing(site, schedule, fire) if fire.continues else None
+        move = run_now(context.places, known, now, overlap=overlap, fire=fire, retry=retry)
+        previous = ops.get(prefix, prefix=True, limit=1)
+        guards = [*move.compare, *([no_new_backfill(context.places, known)] if due else ())]
+        try:
+            reply = await context.client.txn(guards, move.ops, [previous])
+        except Refused as error:
+            has_steps = fire.continues and not fire.without_steps
+            if error.code is not ErrorCode.PERMISSION_DENIED or fire.stage or has_steps:
+                raise
+            _check_free(known, overlap=overlap)
+            if (started := await request_run(site, known, fire, overlap=overlap)) is None:
+                continue
+            return started
+        answer = reply.replies[0]
+        if isinstance(answer, PutReply):
+            if due is None:
+                await _warn_if_no_repair(context, known, now)
+            made = fire.continues or answer.key.rpartition(b"/")[2].decode()
+            return JobId(known.schedule.queue, made) if known.schedule.pipeline is None else made
+        assert isinstance(answer, RangeReply)
+        standing = only(answer)
+        job_id = None if standing is None else active_job(context.places, name, standing)
+        if job_id is not None and not overlap:
+            raise NotEnded(name, job_id)
+    raise Contended
+
+
+async def _repair_running(
+    site: Site, schedule: Schedule, last: IntervalRecord, rerun: Rerun
+) -> bool:
+    """Retry the failed jobs of a run whose other branches go on; return whether it has any."""
+    if last.state not in ("waiting", "running") or isinstance(last.id, JobId):
+        return False
+    if not rerun.only_repairs or not await _fails(site, str(last.id)):
+        return False
+    await _retry(site, schedule, str(last.id), rerun.removed)
+    return True
+
+
+async def _retry(
+    site: Site, schedule: Schedule, pipeline: str, removed: Collection[str] | None
+) -> None:
+    pipelines = PipelineStore(site.client, site.places, site.timer)
+    await pipelines.retry(pipeline, removed=removed, definition=schedule.pipeline)
+
+
+def _waits_for_itself(schedule: Schedule) -> bool:
+    """Tell whether each run waits for the one before, and so must not keep its repair waiting."""
+    return schedule.pipeline is not None and schedule.pipeline.waits_for_runs_of(schedule.name)
+
+
+def _check_free(known: ScheduleSnapshot, *, overlap: bool) -> None:
+    if known.standing and not overlap and known.schedule.overlap is not Overlap.ALLOW:
+        raise NotEnded(known.schedule.name, known.standing)
+
+
+async def _record_of(
+    context: EditContext,
+    known: ScheduleSnapshot,
+    firings: Sequence[Fired],
+    start_unix_ms: int,
+    due_unix_ms: int,
+) -> IntervalRecord:
+    known = evolve(known, backfill=None)  # its last run counts, even if another is to come
+    return (await read_intervals(site_of(context), known, firings, {due_unix_ms: start_unix_ms}))[0]
+
+
+async def _warn_if_no_repair(
+    context: EditContext, known: ScheduleSnapshot, now_unix_ms: int
+) -> None:
+    """Warn somebody who may take a run for now for the repair of the last due time."""
+    schedule = known.schedule
+    if (due := previous_due(schedule.rule, now_unix_ms)) is None:
+        return
+    # The run has started, and the caller must learn its id.
+    with suppress(Unavailable), if_permitted():
+        firings = await read_firings(context.client, context.places, schedule.name)
+        if (await _record_of(context, known, firings, due, due)).state in FAILED:
+            log.warning(
+                "schedule %s: this run is for the time since the last due time, whose run did not "
+                "succeed; to repair that one, give --due %s (due=)",
+                schedule.name,
+                iso(due, schedule.rule.zone),
+            )
+
+
+def span(day: Day, zone: str) -> tuple[int, int]:
+    """Return the first and the last millisecond of a day or time."""
+    text = day.isoformat() if isinstance(day, date) else str(day).strip()
+    first = parse_time(text, zone)
+    try:
+        following = date.fromordinal(date.fromisoformat(text).toordinal() + 1)
+    except ValueError:
+        return first, first
+    return first, parse_time(following.isoformat(), zone) - 1
+
+
+async def _only_interval(
+    context: EditContext, schedule: Schedule, firings: Sequence[Fired], day: Day, now_unix_ms: int
+) -> tuple[int, int]:
+    rule, about = schedule.rule, f"schedule {schedule.name!r}"
+    first, last = span(day, rule.zone)
+    after = max(first - 1, 0)
+    starts = (await _timeline(context, schedule, firings)).interval_starts(after, last, 2)
+    # A day may have been added to the rule afterwards, in order to run it.
+    found = list(starts or islice(dues(rule, after, last), 2))
+    if not found:
+        following = next_due(rule, max(last, 0))
+        hint = "" if following is None else f"; the next due time is {iso(following, rule.zone)}"
+        raise _invalid(f"{about} is not due at {day}{hint}")
+    example = iso(found[0], rule.zone)
+    if len(found) > 1:
+        raise _invalid(
+            f"{about} is due several times on {day}: give one, such as {example}, or use a backfill"
+        )
+    if found[0] > now_unix_ms:
+        raise _invalid(f"{about}: the due time {example} is in the future")
+    return starts.get(found[0]) or interval_start(rule, found[0]), found[0]
+
+
+def _overrides(
+    schedule: Schedule, params: Mapping[str, object], codecs: Codecs | None
+) -> dict[str, Any]:
+    """Return parameters for some runs, checked against the schedule's own."""
+    given, defaults = plain_params(dict(params)), readable_params(codecs, schedule.params)
+    for name, value in given.items():
+        if name not in schedule.params:
+            known = ", ".join(schedule.params) or "none"
+            raise _invalid(f"schedule {schedule.name!r} has no parameter {name!r}; it has: {known}")
+        default = defaults[name]
+        if default is not None and not is_encoded(default):
+            try:
+                given[name] = msgspec.convert(value, type(default))
+            except msgspec.ValidationError as error:
+                raise _invalid(f"parameter {name!r}: {error}") from None
+    given = stored_params(codecs, given, schedule.params)
+    plain_params(schedule.params | given)
+    return given
+
+
+# --- backfills ------------------------------------------------------------------------------------
+
+
+@frozen
+class BackfillRequest:
+    """The due times after one time and up to another; see `ScheduleStore.start_backfill`."""
+
+    after_unix_ms: int
+    until_unix_ms: int
+    failed: bool = False
+    missing: bool = False
+    max_running: int | None = None
+    params: Mapping[str, object] = field(factory=dict)
+    by: str = ""
+    revision: int | None = None
+    again: bool = False
+    removed: Collection[str] | None = None
+    stage: str = ""
+    outdated: bool = False
+
+    @property
+    def is_selective(self) -> bool:
+        """Whether it is for only some due times of its period."""
+        return self.failed or self.missing or self.outdated
+
+    @property
+    def only_repairs(self) -> bool:
+        """See `Rerun.only_repairs`."""
+        return Rerun(self.params, self.again, stage=self.stage).only_repairs
+
+
+def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[int, int]:
+    """Return the two times of a request that includes `first` and `last`; today ends now."""
+    start, end = (now_unix_ms, now_unix_ms) if last is None else span(last, zone)
+    return max(span(first, zone)[0] - 1, 0), max(start, min(end, now_unix_ms))
+
+
+async def select_dues(
+    context: EditContext, known: ScheduleSnapshot, request: BackfillRequest
+) -> dict[int, Interval | None]:
+    """Return the due times that a backfill would run, oldest first.
+
+    Each has its record, or None if that follows from the rule.
+    """
+    after, until = request.after_unix_ms, request.until_unix_ms
+    check_whole("the start of a backfill, unix ms", after, 0, UNIX_MS_MAX)
+    check_whole("the end of a backfill, unix ms", until, 0, UNIX_MS_MAX)
+    if not after < until <= context.timer.now_unix_ms():
+        raise _invalid("a backfill needs a start before its end, and an end in the past")
+    is_plain = not request.is_selective
+    if is_plain and request.again and not request.stage:
+        return dict.fromkeys(_all_dues(known.schedule.rule, after, until))
+    firings = await read_firings(context.client, context.places, known.schedule.name)
+    given = _overrides(known.schedule, request.params, context.codecs)
+    rerun = Rerun(given, request.again, stage_names(request.removed), not is_plain, request.stage)
+    repairs = Repairs(site_of(context), known, firings, context.codecs, rerun)
+    if is_plain:
+        every = _all_dues(known.schedule.rule, after, until)
+        if not request.stage and not await repairs.can_refuse_or_continue():
+            return dict.fromkeys(every)
+        times = {due: interval_start(known.schedule.rule, due) for due in every}
+        chosen = await read_intervals(
+            site_of(context), evolve(known, backfill=None), firings, times
+        )
+    else:
+        chosen = await _holes(context, known, firings, request)
+    return {each.due_unix_ms: each for each in await repairs.next_runs(chosen, Cause.BACKFILL)}
+
+
+async def _holes(
+    context: EditContext,
+    known: ScheduleSnapshot,
+    firings: Sequence[Fired],
+    request: BackfillRequest,
+) -> list[IntervalRecord]:
+    """Return the intervals that `failed`, `missing` and `outdated` select."""
+    after, until = request.after_unix_ms, request.until_unix_ms
+    timeline = await _timeline(context, known.schedule, firings)
+    times = timeline.interval_starts(after, until, BACKFILL_MAX + 1)
+    _check_count(times)
+    wanted = {*(FAILED if request.failed else ()), *(("missing",) if request.missing else ())}
+    records = await read_intervals(site_of(context), known, firings, times)
+    if unknown := [each for each in records if each.state == "unknown"]:
+        raise Refused(
+            f"the history of schedule {known.schedule.name!r} does not tell what came of "
+            f"{iso(unknown[-1].due_unix_ms, unknown[-1].zone)}; begin after that, or run all due "
+            "times"
+        )
+    if request.outdated:
+        records = await with_outdated(site_of(context), known.schedule, records)
+    return [each for each in records if each.state in wanted or each.outdated_by]
+
+
+async def start_backfill(
+    context: EditContext,
+    name: str,
+    request: BackfillRequest,
+    warn: Callable[[str], object] | None = None,
+) -> list[int]:
+    """Store a backfill, repair the runs that have not ended, and return the due times of both."""
+    warn = warn or partial(log.warning, "schedule %s: %s", name)
+    schedule = (await known_schedule(context, name, request.revision)).schedule
+    # Found first, because the backfill may take a failed run up, and make it one of them.
+    failing = await _failing_runs(context, schedule, request)
+    times = set(await _store_backfill(context, name, request, warn))
+    for due, pipeline in failing.items():
+        if due in times:  # it has ended meanwhile
+            continue
+        about = f"the run of {iso(due, schedule.rule.zone)} has failed in part, and has not ended"
+        if not request.only_repairs:
+            warn(f"{about}, so it is left out; `coord pipeline retry {pipeline}` repairs it")
+            continue
+        try:
+            await _retry(site_of(context), schedule, pipeline, request.removed)
+            times.add(due)
+        except Refused as error:
+            warn(f"{about}; {pipeline} is left out, because its repair is refused: {error}")
+    return sorted(times)
+
+
+async def plan_backfill(
+    context: EditContext, known: ScheduleSnapshot, request: BackfillRequest
+) -> list[int]:
+    """Return the due times that `start_backfill` would run or repair."""
+    times = await select_dues(context, known, request)
+    failing = await _failing_runs(context, known.schedule, request) if request.only_repairs else {}
+    return sorted({*times, *failing})
+
+
+async def _store_backfill(
+    context: EditContext, name: str, request: BackfillRequest, warn: Callable[[str], object]
+) -> list[int]:
+    key, user = context.places.backfill(name), await user_of(context.client)
+    for _ in range(TRIES_MAX):
+        known = await known_schedule(context, name, request.revision)
+        if known.backfill is not None:
+            raise StillFilling(f"the previous backfill of schedule {name!r} has not ended")
+        times = await select_dues(context, known, request)
+        new = _new_backfill(known.schedule, request, times, user, context.codecs)
+        if not times:
+            return []
+        if len(msgspec.json.encode(new.intervals)) > _RECORDS_BYTES_MAX:
+            raise _invalid(
+                f"{len(new.intervals)} due times have parameters or a run to continue, which is "
+                "too much for one backfill; ask for less at a time"
+            )
+        await site_of(context).levels.check(new)
+        # A removed schedule must not get a backfill.
+        guards = [ops.modified(context.places.spec(name), "==", known.revision), ops.missing(key)]
+        if not request.again and any(times.values()):
+            latest = await known_schedule(context, name)
+            if await _was_run_since(context, known, times):
+                continue
+            guards += unchanged(context.places, latest)
+        if (await context.client.txn(guards, [ops.put(key, encode_backfill(new))])).succeeded:
+            is_any_new = not all(each and (each.continues or each.stage) for each in times.values())
+            if request.failed and is_any_new and known.schedule.pipeline is not None:
+                warn(starting_anew(again=request.again))
+            return list(times)
+    raise Contended
+
+
+async def _failing_runs(
+    context: EditContext, schedule: Schedule, request: BackfillRequest
+) -> dict[int, str]:
+    """Return the pipelines that `failed` selects although they have not ended, by due time."""
+    if not request.failed or schedule.pipeline is None:
+        return {}
+    site = site_of(context)
+    last = last_runs(await read_firings(context.client, context.places, schedule.name))
+    own = [it for due, it in last.items() if request.after_unix_ms < due <= request.until_unix_ms]
+    return {
+        each.due_unix_ms: each.id
+        for each in await read_runs(site, schedule, own)
+        if not each.has_ended and not isinstance(each.id, JobId) and await _fails(site, each.id)
+    }
+
+
+async def _fails(site: Site, pipeline: str) -> bool:
+    """Tell whether a pipeline has a failed stage, or a failed job that will fail its stage."""
+    with suppress(Refused):  # there is nothing to retry, or it was deleted
+        if not (await PipelineStore(site.client, site.places, site.timer).status(pipeline)).causes:
+            await prepare_retry(site, pipeline, RetryRequest(), None)
+        return True
+    return False
+
+
+def starting_anew(*, again: bool) -> str:
+    """Return what somebody who backfills failed pipelines may not expect."""
+    return (
+        f"a failed run{'' if again else ' that cannot be continued'} starts anew, and repeats its "
+        "jobs that have succeeded"
+    )
+
+
+async def _was_run_since(
+    context: EditContext, known: ScheduleSnapshot, times: Collection[int]
+) -> bool:
+    """Tell whether one of some due times has got a run since the schedule was read."""
+    assert known.state is not None
+    later = await read_firings(
+        context.client, context.places, known.schedule.name, known.state.firings
+    )
+    return any(each.firing.due_unix_ms in times for each in later)
+
+
+def _new_backfill(
+    schedule: Schedule,
+    request: BackfillRequest,
+    times: Mapping[int, Interval | None],
+    user: str,
+    codecs: Codecs | None,
+) -> Backfill:
+    max_running = request.max_running
+    if _waits_for_itself(schedule):
+        if max_running:
+            raise _invalid(
+                f"each run of {schedule.name} waits for the one before: omit max_running"
+            )
+        max_running = 0
+    if max_running is None:
+        max_running = 0 if schedule.overlap is Overlap.ALLOW else 1
+    check_whole("max_running of a backfill", max_running, 0, BACKFILL_MAX)
+    own = (it for due, it in times.items() if it and it != requested(schedule.rule, due))
+    return Backfill(
+        request.after_unix_ms,
+        request.until_unix_ms,
+        request.by,
+        user,
+        rule=schedule.rule,
+        only=tuple(times) if request.is_selective else None,
+        max_running=max_running,
+        params=_overrides(schedule, request.params, codecs),
+        total=len(times),
+        intervals=tuple(own),
+    )
+
+
+async def backfill(
+    context: EditContext,
+    name: str,
+    after_unix_ms: int,
+    until_unix_ms: int,
+    by: str,
+    max_running: int | None = None,
+    *,
+    again: bool = False,
+) -> int:
+    """Store a backfill of all due times of a period, and return their number."""
+    request = BackfillRequest(
+        after_unix_ms, until_unix_ms, max_running=max_running, by=by, again=again
+    )
+    return len(await start_backfill(context, name, request))
+
+
+async def set_backfill_paused(context: EditContext, name: str, *, paused: bool) -> int:
+    """Pause or resume a backfill, and return the revision that did.
+
+    Raises:
+        NoBackfill: there is none.
+    """
+    key = context.places.backfill(name)
+    for _ in range(TRIES_MAX):
+        known = await known_schedule(context, name)
+        if known.backfill is None:
+            raise NoBackfill(name)
+        put = ops.put(key, encode_backfill(msgspec.structs.replace(known.backfill, paused=paused)))
+        reply = await context.client.txn([ops.modified(key, "==", known.backfill_revision)], [put])
+        if reply.succeeded:
+            return reply.revision
+    raise Contended
+
+
+async def cancel_backfill(context: EditContext, name: str) -> int:
+    """Cancel a backfill; see `ScheduleStore.cancel_backfill`."""
+    key, site, cancelled = context.places.backfill(name), site_of(context), set[str]()
+    for _ in range(TRIES_MAX):
+        # Paused first and deleted last, so that an interrupted call leaves it stopped and visible.
+        try:
+            revision = await set_backfill_paused(context, name, paused=True)
+        except NoBackfill:
+            revision = 0  # one without a limit is deleted as soon as all its runs are started
+        schedule = (await known_schedule(context, name)).schedule
+        firings = await read_firings(context.client, context.places, name)
+        own = [each for each in firings if each.firing.cause is Cause.BACKFILL]
+        for each in await read_runs(site, schedule, own):
+            if not each.has_ended:
+                await cancel_run(site, each.id, "its backfill was cancelled")
+                cancelled.add(each.id)
+        if not revision and not cancelled:
+            raise NoBackfill(name)
+        reply = await context.client.txn([ops.modified(key, "<", revision + 1)], [ops.delete(key)])
+        if reply.succeeded:
+            return len(cancelled)
+    raise Contended
+
+
+def count_to_fill(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> int:
+    """Return the number of due times in a period.
+
+    Raises:
+        Misuse: there are more than one backfill may have.
+    """
+    return len(_all_dues(rule, after_unix_ms, until_unix_ms))
+
+
+def _all_dues(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> list[int]:
+    times = list(islice(dues(rule, after_unix_ms, until_unix_ms), BACKFILL_MAX + 1))
+    _check_count(times)
+    return times
+
+
+def _check_count(times: Sized) -> None:
+    if len(times) > BACKFILL_MAX:
+        raise _invalid(f"a backfill of more than {BACKFILL_MAX} due times; ask for less at a time")
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)

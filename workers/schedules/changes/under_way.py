@@ -1,0 +1,97 @@
+"""After a pause or a removal, stops what a schedule has under way, or tells of it."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from coord.errors import CoordError, MaybeDone
+from coord.recipes.parts.interfaces import only
+from coord.workers.errors import NoBackfill, UnknownSchedule
+from coord.workers.jobs.activity import is_person
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.schedules.changes.edits import EditAuthor, EditContext
+from coord.workers.schedules.changes.manual_runs import set_backfill_paused, site_of
+from coord.workers.schedules.starting.requested_stops import request_stop
+from coord.workers.schedules.starting.stored_form import decode_backfill
+from coord.workers.schedules.starting.unended import (
+    ALL_RUNS,
+    StoppedRuns,
+    Wanted,
+    cancel_started,
+    find_started,
+    some_started,
+    unended_runs,
+)
+
+IDS_TOLD = 3
+
+
+async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, StoppedRuns]:
+    """Stop the runs of some schedules; return what was done for those that had any."""
+    site, signed = site_of(context), await context.with_user(EditAuthor("stop", by))
+    reason = f"{signed.by or signed.user} has stopped the runs of its schedule"
+
+    async def pause_backfill(name: str) -> None:
+        if wanted[name] == ALL_RUNS and await _is_backfilling(context, name):
+            with suppress(NoBackfill, UnknownSchedule):
+                await set_backfill_paused(context, name, paused=True)
+
+    async def stop(part: tuple[str, list[str]]) -> None:
+        name, started = part
+        with if_permitted():
+            done = await cancel_started(site, started, reason)
+            stopped[name] = stopped.get(name, StoppedRuns()) + done
+            return
+        if name not in requested:  # the steward stops both parts
+            requested.add(name)
+            stopped[name] = await request_stop(site, name, wanted[name], reason)
+
+    stopped: dict[str, StoppedRuns] = {}
+    requested: set[str] = set()
+    if wanted:
+        await with_each([*wanted], pause_backfill)
+        async for found in find_started(site, wanted):
+            await with_each([*found.items()], stop)
+    return stopped
+
+
+async def after_stopping(
+    context: EditContext, names: Sequence[str], by: str, *, stop: bool
+) -> dict[str, list[str]]:
+    """Stop the runs of schedules that were paused or removed, or not; return warnings by name.
+
+    Raises:
+        MaybeDone: that has failed, although the schedules are paused or removed.
+    """
+    try:
+        if stop:
+            stopped = await stop_runs(context, dict.fromkeys(names, ALL_RUNS), by)
+            return {name: [each.warning] for name, each in stopped.items() if each.warning}
+        # A program may remove thousands one by one, and should not search the queues for each.
+        wanted = dict.fromkeys(names, ALL_RUNS)
+        jobs = await some_started(site_of(context), wanted) if names and is_person(by) else {}
+        told = await with_each(names, lambda it: _still_under_way(context, it, jobs.get(it, ())))
+    except CoordError as error:
+        failure = f"it is done, but the runs under way may go on: {error}"
+        if stop:
+            raise MaybeDone(failure) from error
+        told = [[failure] for _ in names]
+    return {name: texts for name, texts in zip(names, told, strict=True) if texts}
+
+
+async def _still_under_way(context: EditContext, name: str, jobs: Sequence[str]) -> list[str]:
+    found = []
+    if runs := await unended_runs(site_of(context), name):
+        ids = ", ".join(each.id for each in runs[-IDS_TOLD:])
+        some = "1 run has" if len(runs) == 1 else f"{len(runs)} runs have"
+        found.append(f"{some} not ended, and will go on unless you stop its runs: {ids}")
+    if others := len({*jobs} - {each.id for each in runs}):
+        found.append(f"further jobs of its runs go on unless you stop its runs: at least {others}")
+    if await _is_backfilling(context, name):
+        found.append("its backfill goes on unless you stop its runs")
+    return found
+
+
+async def _is_backfilling(context: EditContext, name: str) -> bool:
+    kv = only(await context.client.get(context.places.backfill(name)))
+    return bool(kv and (backfill := decode_backfill(kv.value)) and not backfill.paused)

@@ -1,0 +1,6 @@
+"""Lists for people.
+
+listing    finds and sorts schedules
+due_times  the due times of one schedule in a period (no I/O)
+day_list   those of all schedules on a day, with what was or will be sent
+"""

@@ -1,0 +1,8 @@
+"""Actions on many schedules, each with one record and one undo.
+
+actions            begins, finishes and undoes an action
+action_plans       what it would do to each schedule
+action_work        makes its edits, several at a time
+action_records     its record
+abandoned_actions  settles one that has failed, or whose process has died
+"""

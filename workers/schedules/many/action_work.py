@@ -1,0 +1,73 @@
+"""Makes the edits of an action on many schedules, several at a time."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from typing import TypeAlias
+
+from attrs import Factory, define, evolve
+
+from coord.recipes.errors import Contended
+from coord.workers.errors import ScheduleChanged
+from coord.workers.jobs.concurrently import AT_ONCE, with_each
+from coord.workers.jobs.site import TRIES_MAX
+from coord.workers.schedules.changes import manual_runs
+from coord.workers.schedules.changes.edits import EditAuthor, EditContext
+from coord.workers.schedules.many.action_plans import (
+    Decision,
+    Planned,
+    planned,
+)
+from coord.workers.schedules.many.action_records import (
+    OpenAction,
+)
+
+Progress: TypeAlias = Callable[[int, int], object]
+"""Gets the number of schedules that are done, and that of all."""
+
+
+@define
+class ActionWork:
+    """An action while it runs. Without a record, `context` names no action."""
+
+    context: EditContext
+    signed: EditAuthor
+    opened: OpenAction | None
+    plans: dict[str, Planned] = Factory(dict)
+    changed: set[str] = Factory(set)
+    started: dict[str, str] = Factory(dict)
+
+    async def carry_out(
+        self, context: EditContext, name: str, decide: Decision, plan: Planned | None = None
+    ) -> None:
+        """Make the edit of one schedule; after a concurrent one, decide again."""
+        for _ in range(TRIES_MAX):
+            self.plans[name] = plan = plan or await planned(context, name, decide)
+            if plan.error is not None:
+                raise plan.error
+            if plan.left:
+                return
+            if plan.what == "run":
+                self.started[name] = str(await manual_runs.run(context, name, overlap=False))
+                self.changed.add(name)
+                return
+            with suppress(ScheduleChanged):
+                signed = evolve(self.signed, what=plan.what)
+                if await context.put(name, signed, plan.after, plan.revision) != plan.revision:
+                    self.changed.add(name)
+                return
+            plan = None
+        raise Contended
+
+    async def each(
+        self,
+        names: Sequence[str],
+        step: Callable[[str], Awaitable[None]],
+        progress: Progress | None = None,
+    ) -> None:
+        """Call `step` for each schedule, and show the steward that the action lives."""
+        for first in range(0, len(names), AT_ONCE):
+            if self.opened and first:
+                await self.opened.keep_alive()
+            await with_each(names[first : first + AT_ONCE], step)
+            if progress:
+                progress(min(first + AT_ONCE, len(names)), len(names))

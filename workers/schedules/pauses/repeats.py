@@ -1,0 +1,65 @@
+"""Finds what an edit would send although it has gone out, or was skipped. Pure functions."""
+
+from collections.abc import Iterable
+from itertools import islice
+
+from attrs import frozen
+
+from coord.workers.schedules.pauses.gaps import gaps_of, skipped_dues, with_gaps
+from coord.workers.schedules.pauses.periods import period_of
+from coord.workers.schedules.schedule import Rule
+from coord.workers.timetable.calendar import Gap
+from coord.workers.timetable.intervals import Interval
+from coord.workers.timetable.times import dues, iso, next_due
+
+RUNS_COMPARED = 100
+
+
+@frozen
+class Repeat:
+    """More runs in the present period than the new rule has in a whole one.
+
+    Attributes:
+        unit: the period: "hour", "day", "week", "month" or "year".
+        warning: the same for people.
+        gap: leaves out the runs that are too many.
+    """
+
+    unit: str
+    warning: str
+    gap: Gap
+
+
+def repeat_of(old: Rule, new: Rule, firings: Iterable[Interval], now_unix_ms: int) -> Repeat | None:
+    """Return how a change of the rule repeats a run; None if it does not. Tests do not count."""
+    whole = with_gaps(new, ())
+    if with_gaps(old, ()) == whole or (period := period_of(new, now_unix_ms)) is None:
+        return None
+    regular = (each for each in firings if not each.is_requested)
+    ran = sorted(each.due_unix_ms for each in regular if each.due_unix_ms >= period.first)
+    coming = list(dues(new, now_unix_ms, period.last))
+    excess = len(ran) + len(coming) - sum(1 for _ in dues(whole, period.first - 1, period.last))
+    if excess <= 0 or not coming:
+        return None
+    when = "today" if period.unit == "day" else f"this {period.unit}"
+    warning = (
+        f"it has run {when} already, at {iso(ran[-1], new.zone)}, "
+        f"and runs again at {iso(coming[0], new.zone)}"
+    )
+    last = period.last if excess >= len(coming) else coming[excess - 1]
+    return Repeat(period.unit, warning, Gap("skip", now_unix_ms + 1, last))
+
+
+def lost_skips(old: Rule, new: Rule, now_unix_ms: int) -> list[str]:
+    """Return a warning if a change of the rule moves a skipped due time out of its gap."""
+    whole, kept = with_gaps(new, ()), gaps_of(new)
+
+    def is_lost(due: int) -> bool:
+        gap = next(each for each in gaps_of(old) if each.covers(due))
+        first = next_due(whole, max(now_unix_ms, gap.first_unix_ms - 1))
+        return gap in kept and not (first and gap.covers(first))
+
+    return [
+        f"the skipped due time {iso(due, old.zone)} no longer exists, and no other one is skipped"
+        for due in islice(filter(is_lost, skipped_dues(old, now_unix_ms)), 1)
+    ]

@@ -1,0 +1,11 @@
+"""How due times become runs. Begin with `plan`.
+
+plan, owed                       decide the next step, and which due times wait (no I/O)
+chore, firing                    the steward's loop, and the transaction for each decision
+stored_form                      the state of a schedule as it is stored and shown
+runs, intervals                  the history of runs, and the record of each interval
+repairs, outdated                how an interval runs again; the runs that a repair has outdated
+deadlines, expiry                reports late runs; deletes a schedule after its last run
+unended                          finds and cancels the runs that are under way
+requested_runs, requested_stops  what the steward does for a role that may not write to queues
+"""

@@ -1,0 +1,363 @@
+"""Decides how an interval runs again, for `run --due` and every kind of backfill.
+
+A failed pipeline is continued by the plan of a retry, unless the request says `again`. Only that
+also repeats steps that durable functions have recorded for an interval. Without it, a run with such
+steps that cannot be continued refuses the request. So does one that may have had some, or may yet
+get some.
+"""
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import accumulate, chain, takewhile
+
+from attrs import field, frozen
+from msgspec.structs import replace
+
+from coord.errors import Refused
+from coord.workers.app.catalog import Catalog, read_catalog
+from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.params import readable_params
+from coord.workers.errors import NothingToRetry, PipelineRuns, UnknownPipeline
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.site import Site
+from coord.workers.pipelines.corrections import only_stage
+from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
+from coord.workers.pipelines.retry_plan import RetryRequest
+from coord.workers.pipelines.run import RunState
+from coord.workers.pipelines.run_steps import found_steps, noted_steps
+from coord.workers.pipelines.spec import Stage
+from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.starting.firing import ScheduleSnapshot
+from coord.workers.schedules.starting.intervals import FAILED, IntervalRecord
+from coord.workers.schedules.starting.owed import owed_by
+from coord.workers.schedules.starting.runs import read_runs
+from coord.workers.timetable.intervals import Cause, Fired, Interval, last_runs
+from coord.workers.timetable.times import iso
+
+_NAMED_MAX = 10  # further due times in a refusal
+_WITHOUT_RUN = {
+    "owed": "The schedule has yet to start its own run for it",
+    "unknown": "The history no longer tells whether it has had a run",
+}
+
+
+@frozen
+class Rerun:
+    """What a request says about running intervals again.
+
+    Attributes:
+        params: its parameters, as stored.
+        again: whether it may repeat recorded steps.
+        removed: for the pipelines that it continues; see `PipelineStore.retry`.
+        inherits: whether a failed interval also gets the parameters that it has failed with.
+            Only then is its pipeline continued even if it has no recorded steps.
+        stage: the only stage to run; "" for all.
+    """
+
+    params: Mapping[str, object] = field(factory=dict)
+    again: bool = False
+    removed: tuple[str, ...] | None = None
+    inherits: bool = True
+    stage: str = ""
+
+    @property
+    def only_repairs(self) -> bool:
+        """Whether retrying the failed jobs of a run is all that it asks for."""
+        return not (self.again or self.params or self.stage)
+
+
+class Repairs:
+    """Makes the records for the intervals of one request."""
+
+    def __init__(
+        self,
+        site: Site,
+        known: ScheduleSnapshot,
+        firings: Sequence[Fired],
+        codecs: Codecs | None,
+        request: Rerun,
+    ) -> None:
+        self._site = site
+        self._known = known
+        self._schedule = known.schedule
+        self._codecs = codecs
+        self._request = request
+        self._last = last_runs(firings)
+        self._runs = list(self._last.values())
+        self._replaced: dict[int, list[Fired]] = {}
+        """For each due time, its runs before the last."""
+        for each in firings:
+            due = each.firing.due_unix_ms
+            if not each.firing.is_for_now and each is not self._last.get(due):
+                self._replaced.setdefault(due, []).append(each)
+        self._earliest = list(accumulate(map(_start, reversed(self._runs)), min))[::-1]
+        """For each of `_runs`, the earliest start of its interval and of all later ones."""
+        self._catalog: Catalog | None = None
+        self._noted: dict[int, bool] | None = None
+        self._is_durable: bool | None = None
+
+    async def can_refuse_or_continue(self) -> bool:
+        """Tell whether any interval could be refused or continued without `again`."""
+        return await self._knows_durable() or any((await self._notes()).values())
+
+    async def next_run(self, last: IntervalRecord, cause: Cause) -> Interval:
+        """Return the record for another run of an interval, without the request's parameters.
+
+        Raises:
+            Refused: the result could be wrong; the message names the due time and the way out.
+        """
+        request, record = self._request, Interval(last.due_unix_ms, cause, 0, last.start_unix_ms)
+        if request.stage:
+            return await self._alone(last, record)
+        if last.state in FAILED and request.inherits:
+            params = _failed_params(self._schedule, last, request.params)
+            record = replace(record, params=params or None)
+        if request.again:
+            return record
+        own = self._last.get(last.due_unix_ms)
+        for other in self._overlapping(last, own.number if own else 0):
+            (run,) = await read_runs(self._site, self._schedule, [other])
+            if await self._has_steps(last, other, run.state):
+                due = iso(run.due_unix_ms, run.zone)
+                raise _repeats(last, f"They are those of {run.id}, for the overlapping {due}")
+        if own is None:
+            if last.state in _WITHOUT_RUN and await self._may_be_durable():
+                raise _might_repeat(last, _WITHOUT_RUN[last.state])
+        elif await self._has_steps(last, own, last.state):
+            record = await self._continued(last, record)
+        else:
+            await self._check_replaced(last)
+            if last.state in FAILED and not isinstance(last.id, JobId):
+                record = await self._repaired(last, record)
+        if cause is Cause.RUN and self._is_backfilled(record) and await self._may_be_durable():
+            raise _might_repeat(last, "The backfill of the schedule has yet to start it")
+        return record
+
+    async def next_runs(self, lasts: Iterable[IntervalRecord], cause: Cause) -> list[Interval]:
+        """Return the records for several intervals.
+
+        Raises:
+            Refused: as `next_run` does for the first one; the message also names the others.
+        """
+        records: list[Interval] = []
+        refused: list[tuple[IntervalRecord, Refused]] = []
+        for last in lasts:
+            try:
+                records.append(await self.next_run(last, cause))
+            except Refused as error:
+                refused.append((last, error))
+        if not refused:
+            return records
+        (_, first), *others = refused
+        text = f"{first}. Nothing was started"
+        if any(last.state == "done" for last, _ in refused):
+            text += "; --failed --missing leaves out the due times that have succeeded"
+        if others:
+            text += f". Also refused: {', '.join(_named(it) for it, _ in others[:_NAMED_MAX])}"
+        if more := others[_NAMED_MAX:]:
+            text += f", and {len(more)} more, up to {_named(more[-1][0])}"
+        raise Refused(text, first.code)
+
+    async def _repaired(self, last: IntervalRecord, record: Interval) -> Interval:
+        """Return the record for a failed pipeline without steps: it goes on, if it still can."""
+        if self._request.inherits and await self._site.levels.is_reached(2):
+            with suppress(Refused):  # it was deleted, or has other parameters; a new run is safe
+                return replace(await self._continued(last, record), without_steps=True)
+        is_at_risk = record.cause is Cause.BACKFILL and await self._may_be_durable()
+        return replace(record, replaces=str(last.id) if is_at_risk else "")
+
+    async def _alone(self, last: IntervalRecord, record: Interval) -> Interval:
+        """Return the record that runs one stage: in the pipeline of a good day, or by itself."""
+        request, own = self._request, self._last.get(last.due_unix_ms)
+        await self._site.levels.require(2, "a run of one stage")
+        record = replace(record, stage=request.stage)
+        if own is not None and last.state == "done" and not request.params:
+            has_steps = (await self._notes()).get(own.number, False)
+            within = replace(record, continues=str(last.id), without_steps=not has_steps)
+            with suppress(UnknownPipeline):
+                await continuing(self._site, self._schedule, within, again=request.again)
+                return within
+        names = {call.name for call in check_alone(self._schedule, request.stage).calls}
+        if not request.again and last.state != "missing" and await self._knows_durable(names):
+            raise _might_repeat(last, f"Stage {request.stage} would run in a new pipeline")
+        return record
+
+    async def _continued(self, last: IntervalRecord, record: Interval) -> Interval:
+        """Return the record that continues the last run; or refuse, as if it had steps."""
+        if last.state not in FAILED:
+            how = "has succeeded" if last.state == "done" else f"is {last.state}"
+            raise _repeats(last, f"Its run {last.id} {how}")
+        if isinstance(last.id, JobId):
+            if last.state != "failed":
+                raise _repeats(last, f"Its job {last.id} is {last.state}")
+            raise _repeats(last, f"Continue the failed job with `coord job retry {last.id}`")
+        record = replace(record, continues=str(last.id), removed=self._request.removed)
+        retry = f"`coord pipeline retry {last.id}`"
+        try:
+            info = (await continuing(self._site, self._schedule, record)).run.info
+        except UnknownPipeline:
+            raise _repeats(last, f"Its run {last.id} was deleted, so it cannot continue") from None
+        except Refused as error:
+            way_out = (
+                f"Its run cannot continue as it is ({error}). This request takes --removed and "
+                f"--nothing-removed; the other options are those of {retry}"
+            )
+            raise _repeats(last, way_out) from None
+        params = {**self._schedule.params, **(record.params or {}), **self._request.params}
+        had = info.params if info else {}
+        if readable_params(self._codecs, params) != readable_params(self._codecs, had):
+            way_out = (
+                f"The failed run had other parameters, and keeps them. Continue it with {retry}"
+            )
+            raise _repeats(last, way_out)
+        return record
+
+    async def _check_replaced(self, last: IntervalRecord) -> None:
+        """Refuse if an earlier run of a due time has steps; a retry may have added them since."""
+        earlier = self._replaced.get(last.due_unix_ms, [])
+        runs = await read_runs(self._site, self._schedule, earlier)
+        notes = await self._notes()
+        for fired, run in zip(earlier, runs, strict=True):
+            if fired.job_id == last.id and fired.number not in notes:
+                continue  # the last run has continued it
+            if await self._has_steps(last, fired, run.state):
+                raise _repeats(last, f"They are those of its earlier run {run.id}")
+
+    async def _has_steps(self, wanted: IntervalRecord, run: Fired, state: str) -> bool:
+        """Tell whether durable functions have recorded steps in a run; refuse if in doubt."""
+        found = (await self._notes()).get(run.number)
+        # Reading all jobs of many good runs is of no use where no function is durable.
+        if found is None and (state in FAILED or await self._knows_durable()):
+            with if_permitted():
+                found = await found_steps(self._site, run.job_id)
+        if not found and state in ("waiting", "running") and await self._may_be_durable():
+            raise _might_repeat(wanted, f"The run {run.job_id} has not ended")
+        if found is None and await self._may_be_durable():
+            raise _might_repeat(wanted, f"The run {run.job_id} was deleted or cannot be read")
+        return bool(found)
+
+    def _overlapping(self, wanted: IntervalRecord, after: int) -> Iterator[Fired]:
+        """Yield the runs above a number that have covered some of an interval by another rule."""
+        at = bisect_right(self._runs, wanted.start_unix_ms, key=lambda it: it.firing.due_unix_ms)
+        while at < len(self._runs) and self._earliest[at] < wanted.due_unix_ms:
+            run, at = self._runs[at], at + 1
+            if run.number > after and _start(run) < wanted.due_unix_ms:
+                yield run
+
+    def _is_backfilled(self, record: Interval) -> bool:
+        """Tell whether the current backfill will start a new run for an interval."""
+        backfill, due = self._known.backfill, record.due_unix_ms
+        coming = owed_by(backfill, self._schedule.rule) if backfill else ()
+        until = takewhile(lambda each: each.due_unix_ms <= due, coming)
+        return any(each.due_unix_ms == due and not each.continues for each in until)
+
+    async def _notes(self) -> dict[int, bool]:
+        if self._noted is None:
+            runs = [*self._runs, *chain.from_iterable(self._replaced.values())]
+            self._noted = await noted_steps(self._site, self._schedule.name, runs)
+        return self._noted
+
+    async def _may_be_durable(self) -> bool:
+        """Tell whether the schedule has a durable function, or its jobs have spawned one."""
+        if self._is_durable is None:
+            names = {job.name for _, job in self._schedule.kinds_of_jobs}
+            is_declared = await self._knows_durable(names)
+            self._is_durable = is_declared or any((await self._notes()).values())
+        return self._is_durable
+
+    async def _knows_durable(self, among: set[str] | None = None) -> bool:
+        if self._catalog is None:
+            self._catalog = await read_catalog(self._site.client, self._site.places)
+        releases = self._catalog.published
+        return self._catalog.is_hidden or any(each.has_durable(among) for each in releases)
+
+
+def check_alone(schedule: Schedule, stage: str) -> Stage:
+    """Return a stage of a schedule as it runs by itself.
+
+    Raises:
+        Refused: it has no such stage, or that exchanges data with others.
+    """
+    if schedule.pipeline is None:
+        raise Refused(f"schedule {schedule.name} starts no pipeline, so it has no stages")
+    return only_stage(schedule.pipeline, stage).stages[0]
+
+
+async def continuing(
+    site: Site, schedule: Schedule, record: Interval, *, again: bool = True
+) -> PreparedRetry:
+    """Return the retry of the run that an interval continues, by the current definition.
+
+    `again` says whether a stage that runs alone may repeat recorded steps.
+
+    Raises:
+        Refused: as for `PipelineStore.retry`; also if it has succeeded meanwhile.
+    """
+    if schedule.pipeline is None:
+        raise Refused("the schedule no longer starts a pipeline")
+    request = RetryRequest(removed=record.removed)
+    if record.stage:
+        if record.stage not in (each.name for each in schedule.pipeline.stages):
+            check_alone(schedule, record.stage)
+        request = RetryRequest(record.stage, again, scope="alone")
+    retry = await prepare_retry(site, record.continues, request, schedule.pipeline)
+    if retry.is_live:
+        raise PipelineRuns
+    if record.stage and retry.run.state is not RunState.DONE:
+        raise Refused(f"its run {record.continues} has to be repaired first")
+    if not record.stage and retry.run.state is RunState.DONE:
+        raise NothingToRetry
+    return retry
+
+
+async def check_replaceable(site: Site, pipeline: str) -> None:
+    """Check that no retry has taken up a failed run since a backfill found no steps in it.
+
+    Raises:
+        PipelineRuns: it is running.
+        Refused: it has recorded steps by now.
+    """
+    if (await site.client.get(PipelinePlaces(site.places).run(pipeline), count_only=True)).count:
+        raise PipelineRuns
+    if await found_steps(site, pipeline):
+        raise Refused("it was retried meanwhile, and has recorded steps since")
+
+
+def _start(run: Fired) -> int:
+    return run.firing.previous_unix_ms or run.firing.due_unix_ms - 1
+
+
+def _named(last: IntervalRecord) -> str:
+    return f"{iso(last.due_unix_ms, last.zone)} ({last.id or last.state})"
+
+
+def _failed_params(
+    schedule: Schedule, last: IntervalRecord, given: Mapping[str, object]
+) -> dict[str, object]:
+    """Return the parameters with which an interval has failed, as far as they still exist."""
+    if last.params is None and not given:
+        raise Refused(
+            f"the run of {iso(last.due_unix_ms, last.zone)} was requested under an older "
+            f"version, which kept no parameters: give those it had, of {', '.join(schedule.params)}"
+        )
+    return {name: value for name, value in (last.params or {}).items() if name in schedule.params}
+
+
+def _repeats(last: IntervalRecord, way_out: str) -> Refused:
+    return Refused(
+        f"a new run for {iso(last.due_unix_ms, last.zone)} would repeat steps that durable "
+        f"functions have recorded, {WITH_NEW_KEYS}. {way_out}. To repeat the whole run instead, "
+        "give this request --again (again=True)"
+    )
+
+
+def _might_repeat(last: IntervalRecord, why: str) -> Refused:
+    return Refused(
+        f"a new run for {iso(last.due_unix_ms, last.zone)} might repeat steps of durable "
+        f"functions, {WITH_NEW_KEYS}. {why}. If that is safe, give this request --again "
+        "(again=True)"
+    )

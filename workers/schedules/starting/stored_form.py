@@ -1,0 +1,87 @@
+"""The state and the backfill of a schedule as they are stored and shown.
+
+Decisions use only the records of intervals. Data of 0.4.0 have none, so theirs are made from the
+older fields, which are also still shown.
+"""
+
+from typing import Annotated
+
+import msgspec
+from msgspec.structs import replace
+
+from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL, Since, level_of
+from coord.workers.jobs.fields.unknown_fields import decode_as
+from coord.workers.schedules.schedule import Backfill, Owed, Rule, ScheduleState, decode, encode
+from coord.workers.schedules.starting.owed import first_owed
+from coord.workers.timetable.intervals import Cause, Interval
+from coord.workers.timetable.times import interval_start
+
+
+class _Wrapped(msgspec.Struct, frozen=True):
+    """A backfill that older programs cannot read, so that they neither run nor rewrite a part.
+
+    Attributes:
+        repairs: as 0.5.0 stores one that repairs runs.
+        newer: one above the oldest format level, whose new fields 0.5.0 would drop.
+    """
+
+    repairs: Backfill | None = None
+    newer: Annotated[Backfill | None, Since(2)] = None
+
+
+def with_old_fields(state: ScheduleState) -> ScheduleState:
+    """Return a state as it is stored and shown."""
+    known = (*(span.first for span in state.owed[:1]), *filter(None, [state.coming]))
+    return replace(
+        state,
+        buffered_unix_ms=first_owed(state),
+        is_backfilling=state.is_last_run_for_the_past,
+        interval_starts=tuple(_starts(known).items()),
+    )
+
+
+def encode_state(state: ScheduleState) -> bytes:
+    """Return the value of a state."""
+    return encode(with_old_fields(state))
+
+
+def decode_state(value: bytes, rule: Rule | None) -> ScheduleState | None:
+    """Return the state of a schedule with this rule, if any; None if the value is not one."""
+    if (stored := decode(value, ScheduleState)) is None:
+        return None
+    state = replace(stored, buffered_unix_ms=0, is_backfilling=False, interval_starts=())
+    if state.owed or state.holder or state.coming:
+        return state
+    starts = dict(stored.interval_starts)
+    if due := stored.buffered_unix_ms:
+        previous = starts.get(due) or (interval_start(rule, due) if rule else None)
+        state = replace(state, owed=(Owed(Interval(due, Cause.BUFFERED, 0, previous), due),))
+    if (due := max(starts, default=0)) > state.settled_unix_ms:
+        state = replace(state, coming=Interval(due, Cause.DUE, 0, starts[due]))
+    return replace(state, holder=Interval(0, Cause.BACKFILL)) if stored.is_backfilling else state
+
+
+def encode_backfill(backfill: Backfill) -> bytes:
+    """Return the value of a backfill.
+
+    Raises:
+        Misuse: it is too large.
+    """
+    value = encode(replace(backfill, interval_starts=_starts(backfill.intervals)))
+    return value if level_of(backfill) == OLDEST_LEVEL else b'{"newer":%b}' % value
+
+
+def decode_backfill(value: bytes) -> Backfill | None:
+    """Return a backfill; None if the value is not one."""
+    if (stored := decode(value, Backfill)) is None:
+        wrapped = decode_as(value, _Wrapped) or _Wrapped()
+        return wrapped.newer or wrapped.repairs
+    if stored.intervals:
+        return stored
+    starts = stored.interval_starts.items()
+    records = (Interval(due, Cause.BACKFILL, 0, start) for due, start in starts)
+    return replace(stored, intervals=tuple(records))
+
+
+def _starts(records: tuple[Interval, ...]) -> dict[int, int]:
+    return {it.due_unix_ms: it.previous_unix_ms for it in records if it.previous_unix_ms}

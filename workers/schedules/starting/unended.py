@@ -1,0 +1,121 @@
+"""Finds and cancels what schedules have started and has not ended.
+
+The history tells of the runs. A search of the queues also finds the jobs that these have spawned,
+and runs that are older than the history.
+"""
+
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import ClassVar, TypeAlias
+
+import msgspec
+
+from coord.workers.errors import PipelineEnded, UnknownJob, UnknownPipeline
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.fields.names import FLOW_GROUPS
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.operations.cancellation import WAITING, cancel
+from coord.workers.jobs.queries.lookup import JobStatus
+from coord.workers.jobs.queries.queues import queues
+from coord.workers.jobs.queries.search import SCANNED_MAX, find_all, search
+from coord.workers.jobs.run_info import is_shared_by_runs, run_of
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.keys import stage_of
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.starting.runs import RunRecord, read_runs_of
+from coord.workers.timetable.intervals import read_fired
+
+_UNENDED = frozenset({State.HELD, *WAITING})
+ALL_RUNS = 0
+Wanted: TypeAlias = Mapping[str, int]
+"""For each schedule, the number of one run, or ALL_RUNS."""
+
+
+class StoppedRuns(msgspec.Struct, frozen=True):
+    """What stopping the runs of a schedule has done.
+
+    Attributes:
+        cancelled: the number of jobs that were waiting, and will not run.
+        ending: the number of jobs and pipelines that were asked to end. They may have had their
+            effect already.
+    """
+
+    since: ClassVar[int] = 2
+    cancelled: int = 0
+    ending: int = 0
+
+    def __add__(self, other: "StoppedRuns") -> "StoppedRuns":
+        return StoppedRuns(self.cancelled + other.cancelled, self.ending + other.ending)
+
+    @property
+    def warning(self) -> str:
+        """What people must know of it; "" if everything is stopped."""
+        if not self.ending:
+            return ""
+        some = "1 run was" if self.ending == 1 else f"{self.ending} runs were"
+        return f"{some} asked to end, but may have had an effect already"
+
+
+async def unended_runs(site: Site, name: str, zone: str = "UTC") -> list[RunRecord]:
+    """Return the runs in the history of a schedule that wait or run, oldest first."""
+    fired = await read_fired(site.client, site.places, name)
+    return [each for each in await read_runs_of(site, name, zone, fired) if not each.has_ended]
+
+
+async def find_started(site: Site, wanted: Wanted) -> AsyncIterator[dict[str, list[str]]]:
+    """Yield the ids of the unended jobs and pipelines of some schedules, by name, in two parts.
+
+    The runs in the histories come first, so that they can be cancelled before the long search, and
+    so that this finds what a run has spawned meanwhile.
+    """
+    runs = zip(wanted, await with_each([*wanted], partial(unended_runs, site)), strict=True)
+    first = [(name, run.number, run.id) for name, own in runs for run in own]
+    yield _by_name(wanted, first)
+    jobs = await find_all(site, await queues(site), _UNENDED, partial(_is_of, wanted))
+    seen = {started for _, _, started in first}
+    yield _by_name(wanted, (it for job in jobs if (it := _part_of_run(job)) and it[2] not in seen))
+
+
+async def some_started(site: Site, wanted: Wanted) -> dict[str, list[str]]:
+    """Return what the search of `find_started` finds among the first SCANNED_MAX jobs."""
+    page = await search(site, await queues(site), _UNENDED, partial(_is_of, wanted), SCANNED_MAX)
+    return _by_name(wanted, filter(None, map(_part_of_run, page.jobs)))
+
+
+def _part_of_run(status: JobStatus) -> tuple[str, int, str] | None:
+    """Return the schedule and the number of a job's run, and the id to cancel it by."""
+    job = status.job
+    # A durable function cancels its own jobs, and a shared job also stands for other calls.
+    if job is None or job.group.startswith(FLOW_GROUPS) or is_shared_by_runs(job):
+        return None
+    run, stage = run_of(job), stage_of(job.group)
+    return (run.schedule, run.number, stage[0] if stage else status.id) if run else None
+
+
+def _is_of(wanted: Wanted, status: JobStatus) -> bool:
+    return (part := _part_of_run(status)) is not None and part[0] in wanted
+
+
+def _by_name(wanted: Wanted, parts: Iterable[tuple[str, int, str]]) -> dict[str, list[str]]:
+    found: dict[str, list[str]] = {}
+    for name, number, started in dict.fromkeys(parts):
+        if wanted[name] in (ALL_RUNS, number):
+            found.setdefault(name, []).append(started)
+    return found
+
+
+async def cancel_started(site: Site, started: Sequence[str], reason: str) -> StoppedRuns:
+    """Cancel some jobs and pipelines."""
+    states = await with_each(started, lambda each: cancel_run(site, each, reason))
+    return StoppedRuns(states.count(State.CANCELLED), len(states) - states.count(State.CANCELLED))
+
+
+async def cancel_run(site: Site, started: str, reason: str) -> State | None:
+    """Cancel a job or a pipeline; return the state of a job afterwards, if that is known."""
+    with suppress(UnknownJob, UnknownPipeline, PipelineEnded):  # it has just ended
+        if isinstance(started, JobId):
+            return await cancel(site, started, reason)
+        await PipelineStore(site.client, site.places, site.timer).cancel(started, reason)
+    return None

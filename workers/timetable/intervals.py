@@ -1,0 +1,131 @@
+"""The record of one interval of a schedule: its times, its parameters, and why it runs.
+
+An interval keeps this record from the moment it is owed, by catching up or by a backfill, to the
+history, where it is stored under the number and id of its run, beside that run's outcome. Repairs,
+the list of holes and the conditions that wait for another schedule all read it there.
+"""
+
+from collections.abc import Iterable
+from enum import Enum
+from typing import Annotated, Any, TypeAlias
+
+import msgspec
+from attrs import frozen
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.fields.stored_fields import Since
+from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
+from coord.workers.jobs.job import DAY_MS, JobId
+from coord.workers.jobs.keys import Places, is_pipeline_id
+
+PAGE_RUNS = 256
+KEPT_RUNS_MAX = 10_000  # in a history; so many has that of a schedule that stages wait for
+KEPT_MS = 400 * DAY_MS  # what stages have counted, and the signals to a day
+NO_PIPELINE = "0" * 20  # in place of the id of a run, for a due time that was marked as done
+StartedId: TypeAlias = JobId | Any
+"""A JobId, or the id of a pipeline as a str. With Any, callers that know need no check."""
+
+
+class Cause(Enum):
+    """Why a job was enqueued."""
+
+    DUE = "due"
+    BUFFERED = "buffered"  #: due earlier, but it had to wait for the previous job
+    RUN = "run"  #: requested by a user
+    BACKFILL = "backfill"  #: for a past due time, on request
+
+
+class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
+    """An interval that a schedule owes, or has started a run for.
+
+    Attributes:
+        due_unix_ms: the due time, at which it ends.
+        cause: why it runs.
+        fired_unix_ms: when its run was started; 0 while it is owed.
+        previous_unix_ms: when it begins; None for a run for "now", or from 0.3.0.
+        params: those of its request; None without one, if the schedule has none, or from 0.4.0.
+        continues: the failed pipeline that its run continues, instead of starting a new one.
+        removed: for that retry, the stages whose output clean-ups have deleted; None if not said.
+        replaces: a failed pipeline without recorded steps, which a retry may yet give some.
+        without_steps: whether the pipeline that it continues had no recorded steps.
+        stage: the only stage that runs; "" for all. Unless it `continues` the last run of its due
+            time, it says nothing about that due time.
+    """
+
+    due_unix_ms: int
+    cause: Cause
+    fired_unix_ms: int = 0
+    previous_unix_ms: int | None = None
+    params: dict[str, object] | None = None
+    continues: str = ""
+    removed: tuple[str, ...] | None = None
+    replaces: str = ""
+    without_steps: Annotated[bool, Since(2)] = False
+    stage: Annotated[str, Since(2)] = ""
+
+    @property
+    def is_requested(self) -> bool:
+        """Whether a user has asked for its run."""
+        return self.cause in (Cause.RUN, Cause.BACKFILL)
+
+    @property
+    def is_for_now(self) -> bool:
+        """Whether its run was requested without a due time, and so stands for none."""
+        return self.cause is Cause.RUN and self.previous_unix_ms is None
+
+    @property
+    def is_decisive(self) -> bool:
+        """Whether its run, if it is the last one, gives its due time its state."""
+        return not self.is_for_now and not (self.stage and not self.continues)
+
+    @property
+    def is_for_the_past(self) -> bool:
+        """Whether its run was requested for a past due time."""
+        return self.is_requested and not self.is_for_now
+
+
+@frozen
+class Fired:
+    """A job or pipeline started by a schedule: its number, its id, and its interval."""
+
+    number: int
+    job_id: StartedId
+    firing: Interval
+
+
+_decoder = Decoder(Interval)
+
+
+def started_id(text: str) -> StartedId:
+    """Return the id of what a schedule has started.
+
+    Raises:
+        Misuse: the text is the id of neither a job nor a pipeline.
+    """
+    return text if is_pipeline_id(text) else JobId.parse(text)
+
+
+def decode_fired(prefix: bytes, kv: KeyValue) -> Fired | None:
+    """Return the firing in a key under the prefix of one schedule; None if it is unreadable."""
+    number, _, job_id = kv.key.removeprefix(prefix).decode().partition("/")
+    if (interval := _decoder.decode(kv.value)) is None:
+        return None
+    return Fired(int(number, 16), started_id(job_id), interval)
+
+
+async def read_fired(
+    client: KeyStore, places: Places, schedule: str, after: int = 0
+) -> list[Fired]:
+    """Return the stored firings of a schedule whose numbers are above `after`, oldest first."""
+    prefix, start = places.firings(schedule), places.firing(schedule, max(after, 0) + 1)
+    pages = Pages(client, start, ops.prefix_end(prefix), limit=PAGE_RUNS)
+    return [fired async for page in pages for kv in page.kvs if (fired := decode_fired(prefix, kv))]
+
+
+def last_runs(firings: Iterable[Fired]) -> dict[int, Fired]:
+    """Return the run that counts for each due time, in their order: the one started last."""
+    last = {each.firing.due_unix_ms: each for each in firings if each.firing.is_decisive}
+    return dict(sorted(last.items()))

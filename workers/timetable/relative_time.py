@@ -1,0 +1,64 @@
+"""Times that count from the due time of a run: a time of day ("06:00") or a duration ("90m")."""
+
+import re
+from datetime import datetime, time, timedelta
+
+from coord.durations import exact_text, parse_ms
+from coord.errors import ErrorCode, Misuse
+from coord.workers.jobs.calls.checks import YEAR_MS
+from coord.workers.jobs.run_info import local_time
+
+_HOURS, _MINUTES = 24, 60
+_TIME_OF_DAY = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])(?::([0-5][0-9]))?")
+
+
+def relative_text(value: str | time | timedelta | float) -> str:
+    """Return a relative time as it is stored; a number is seconds, like every duration.
+
+    Raises:
+        Misuse: it is a number such as 7.30, which may be meant as a time of day.
+    """
+    if isinstance(value, float) and 0 <= value < _HOURS:
+        hour, minute = divmod(round(value * 100), 100)
+        clock = f'"{hour:02}:{minute:02}"' if minute < _MINUTES else 'one such as "07:30"'
+        detail = f"time {value}: for a time of day write {clock}, and for seconds {value:g}s"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    if isinstance(value, int | float):
+        return f"{value}s"
+    if isinstance(value, timedelta):
+        return exact_text(value // timedelta(milliseconds=1))
+    return value.isoformat() if isinstance(value, time) else value
+
+
+def parse_relative(what: str, text: str) -> time | int:
+    """Return a time of day, or a duration in milliseconds.
+
+    Raises:
+        Misuse: the text is neither; the message begins with `what`.
+    """
+    if clock := _TIME_OF_DAY.fullmatch(text.strip()):
+        return time(int(clock[1]), int(clock[2]), int(clock[3] or 0))
+    if (after_ms := parse_ms(text)) and after_ms <= YEAR_MS:
+        return after_ms
+    raise Misuse(
+        f"{what} {text!r:.100}: write a time of day, such as 07:00, or a duration of up to a year "
+        "after the due time, such as 90m or 2h",
+        ErrorCode.INVALID_OPTION,
+    )
+
+
+def resolve_relative(text: str, due_unix_ms: int, zone: str) -> int:
+    """Return the Unix milliseconds that a valid relative time means for one due time.
+
+    A time of day is its first occurrence that is not before the due time. One that the clock skips
+    is read as if the clock had not yet been set forward.
+    """
+    relative = parse_relative("time", text)
+    if isinstance(relative, int):
+        return due_unix_ms + relative
+    due = local_time(due_unix_ms, zone)
+    candidates = (
+        datetime.combine(due.date() + timedelta(days=days), relative.replace(fold=fold), due.tzinfo)
+        for days, fold in ((0, 0), (0, 1), (1, 0))
+    )
+    return next(at for each in candidates if (at := round(each.timestamp() * 1000)) >= due_unix_ms)

@@ -1,0 +1,7 @@
+"""The child processes as the worker sees them. Their own code is in `coord.workers.child`.
+
+child_pool, child_process       all children, and one of them
+launcher                        starts a child as a new program, or as a fork
+fork_servers, forked_transport  the processes that fork, and a forked child for asyncio
+loop_watch                      decides what to do about a blocked event loop
+"""

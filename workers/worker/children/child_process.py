@@ -1,0 +1,496 @@
+"""One child process from the worker's point of view: its jobs, answers, event loop and end.
+
+A child that runs one job at a time may be given more ahead of time. The first unanswered one is the
+running one. If the child dies, that job has failed, with the cause of death as its cause.
+"""
+
+import asyncio
+import os
+import signal
+import sys
+from asyncio.subprocess import PIPE
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Protocol, cast
+
+import msgspec
+import structlog
+
+from coord.client.concurrency.shield import outlasting
+from coord.old_names.renamed import add_old_names
+from coord.process.echo import Echo
+from coord.process.groups import descendant_groups, is_cleaning_up
+from coord.process.parent_death import Guard
+from coord.process.terminal import escaped_for
+from coord.workers.child_protocol import (
+    PROCESS_INDEX,
+    TERM_CHECK_S,
+    TERM_GRACE_S,
+    Configure,
+    Failed,
+    Frames,
+    FramingError,
+    FromChild,
+    FromFlow,
+    JobEvent,
+    Loaded,
+    LogChunk,
+    NotLoaded,
+    Outcome,
+    Probe,
+    Probed,
+    ProgressReport,
+    Recalled,
+    Started,
+    Tail,
+    ToChild,
+    from_child,
+    pack,
+)
+from coord.workers.worker.children.loop_watch import LoopAction, LoopWatch
+from coord.workers.worker.held_call import HeldCall
+from coord.workers.worker.held_job import Answer, HeldJob
+
+PAUSE_S = 0.001
+PAUSE_JOBS_MIN = 32  # that the child has left to run meanwhile
+
+log = structlog.get_logger("workers")
+
+
+_ANSWERS, _OUTPUT = 1, 2  # file descriptors of the child
+EXIT_S = 30.0  # for the hooks and threads of a child that is replaced; then it is killed
+DRAIN_S = 0.2  # after the end of a child, its pipes are closed even if others hold them open
+
+
+class ReadPause:
+    """One pause in reading a pipe; it ends by itself.
+
+    Attributes:
+        output: what the child has printed meanwhile, perhaps after the answers that were held up.
+    """
+
+    def __init__(self, answers: asyncio.ReadTransport) -> None:
+        self.output: Tail | None = Tail()
+        self._answers: asyncio.ReadTransport | None = answers
+        answers.pause_reading()
+        asyncio.get_running_loop().call_later(PAUSE_S, self.end)
+
+    def end(self) -> None:
+        """Read again; may be called more than once."""
+        answers, self._answers = self._answers, None
+        if answers is not None and not answers.is_closing():
+            answers.resume_reading()
+            asyncio.get_running_loop().call_later(PAUSE_S, self._forget_output)
+
+    def _forget_output(self) -> None:
+        self.output = None  # answers that come now were not held up
+
+
+class ChildOwner(Protocol):
+    """Is told about the events of a child."""
+
+    def on_loaded(self, child: "ChildProcess") -> None:
+        """The child has imported the application and reported its functions."""
+        ...
+
+    def on_answered(self, child: "ChildProcess", answers: Sequence[Answer]) -> None:
+        """Attempts have ended, in this order."""
+        ...
+
+    def on_started(self, held: HeldJob) -> None:
+        """A job under a rate has started."""
+        ...
+
+    def on_progress(self, held: HeldJob, report: ProgressReport) -> None:
+        """A job has reported its progress."""
+        ...
+
+    def on_flow_message(self, held: HeldJob, body: bytes) -> None:
+        """A durable function has sent a message."""
+        ...
+
+    def on_log(self, held: HeldJob, said: LogChunk) -> None:
+        """Output of a job has arrived, which the worker had requested."""
+        ...
+
+    def on_recalled(self, child: "ChildProcess", jobs: list[HeldJob]) -> None:
+        """The child will not finish these jobs, for reasons unrelated to them."""
+        ...
+
+    def on_died(self, child: "ChildProcess", jobs: list[HeldJob], cause: str) -> None:
+        """The child has ended or was killed; `jobs` were neither answered nor recalled."""
+        ...
+
+
+class ChildProcess(asyncio.SubprocessProtocol):
+    """A child process; created by a `Launcher`.
+
+    Attributes:
+        concurrent: whether it runs several jobs at the same time.
+        assigned: jobs and calls given and not answered, by run number, in order.
+        busy_since_s: when the running job was started, on the clock of the event loop.
+        asked_s: when the child was last asked which jobs it has, on the clock of the event loop.
+        ended: how many jobs it has answered.
+        retiring: whether it is given no more jobs.
+        functions: where each job function runs, by name; None until the application is loaded.
+        application: everything the child reported about the application.
+        killed_for: why the worker killed it; "" if it did not.
+        not_loaded: why it could not import the application; "" if it could.
+    """
+
+    def __init__(self, owner: ChildOwner, echo: Echo, *, concurrent: bool) -> None:
+        self.concurrent = concurrent
+        self.assigned: dict[int, HeldJob] = {}
+        self.busy_since_s = 0.0
+        self.asked_s = 0.0
+        self.ended = 0
+        self.retiring = False
+        self.functions: dict[str, str] | None = None
+        self.application = Loaded({})
+        self.killed_for = ""
+        self.not_loaded = ""
+        self.index = 0
+        self.is_overgrown = False
+        """Whether it was killed for its memory, which any of its jobs may have taken."""
+        self.doomed: dict[HeldJob, str] = {}
+        """The jobs for which it is killed once the others have ended, with the causes."""
+        self.output = Tail()
+        """The last output since its last answer."""
+        self.loop_watch = LoopWatch()
+        self.is_spoiled = False
+        """Whether a job has left something running in it, which ends only with it."""
+        self._other_groups: set[int] = set()
+        self._owner = owner
+        self._echo = echo
+        self._frames = Frames()
+        self._transport: asyncio.SubprocessTransport | None = None
+        self._stdin: asyncio.WriteTransport | None = None
+        self._waiting: list[ToChild] = []
+        self._pause: ReadPause | None = None
+        self._imported = asyncio.Event()
+        self._over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    @classmethod
+    async def start(
+        cls,
+        owner: ChildOwner,
+        echo: Echo,
+        app: str,
+        *,
+        include: Iterable[str] = (),
+        concurrent: bool = False,
+        memory_bytes_max: int = 0,
+        logs_json: bool = False,
+        index: int = 0,
+    ) -> "ChildProcess":
+        """Start a child; `owner.on_loaded` is called once it has imported the application."""
+        loop = asyncio.get_running_loop()
+        _, protocol = await loop.subprocess_exec(
+            lambda: cls(owner, echo, concurrent=concurrent),
+            *child_command(app, include, memory_bytes_max, logs_json),
+            stdin=PIPE,
+            stdout=PIPE,
+            stderr=PIPE,
+            env={**os.environ, PROCESS_INDEX: str(index)},
+        )
+        if sys.platform != "linux" and protocol.pid is not None:
+            # On Linux, the kernel ends the child and its programs with this process.
+            try:
+                guard = Guard(-protocol.pid)
+            except OSError:
+                protocol.kill("it could not be guarded")
+                raise
+            protocol._over.add_done_callback(lambda _: guard.dismiss())
+        return protocol
+
+    @property
+    def pid(self) -> int | None:
+        """Its process id; None once it has ended."""
+        if self._transport is None or self._over.done():
+            return None
+        return self._transport.get_pid()
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether it can be given jobs."""
+        return self.functions is not None and not self.retiring and not self._over.done()
+
+    @property
+    def head(self) -> HeldJob | None:
+        """The running job of a child that runs one at a time."""
+        return next(iter(self.assigned.values()), None)
+
+    def call_of(self, run: int) -> HeldCall | None:
+        """Return the call that has a member with this run; None if there is none."""
+        calls = (each for each in self.assigned.values() if isinstance(each, HeldCall))
+        return next((call for call in calls if call.member(run)), None)
+
+    def begin(self, wanted: Configure) -> None:
+        """Tell the child which kind of jobs it will run."""
+        self.concurrent = wanted.concurrent
+        self.send([wanted])
+
+    def send(self, messages: Iterable[ToChild]) -> None:
+        """Send messages; they are lost if the child has ended, which `owner.on_died` reports."""
+        waiting, self._waiting = self._waiting, []
+        data = b"".join(map(pack, (*waiting, *messages)))
+        if data and self._stdin is not None and not self._stdin.is_closing():
+            self._stdin.write(data)
+
+    def send_soon(self, message: ToChild) -> None:
+        """Send a message in one write with the others of this turn of the event loop."""
+        if not self._waiting:
+            asyncio.get_running_loop().call_soon(self.send, ())
+        self._waiting.append(message)
+
+    def retire(self) -> None:
+        """Let the child finish the jobs it was given, and then end."""
+        self.retiring = True
+        # The pipe stays open while it has jobs, which may still be cancelled or interrupted.
+        if not self.assigned and self._stdin is not None and not self._stdin.is_closing():
+            self._stdin.close()
+            late = asyncio.get_running_loop().call_later(EXIT_S, self.kill, "it did not end")
+            self._over.add_done_callback(lambda _: late.cancel())
+
+    def watch_loop(self, now_s: float) -> None:
+        """Probe its event loop, if it is time to."""
+        step = self.loop_watch.step(now_s, self.assigned.values())
+        if step is LoopAction.PROBE:
+            self.send([Probe()])
+        elif step is LoopAction.DUMP_STACKS:
+            self.ask_for_stacks()
+
+    def include_other_groups(self) -> None:
+        """Let those programs end with it too that are now in other groups, as under `timeout`."""
+        if self.pid is not None:
+            self._other_groups = descendant_groups(self.pid)
+
+    def kill(self, reason: str) -> None:
+        """Kill the child and all processes of its process group, such as those its jobs started.
+
+        `owner.on_died` is called afterwards.
+        """
+        self.retiring = True
+        if self.pid is not None and self._transport is not None:
+            self.killed_for = self.killed_for or reason
+            self._signal_group(self.pid, signal.SIGKILL)
+            with suppress(ProcessLookupError):  # it has ended, but its pipes are still open
+                self._transport.kill()
+
+    def terminate(self, reason: str) -> None:
+        """Like `kill`, but programs that its jobs have started first get TERM and some time."""
+        if self.killed_for:
+            return
+        if (pid := self.pid) is None or not is_cleaning_up(pid):
+            self.kill(reason)
+            return
+        self.retiring, self.killed_for, loop = True, reason, asyncio.get_running_loop()
+        with suppress(ProcessLookupError):  # its end would take the whole group along
+            os.kill(pid, signal.SIGSTOP)
+        self._signal_group(pid, signal.SIGTERM)
+        until_s = loop.time() + TERM_GRACE_S
+
+        def check() -> None:
+            if self.pid is not None and loop.time() < until_s and is_cleaning_up(pid):
+                loop.call_later(TERM_CHECK_S, check)
+            else:
+                self.kill(reason)
+
+        check()
+
+    def _signal_group(self, pid: int, number: int) -> None:
+        """Signal the processes started by its jobs, whether the child itself is alive or not."""
+        # None is left, or the group does not exist yet; macOS refuses one that has only zombies.
+        for group in (pid, *self._other_groups):
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(group, number)
+
+    def ask_for_stacks(self) -> None:
+        """Have the child write the stacks of its threads to its standard error."""
+        if self.pid is not None and self._transport is not None:
+            with suppress(ProcessLookupError):
+                self._transport.send_signal(signal.SIGUSR1)
+
+    async def imported(self) -> None:
+        """Wait until it has imported the application, or has ended."""
+        await self._imported.wait()
+
+    async def over(self) -> None:
+        """Wait until it has ended."""
+        await outlasting(self._over)
+
+    # --- callbacks of asyncio ---
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """See asyncio.SubprocessProtocol."""
+        self._transport = cast(asyncio.SubprocessTransport, transport)
+        stdin = self._transport.get_pipe_transport(0)
+        self._stdin = cast(asyncio.WriteTransport, stdin)
+
+    def pipe_data_received(self, fd: int, data: bytes) -> None:
+        """See asyncio.SubprocessProtocol."""
+        overtaking = self._pause.output if self._pause else None
+        if fd == _OUTPUT:
+            self.output.add(data)
+            if overtaking is not None:
+                overtaking.add(data)
+            self._echo.write(escaped_for(sys.stderr, data))
+            return
+        try:
+            self._receive(data)
+        except (FramingError, msgspec.MsgspecError) as error:
+            self.kill(f"it sent invalid data: {error}")
+        self._pause = None
+        if overtaking is not None and not self.output.written:  # the answers have cleared it
+            self.output = overtaking
+        if self.retiring:
+            self.retire()
+        elif not self.concurrent and len(self.assigned) >= PAUSE_JOBS_MIN:
+            self._pause_reading()
+
+    def _pause_reading(self) -> None:
+        assert self._transport is not None
+        if self._transport.get_returncode() is None:
+            answers = self._transport.get_pipe_transport(_ANSWERS)
+            self._pause = ReadPause(cast(asyncio.ReadTransport, answers))
+
+    def pipe_connection_lost(self, fd: int, exc: Exception | None) -> None:
+        """See asyncio.SubprocessProtocol. A living child that cannot answer any more is killed."""
+        assert self._transport is not None
+        if fd == _ANSWERS and self._transport.get_returncode() is None and not self.retiring:
+            asyncio.get_running_loop().call_later(DRAIN_S, self.kill, "it closed its pipes")
+
+    def process_exited(self) -> None:
+        """See asyncio.SubprocessProtocol. Processes started by its jobs may hold its pipes open."""
+        assert self._transport is not None
+        self._signal_group(self._transport.get_pid(), signal.SIGKILL)
+        if self._pause is not None:
+            self._pause.end()  # its last answers must be read before the pipes are closed
+        asyncio.get_running_loop().call_later(DRAIN_S, self._close_pipes)
+
+    def _close_pipes(self) -> None:
+        if self._over.done():
+            return
+        assert self._transport is not None
+        for fd in (_ANSWERS, _OUTPUT):
+            pipe = self._transport.get_pipe_transport(fd)
+            if pipe is not None:
+                pipe.close()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """See asyncio.SubprocessProtocol. The process has ended and its pipes are empty."""
+        if self._over.done():
+            return  # uvloop calls this twice if the transport is closed before its pipes
+        assert self._transport is not None
+        code = self._transport.get_returncode()
+        self._transport.close()
+        self.retiring = True
+        self._imported.set()
+        self._over.set_result(None)
+        jobs = list(self.assigned.values())
+        self.assigned.clear()
+        self._owner.on_died(self, jobs, self._autopsy(code))
+
+    def _receive(self, data: bytes) -> None:
+        """Handle messages in order; outcomes in a row are passed on together."""
+        outcomes: list[Outcome] = []
+        try:
+            for message in map(from_child.decode, self._frames.feed(data)):
+                if isinstance(message, Outcome):
+                    outcomes.append(message)
+                else:
+                    self._on_outcomes(outcomes)
+                    outcomes.clear()
+                    self._take(message)
+        finally:  # those before invalid data count
+            self._on_outcomes(outcomes)
+
+    def _on_outcomes(self, outcomes: Sequence[Outcome]) -> None:
+        answers: list[Answer] = []
+        for outcome in outcomes:
+            if (held := self.assigned.pop(outcome.run, None)) is not None:
+                answers.append((held, outcome))
+            elif (call := self.call_of(outcome.run)) is not None:  # not if this child was killed
+                call.outcomes[outcome.run] = outcome
+        if answers:
+            self.ended += len(answers)
+            self.busy_since_s = asyncio.get_running_loop().time()
+            self.output.clear()
+            self._owner.on_answered(self, answers)
+
+    def _take(self, message: FromChild) -> None:
+        if isinstance(message, JobEvent):
+            if message.run in self.assigned:
+                self._on_job_event(self.assigned[message.run], message)
+            elif (call := self.call_of(message.run)) and (member := call.member(message.run)):
+                self._on_job_event(member, message)
+        elif isinstance(message, Probed):
+            self.loop_watch.answered(self.assigned.get(message.run), message.line)
+        elif isinstance(message, Recalled):
+            jobs = [self.assigned.pop(run) for run in message.runs if run in self.assigned]
+            self._owner.on_recalled(self, jobs)
+            self._miss(message)
+        elif isinstance(message, Loaded):
+            self.functions, self.application = message.functions, message
+            self._imported.set()
+            self._owner.on_loaded(self)
+        elif isinstance(message, NotLoaded):
+            self.not_loaded = message.why
+
+    def _on_job_event(self, held: HeldJob, event: JobEvent) -> None:
+        if isinstance(event, FromFlow):
+            self._owner.on_flow_message(held, event.body)
+        elif isinstance(event, ProgressReport):
+            self._owner.on_progress(held, event)
+        elif isinstance(event, Started):
+            self._owner.on_started(held)
+        elif isinstance(event, LogChunk):
+            self._owner.on_log(held, event)
+        else:
+            held.position = event.position
+
+    def _miss(self, recalled: Recalled) -> None:
+        """Fail attempts that the child has received but no longer has: their outcome was lost."""
+        for run in sorted(self.assigned.keys() - recalled.left):
+            if run <= recalled.last:
+                lost = Failed(run, 0, "its process no longer has it, and its outcome was lost")
+                self._owner.on_answered(self, [(self.assigned.pop(run), lost)])
+
+    def _autopsy(self, code: int | None) -> str:
+        if why := self.not_loaded or self.killed_for:
+            return why
+        if code is not None and code < 0:
+            name = _signal_name(-code)
+            likely = (
+                ", probably by the system because memory was short" if name == "SIGKILL" else ""
+            )
+            return f"child process killed by {name}{likely}"
+        return f"child process exited with code {code}"
+
+
+def child_command(
+    app: str, include: Iterable[str], memory_bytes_max: int, logs_json: bool
+) -> list[str]:
+    """Return the command line of a child of this process."""
+    command = [sys.executable, "-m", "coord.workers.child", str(os.getpid()), app]
+    command.append(",".join(include))
+    if memory_bytes_max:
+        command.append(str(memory_bytes_max))
+    if logs_json:
+        command.append("--json")
+    return command
+
+
+def last_output(child: ChildProcess) -> str:
+    """Return the last output of a child since its last answer, if that may be stored."""
+    return "" if child.application.covers_output else child.output.text()
+
+
+def _signal_name(number: int) -> str:
+    try:
+        return signal.Signals(number).name
+    except ValueError:
+        return f"signal {number}"  # real-time signals have no names
+
+
+add_old_names(__name__)

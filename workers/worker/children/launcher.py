@@ -1,0 +1,100 @@
+"""Starts the children of a worker: each as a new program, or as a fork.
+
+With `preload`, all are forks of a server that has imported the application. Without it, the first
+ones are forks of a template that has imported only coord. Whenever a server cannot fork, the child
+is started as a program, which also reports a failed import as usual.
+"""
+
+import asyncio
+import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from coord.client.concurrency.shield import outlasting
+from coord.process.echo import Echo
+from coord.workers.worker.children.child_process import ChildOwner, ChildProcess
+from coord.workers.worker.children.fork_servers import (
+    ForkServer,
+    Preloader,
+    Template,
+    log_no_preload,
+)
+from coord.workers.worker.settings import PoolSettings
+
+
+class Launcher:
+    """Starts children, and owns their fork servers."""
+
+    def __init__(self, settings: PoolSettings, owner: ChildOwner) -> None:
+        self._settings = settings
+        self._owner = owner
+        self._echo = Echo()
+        self._servers: list[Preloader] = []
+        """The last one forks; the others live as long as their children."""
+        self._template: Template | None = None
+        self._uses_template = False
+        self._is_outdated = True
+        self._forking = asyncio.Lock()
+        self._preloads = settings.preload and sys.platform == "linux"
+        if settings.preload and not self._preloads:
+            log_no_preload("forking is safe only on Linux")
+
+    @asynccontextmanager
+    async def first_children(self) -> AsyncIterator[None]:
+        """Let the children that are started meanwhile share one import of coord.
+
+        Later ones do not, because they would mix two releases if packages are upgraded on disk.
+        """
+        self._uses_template = self._settings.process_count > 1 and sys.platform == "linux"
+        try:
+            yield
+        finally:
+            template, self._template, self._uses_template = self._template, None, False
+            if template is not None:
+                template.kill()
+                await outlasting(template.over)
+
+    async def start(self, *, concurrent: bool, index: int = 0) -> ChildProcess:
+        """Start a child; `owner.on_loaded` is called once it is ready."""
+        async with self._forking:
+            if (server := await self._server()) is not None:
+                child = ChildProcess(self._owner, self._echo, concurrent=concurrent)
+                if await server.fork(child, index):
+                    return child
+        return await ChildProcess.start(
+            self._owner,
+            self._echo,
+            self._settings.app,
+            include=self._settings.include,
+            concurrent=concurrent,
+            memory_bytes_max=self._settings.child_memory_bytes_hard,
+            logs_json=self._settings.logs_json,
+            index=index,
+        )
+
+    def reload(self) -> None:
+        """Have the application imported again for later children."""
+        self._is_outdated = True
+
+    async def close(self) -> None:
+        """Kill the fork servers, and wait until they have ended."""
+        for server in self._servers:
+            server.kill()
+        for server in self._servers:
+            await outlasting(server.over)
+
+    async def _server(self) -> ForkServer | None:
+        if self._preloads:
+            return await self._preloader()
+        if self._uses_template and self._template is None:
+            self._template = await Template.start(self._settings, self._echo)
+        return self._template
+
+    async def _preloader(self) -> Preloader:
+        if self._is_outdated or self._servers[-1].was_lost:
+            self._is_outdated = False
+            for old in self._servers:
+                old.retire()
+            server = await Preloader.start(self._settings, self._echo)
+            self._servers = [*(old for old in self._servers if not old.over.done()), server]
+        return self._servers[-1]

@@ -1,0 +1,8 @@
+"""Takes jobs from the queues.
+
+claimer, announcements  claim jobs, and hear of those that need a claim of their own
+unrunnable_jobs         leaves jobs to the workers that can run them
+circuit_breaker         keeps a worker on which a function fails from taking all its jobs
+kept_slots              keeps a slot under a limit for the job that follows
+reclaim, losses         claim the jobs of a lost lease again; what is known about lost workers
+"""

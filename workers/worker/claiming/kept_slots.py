@@ -1,0 +1,77 @@
+"""Keeps the slot of a job under a limit for its successor, if that outranks the other work.
+
+The successor becomes ready some milliseconds after the slot is free. A long job of a lower rank
+would have taken it by then, and so one would run between each two urgent jobs.
+"""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+
+import structlog
+
+from coord.client import ops
+from coord.errors import MaybeDone, Unavailable
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.waits import until_gone
+from coord.workers.jobs.keys import Places
+from coord.workers.worker.claiming.claimer import JobClaimer
+from coord.workers.worker.held_job import HeldJob
+
+KEEP_S = 0.5  # the steward may be away, or give the limit to another job
+
+log = structlog.get_logger("workers")
+
+
+class KeptSlots:
+    """The slots that one session keeps; `count` is their number."""
+
+    def __init__(
+        self,
+        client: KeyStore,
+        places: Places,
+        claimer: JobClaimer,
+        spawn: Callable[[Coroutine[object, object, None]], None],
+        on_freed: Callable[[], None],
+    ) -> None:
+        self.count = 0
+        self._client = client
+        self._places = places
+        self._claimer = claimer
+        self._spawn = spawn
+        self._on_freed = on_freed
+        self._other_rank: tuple[int, str] | None = None
+
+    def on_long_job(self, held: HeldJob) -> None:
+        """Note that the worker has claimed a long job, so that more like it may wait."""
+        if not held.job.limits or self._other_rank is None:
+            self._other_rank = self._claimer.rank(held.id)
+        else:
+            self._other_rank = max(self._other_rank, self._claimer.rank(held.id))
+
+    def on_ended(self, held: HeldJob) -> None:
+        """Keep the slot of a job under limits, before its verdict is sent."""
+        is_urgent = self._other_rank and self._claimer.rank(held.id) < self._other_rank
+        if is_urgent and not held.job.metered:  # under a rate, the successor waits for a token
+            self.count += 1
+            self._spawn(self._keep(held))
+
+    async def _keep(self, held: HeldJob) -> None:
+        stem = f"{held.id.queue}:".encode()
+        prefixes = [self._places.waiting(limit) + stem for limit in held.job.limits]
+        ready = self._places.queue(held.id.queue).ready
+        prefixes.append(ready + held.id.item[:1].encode())  # the verdict may overtake the read
+        try:
+            async with asyncio.timeout(KEEP_S):
+                reads = [
+                    ops.get(prefix, prefix=True, limit=1, keys_only=True) for prefix in prefixes
+                ]
+                reply = await self._client.txn(success=reads)
+                *waiting, admitted = map(only, reply.replies)
+                # The successor waits for all limits that it shares, so any line shows it.
+                if not admitted and (kv := next(filter(None, waiting), None)):
+                    await until_gone(self._client, kv.key, kv.create_revision, reply.revision)
+        except (TimeoutError, Unavailable, MaybeDone) as error:
+            log.debug("a slot was kept in vain", job=held.id, why=repr(error))
+        finally:
+            self.count -= 1
+        self._on_freed()

@@ -1,0 +1,445 @@
+"""Writes verdicts on jobs to the store.
+
+Whatever comes up while transactions are under way is sent with the next one. A busy worker thus
+needs one round trip for many jobs, and an idle one sends at once. Each verdict in a transaction has
+its own conditions, so one that fails does not affect the others. A verdict that could not be sent
+is sent again until the session ends.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Iterator, Sequence
+from functools import cache, partial
+from itertools import compress
+from operator import not_
+from typing import Any, Protocol
+
+import msgspec
+import structlog
+from attrs import define
+from msgspec.structs import replace
+
+from coord.client.concurrency.tasks import join
+from coord.client.retrying import RETRY_S
+from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
+from coord.old_names.renamed import add_old_names
+from coord.protocol.expansion import expansion_bytes
+from coord.protocol.requests import Reply, Txn, TxnOp
+from coord.recipes.errors import SessionLost
+from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.interfaces import KeptLease
+from coord.recipes.parts.timer import Timer
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.fleet.functions import Wanted
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.bulk_transitions import (
+    ROWS_MIN,
+    Bulk,
+    end_many,
+    moved,
+    unless_counted,
+)
+from coord.workers.jobs.lifecycle.events import emit_job_end
+from coord.workers.jobs.lifecycle.transitions import (
+    announce_left,
+)
+from coord.workers.jobs.role_fallback import send
+from coord.workers.jobs.states import State
+from coord.workers.limits.handover import Freed, Handover, Passing
+from coord.workers.pipelines.result_pages import discarding, drafting
+from coord.workers.worker.committing.settlement import (
+    TWICE_BYTES_MAX,
+    bulk_record,
+    is_woken,
+    result_pages_prefix,
+    settlement_result,
+    size_bytes,
+    spawned_bytes,
+    split_oversized,
+    storable,
+    with_signals,
+)
+from coord.workers.worker.held_job import (
+    End,
+    HeldJob,
+    Leave,
+    PutBack,
+    Settled,
+    Settlement,
+    SnoozeUntil,
+    Verdict,
+    dead_letter,
+)
+
+# The second transaction travels while the first is answered, which hides a round trip. More would
+# only split the same verdicts into smaller transactions, as the second does in a busy worker.
+IN_FLIGHT_MAX = 2
+FULL_IN_FLIGHT_MAX = 4  # of full ones: so many keep the node busy while the worker reads replies
+SETTLEMENTS_MAX = 128  # in one transaction
+BATCH_BYTES_MAX = 512 * 1024
+
+log = structlog.get_logger("workers")
+
+
+class CommitterOwner(Protocol):
+    """Decides the verdicts."""
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether claimed jobs wait for a child, so that more verdicts will follow soon."""
+        ...
+
+    def release_ops(self, jobs: Sequence[HeldJob]) -> list[TxnOp]:
+        """Return operations to add to the transaction of verdicts; their replies are ignored."""
+        ...
+
+    def on_sending(self) -> None:
+        """Called in the loop iteration before that in which a transaction normally leaves."""
+        ...
+
+    def on_settled(self, results: Sequence[Settlement]) -> None:
+        """Called with the results of the verdicts of one transaction."""
+        ...
+
+
+class _Entry(msgspec.Struct, eq=False):
+    held: HeldJob
+    verdict: Verdict
+    alone: bool = False
+    """Whether to send it by itself, because a transaction with it and others was refused."""
+    drafts: int | None = None
+    """How many pages of its result are known to be written; None if none was sent."""
+    is_fenced_out: bool = False
+    """Whether it has failed as a row of a bulk step. Only a step of its own finds out why."""
+
+
+@define(eq=False)
+class _Batch:
+    entries: list[_Entry]
+    refusals: int
+    """The number of earlier refusals when it was sent."""
+
+
+class Committer:
+    """Sends verdicts in tasks of the group given to `open`, and ends with that group."""
+
+    def __init__(
+        self,
+        client: JobClient,
+        session: KeptLease,
+        places: Places,
+        worker: str,
+        timer: Timer,
+        owner: CommitterOwner,
+        handover: Handover | None = None,
+        *,
+        wants_success: Callable[[str], bool] = lambda _: False,
+        check_lease: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        """Prepare; `check_lease` is awaited before a verdict is given up as stale."""
+        self._check_lease = check_lease
+        self._wants_success = wants_success
+        self._handover = handover
+        self._client = client
+        self._session = session
+        self._places = places
+        self._worker = worker
+        self._timer = timer
+        self._owner = owner
+        self._leases = ExpiryLeases(client, timer)
+        self._entries: list[_Entry] = []
+        self._under_way = 0
+        self._paused = False
+        self._scheduled = False
+        self._group: asyncio.TaskGroup | None = None
+        self._quiet = asyncio.Event()
+        self._quiet.set()
+        self._refusals = 0
+
+    def open(self, group: asyncio.TaskGroup) -> None:
+        """Start. Everything is sent by tasks of this group, which fails with SessionLost."""
+        self._group = group
+        self.flush_soon()
+
+    def close(self) -> None:
+        """Send nothing more: the session is over."""
+        self._group = None
+
+    def settle(self, held: HeldJob, verdict: Verdict) -> None:
+        """Send a verdict with the next transaction, at the end of this loop iteration or later.
+
+        `owner.on_settled` is called with the result.
+        """
+        self.settle_all([(held, verdict)])
+
+    def settle_all(self, verdicts: Iterable[tuple[HeldJob, Verdict]]) -> None:
+        """Like `settle`, for each of some jobs."""
+        for held, verdict in verdicts:
+            held.job = attempts.released(held.job)
+            self._entries.append(_Entry(held, verdict))
+        self._quiet.clear()
+        self.flush_soon()
+
+    def flush_soon(self) -> None:
+        """Check at the end of this loop iteration whether there is anything to send."""
+        if not self._scheduled and self._group is not None:
+            self._scheduled = True
+            asyncio.get_running_loop().call_soon(self._send_due)
+
+    async def wait_idle(self) -> None:
+        """Wait until every verdict has been sent and answered."""
+        await self._quiet.wait()
+
+    def _send_due(self) -> None:
+        self._scheduled = False
+        if self._group is None:
+            return
+        while self._entries and self._can_send_more():
+            count = 1 if self._entries[0].alone else SETTLEMENTS_MAX
+            self._spawn(partial(self._send, _Batch(self._entries[:count], self._refusals)))
+            del self._entries[:count]
+            self._owner.on_sending()
+        if not self._entries and not self._under_way:
+            self._quiet.set()
+
+    def _can_send_more(self) -> bool:
+        most = 1 if self._owner.is_busy else IN_FLIGHT_MAX
+        if len(self._entries) >= SETTLEMENTS_MAX:
+            most = FULL_IN_FLIGHT_MAX
+        return self._group is not None and self._under_way < most and not self._paused
+
+    def _spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        assert self._group is not None
+        if join(self._group, self._done_after(work)) is None:
+            self.close()
+        else:
+            self._under_way += 1
+
+    async def _done_after(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        try:
+            await work()
+        finally:
+            self._under_way -= 1
+            self.flush_soon()
+
+    async def _send(self, batch: _Batch) -> None:
+        try:
+            await self._commit(batch)
+        except MaybeDone as error:
+            log.warning(
+                "answer lost; sending the outcomes again", worker=self._worker, error=str(error)
+            )
+            self._entries[:0] = batch.entries
+        except Unavailable as error:
+            self._entries[:0] = batch.entries
+            self._check_session()
+            self._pause("cluster unavailable", error)
+        except CoordError as error:
+            self._refused(batch, error)
+
+    async def _commit(self, batch: _Batch) -> None:
+        now_unix_ms = self._timer.now_unix_ms()
+        bulks = await self._bulk_steps(batch.entries)
+        rows = {entry: record for _, some in bulks for entry, record in some.items()}
+        singles = [entry for entry in batch.entries if entry not in rows]
+        steps: list[TxnOp] = []
+        size = sum(map(len, rows.values())) + expansion_bytes(op for op, _ in bulks)
+        uniques: set[str] = set()
+        for at, entry in enumerate(singles):
+            if isinstance(entry.verdict, End) and entry.verdict.pages:
+                await self._draft(entry, entry.verdict.pages)
+            contested = _contest(entry, uniques)
+            step = await self._step(entry, now_unix_ms)
+            size += size_bytes(step) + spawned_bytes(entry.verdict)
+            # Only the next transaction can see which keys a later stage has got by this one.
+            if (steps or rows) and (size > BATCH_BYTES_MAX or (contested and entry.held.job.feeds)):
+                self._entries[:0] = singles[at:]
+                del singles[at:]
+                batch.entries = [*singles, *rows]
+                break
+            if size > TWICE_BYTES_MAX:
+                ahead, step = split_oversized(self._places, entry.held, step)
+                if ahead:
+                    await self._client.txn(step.compare, ahead)
+            steps.append(step)
+        passing = await self._passing(batch, singles, steps, size)
+        # The order matters: the replies are read below in this order. Those to the later operations
+        # are not needed.
+        steps += [op for op, _ in bulks]
+        steps += self._owner.release_ops([entry.held for entry in batch.entries])
+        steps += announce_left(self._places, _left(singles))
+        reply = await send(self._client, self._places, (), [*steps, *passing.steps])
+        self._refusals = 0
+        passing.answered(reply.replies)
+        replies = iter(reply.replies)
+        results = list(filter(None, map(self._on_reply, singles, replies)))
+        if self._check_lease and any(how is Settled.STALE for _, _, how in results):
+            await self._check_lease()
+        for op, some in bulks:
+            results += self._on_rows(some, moved(op, next(replies)))
+        if results:
+            self._owner.on_settled(results)
+
+    async def _bulk_steps(self, entries: list[_Entry]) -> list[tuple[Bulk, dict[_Entry, bytes]]]:
+        """Return steps that each end many jobs, with the verdicts and records of their rows."""
+        if len(entries) < ROWS_MIN:
+            return []
+        wants_success = cache(self._wants_success)
+        alike: defaultdict[tuple[str, bool, int], dict[_Entry, bytes]] = defaultdict(dict)
+        handover = self._handover if self._handover and self._handover.is_permitted else None
+        for entry in entries:
+            held, job = entry.held, entry.held.job
+            if entry.is_fenced_out or wants_success(job.name):
+                continue
+            if handover and job.limits and handover.has_permit(job.limits):
+                continue
+            if (record := bulk_record(held, entry.verdict)) is not None:
+                alike[held.id.queue, bool(job.limits), job.result_ttl_ms][entry] = record
+        bulks = []
+        for (queue, _, kept_ms), rows in alike.items():
+            if len(rows) >= ROWS_MIN:
+                lease = await self._leases.lease_for(kept_ms, len(rows)) if kept_ms else 0
+                kvs, records = [entry.held.kv for entry in rows], list(rows.values())
+                limits = [entry.held.job.limits for entry in rows]
+                op = end_many(self._places, queue, limits, self._worker, kvs, records, lease)
+                bulks.append((unless_counted(self._places, queue, op), rows))
+        return bulks
+
+    def _on_rows(self, entries: Collection[_Entry], done: list[bool]) -> list[Settlement]:
+        """Return the results of the rows that were carried out, and send the others again."""
+        failed = compress(entries, map(not_, done))
+        self._entries += [replace(entry, is_fenced_out=True) for entry in failed]
+        how = Settled.DONE
+        return [(entry.held, entry.verdict, how) for entry in compress(entries, done)]
+
+    def _on_reply(self, entry: _Entry, answer: Reply) -> Settlement | None:
+        """Return the result of a verdict, or send another if a signal has made it fail."""
+        result = None
+        how = settlement_result(answer, entry.held)
+        if how is Settled.STALE and is_woken(answer, entry.held):
+            entry.held.attempt = 1 if isinstance(entry.verdict, SnoozeUntil) else entry.held.attempt
+            self._entries.append(_Entry(entry.held, PutBack()))
+        elif how is Settled.STALE and (
+            named := with_signals(self._places, answer, entry.held, entry.verdict)
+        ):
+            self._entries.append(replace(entry, verdict=named))
+            return None
+        else:
+            result = entry.held, entry.verdict, how
+        if entry.drafts is not None and self._group is not None:
+            self._spawn(partial(self._discard_drafts, entry.held))
+        return result
+
+    async def _draft(self, entry: _Entry, pages: tuple[bytes, ...]) -> None:
+        """Write the missing pages of a result."""
+        held = entry.held
+        prefix = result_pages_prefix(self._places, held)
+        entry.drafts = entry.drafts or 0
+        for number in range(entry.drafts, len(pages)):
+            step = drafting(prefix, number, pages[number], held.kv, self._session.lease)
+            if not (await self._client.txn(step.compare, step.success)).succeeded:
+                return  # the claim has ended, so the verdict fails too
+            entry.drafts = number + 1
+
+    async def _discard_drafts(self, held: HeldJob) -> None:
+        """Delete the pages of a result if its verdict has not kept them."""
+        step = discarding(result_pages_prefix(self._places, held), self._session.lease)
+        try:
+            await self._client.txn(step.compare, step.success)
+        except CoordError as error:
+            log.warning("unused pages may stay until the worker stops", job=held.id, why=str(error))
+
+    async def _passing(
+        self, batch: _Batch, entries: list[_Entry], steps: list[TxnOp], size: int
+    ) -> Passing:
+        """Return the steps that pass on the slots of limits which these verdicts free."""
+        if self._handover is None or not self._handover.is_permitted or size > BATCH_BYTES_MAX:
+            return Passing()
+        freed = [
+            Freed(entry.held.id, entry.held.job, step.compare)
+            for entry, step in zip(entries, steps, strict=True)
+            if isinstance(step, Txn) and not (entry.alone or isinstance(entry.verdict, PutBack))
+        ]
+        return await self._handover.passing(freed, {entry.held.id for entry in batch.entries})
+
+    async def _step(self, entry: _Entry, now_unix_ms: int) -> Txn:
+        held, lease = entry.held, 0
+        if (kept_ms := held.job.kept_ms) and not isinstance(entry.verdict, PutBack):
+            lease = await self._leases.lease_for(kept_ms)
+        entry.verdict, step = storable(
+            self._places, self._worker, held, entry.verdict, lease, now_unix_ms
+        )
+        if self._wants_success(held.job.name) and isinstance(entry.verdict, End):
+            ending = entry.verdict.ending
+            if ending.state is State.DONE:
+                event = emit_job_end(self._places, held.id, held.job, ending)
+                return Txn(step.compare, (*step.success, event), step.failure)
+        return step
+
+    def _refused(self, batch: _Batch, error: CoordError) -> None:
+        """Handle a transaction that the store refuses as it is."""
+        self._entries[:0] = batch.entries
+        if isinstance(error, Refused) and self._leases.forget_if_lost(error):
+            self._check_session()
+            # Either the session's lease has ended, or one of those under which results are kept.
+            # The latter are replaced, and can end again on the way to a slow cluster. So only the
+            # session's renewal can tell that it is lost.
+            if batch.refusals < self._refusals:
+                return  # sent before the leases were replaced
+            self._refusals += 1
+            if self._refusals > 1:
+                self._pause("a lease has ended; sending the outcomes again", error)
+            return
+        if not isinstance(error, Misuse | Refused):
+            raise error
+        # A durable function and one of its children cannot end in the same transaction.
+        if (
+            error.code not in (ErrorCode.DUPLICATE_KEY, ErrorCode.REPLY_TOO_LARGE)
+            or len(batch.entries) == 1
+        ):
+            log.error("refused", worker=self._worker, jobs=len(batch.entries), error=str(error))
+        if len(batch.entries) == 1:
+            entry = self._entries[0]
+            cause = f"the store refused its outcome: {error}"
+            entry.verdict = dead_letter(entry.held, cause, self._worker, self._timer.now_unix_ms())
+            if entry.alone:
+                # Not even this can be written: the job stays claimed until the session ends.
+                del self._entries[0]
+                self._owner.on_settled([(entry.held, entry.verdict, Settled.STALE)])
+        for entry in batch.entries:
+            entry.alone = True
+
+    def _check_session(self) -> None:
+        if self._session.lost.is_set():
+            raise SessionLost
+
+    def _pause(self, why: str, error: BaseException) -> None:
+        log.warning(why, worker=self._worker, error=str(error))
+        self._paused = True
+        asyncio.get_running_loop().call_later(RETRY_S, self._go_on)
+
+    def _go_on(self) -> None:
+        self._paused = False
+        self.flush_soon()
+
+
+def _contest(entry: _Entry, uniques: set[str]) -> bool:
+    """Note which keys of a verdict's spawns are in `uniques`, and add all; True if any was."""
+    if not (isinstance(entry.verdict, End) and entry.verdict.spawned):
+        return False
+    own = {each.unique for each in entry.verdict.spawned if each.unique}
+    entry.verdict = replace(entry.verdict, contested=frozenset(own & uniques))
+    uniques |= own
+    return bool(entry.verdict.contested)
+
+
+def _left(entries: Iterable[_Entry]) -> Iterator[tuple[str, Wanted]]:
+    """Yield the queue and requirements of each job that now waits for a worker that can run it."""
+    for entry in entries:
+        verdict, held = entry.verdict, entry.held
+        if isinstance(verdict, Leave):
+            yield held.id.queue, verdict.wanted
+
+
+add_old_names(__name__)

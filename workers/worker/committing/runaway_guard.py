@@ -1,0 +1,141 @@
+"""A circuit breaker for jobs that multiply: it pauses their queue far above a quota.
+
+A quota never refuses a spawned job, because its parent has already run. That is safe for a fan-out,
+which ends by itself, but not for recursion. A pause loses no job and repeats none.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+import structlog
+
+from coord.errors import MaybeDone, Unavailable
+from coord.workers.child_protocol import Spawned
+from coord.workers.flows.recorder import Held
+from coord.workers.interfaces import user_of
+from coord.workers.jobs.admission.quota_guard import DUTY_PARTS, FRESH_MS
+from coord.workers.jobs.admission.quota_usage import prefix_usages, queue_usage, read_quotas
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.job import decode_job
+from coord.workers.jobs.queries.queues import PAUSE
+from coord.workers.jobs.quota import SPACE, Quota, QuotaView, Usage, quotas_over
+from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.keys import KEYED_PAGES
+from coord.workers.pipelines.spawns import fed_pages
+
+SHARE_MAX = 2  # of a quota; producers may fill it, and the jobs that they add need room to spawn
+EDGES_MAX = 10_000  # with a queue per tenant there can be more; those in use are soon learned again
+
+log = structlog.get_logger("workers")
+
+
+class _Kind(NamedTuple):
+    queue: str
+    function: str
+
+
+class RunawayGuard:
+    """Learns which functions are recursive from the jobs that one worker runs."""
+
+    def __init__(self, store: JobStore) -> None:
+        self._store = store
+        self._spawns: defaultdict[_Kind, set[_Kind]] = defaultdict(set)
+        self._edges = 0
+        self._unchecked: dict[_Kind, set[bytes]] = {}
+        """Those that have added several jobs since the last check, with the pages they feed."""
+        self._added = asyncio.Event()
+
+    def add(self, parent: Held, spawned: Sequence[Spawned]) -> None:
+        """Note the jobs that a job has spawned."""
+        children = {
+            _Kind(each.queue, job.name) for each in spawned if (job := decode_job(each.value))
+        }
+        self._learn(parent, children, len(spawned))
+
+    def add_children(self, parent: Held, children: Iterable[NewJob]) -> None:
+        """Note the children that a durable function has enqueued."""
+        self._learn(parent, {_Kind(each.queue, each.job.name) for each in children}, 0)
+
+    def _learn(self, parent: Held, children: set[_Kind], spawned: int) -> None:
+        kind = _Kind(parent.id.queue, parent.job.name)
+        if self._edges > EDGES_MAX:
+            self._spawns, self._edges = defaultdict(set), 0
+        self._edges += len(children - self._spawns[kind])
+        self._spawns[kind] |= children
+        if spawned + (parent.flow.enqueued if parent.flow else 0) > 1:
+            self._unchecked.setdefault(kind, set()).update(
+                fed_pages(self._store.places, parent.job)
+            )
+            self._added.set()
+
+    def _descendants(self, kind: _Kind) -> set[_Kind]:
+        found: set[_Kind] = set()
+        frontier = self._spawns[kind]
+        while frontier:
+            found |= frontier
+            frontier = {child for each in frontier for child in self._spawns.get(each, ())} - found
+        return found
+
+    async def run(self) -> None:
+        """Measure the quotas that recursive jobs add to, until cancelled."""
+        timer = self._store.site.timer
+        with suppress(Unavailable):  # a role without the quotas fails now, not at some later spawn
+            if await user_of(self._store.client):
+                await read_quotas(self._store.client, self._store.places)
+        while True:
+            await self._added.wait()
+            self._added.clear()
+            unchecked, self._unchecked = self._unchecked, {}
+            began_ms, pause_ms = timer.now_unix_ms(), FRESH_MS
+            try:
+                if await self._check(unchecked):
+                    pause_ms = DUTY_PARTS * (timer.now_unix_ms() - began_ms)
+            except (Unavailable, MaybeDone) as error:  # the next spawn causes another check
+                log.warning("cannot check spawned jobs against quotas", error=str(error))
+            await timer.until(began_ms + pause_ms)
+
+    async def _check(self, kinds: Mapping[_Kind, set[bytes]]) -> bool:
+        """Pause the queues of those that have overrun a quota; return whether any quota exists."""
+        client, places = self._store.client, self._store.places
+        quotas, _ = await read_quotas(client, places)
+        measured: dict[tuple[str, str], Usage] = {}
+        for kind in sorted(kinds) if quotas else ():
+            if kind not in (descendants := self._descendants(kind)):
+                continue
+            # Only the queues that it feeds: the backlog of others is no reason to stop it.
+            used: defaultdict[str, Usage] = defaultdict(Usage)
+            for queue in sorted({each.queue for each in descendants}):
+                for name in quotas_over(queue, quotas):
+                    if (queue, name) not in measured:
+                        measured[queue, name] = await queue_usage(
+                            client, places, queue, quotas[name], with_pending=False
+                        )
+                    used[name] += measured[queue, name]
+            for pages in sorted(kinds[kind]) if SPACE in quotas else ():
+                used[SPACE] += await self._added_to_stage(pages, quotas[SPACE])
+            for name, usage in used.items():
+                if usage.share_of(quotas[name]) > SHARE_MAX:
+                    await self._pause(
+                        kind, QuotaView(name, quotas[name], usage.jobs, usage.size_bytes)
+                    )
+        return bool(quotas)
+
+    async def _added_to_stage(self, pages: bytes, quota: Quota) -> Usage:
+        """Return the usage of the jobs that wait for a stage; they are in no queue yet."""
+        prefixes = (pages + b"s", pages + KEYED_PAGES)
+        added, keyed = await prefix_usages(self._store.client, prefixes, quota)
+        return added + Usage(0, keyed.size_bytes)  # a job with a key has an entry in both
+
+    async def _pause(self, kind: _Kind, view: QuotaView) -> None:
+        store = self._store
+        if not (await store.client.get(store.places.queue(kind.queue).shut + PAUSE)).kvs:
+            reason = (
+                f"the recursive job {kind.function} has overrun quota {view.name} "
+                f"(the queues and stages that it adds to then held {view}); "
+                f"raise the quota, then: coord queue resume {kind.queue}"
+            )
+            await store.pause(kind.queue, reason)
+            log.error("queue paused", queue=kind.queue, reason=reason)

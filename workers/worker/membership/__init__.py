@@ -1,0 +1,8 @@
+"""The worker's part in its fleet.
+
+registration   its entry in the registry, and the commands that it gets
+elections      its candidacy as steward and as waker
+subscriptions  the event handlers of its application
+clock_check    compares its clock with those of the members
+exit_rules     lets it leave after a number of jobs, or when idle
+"""

@@ -1,0 +1,71 @@
+"""Keeps the subscriptions of a worker's application in the store, and follows those of all."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Self
+
+import structlog
+
+from coord.client.concurrency.tasks import first_of
+from coord.errors import MaybeDone, Unavailable
+from coord.workers.events.subscription import Subscription, decode_subscription, subscribe_ops
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.events import EventType
+from coord.workers.worker.running.job_requests import Requests
+
+# During a deploy, two releases may overwrite each other's subscription; the one that stays wins.
+RESTORE_S = 10.0
+
+log = structlog.get_logger("workers")
+
+
+class Subscriptions(Requests):
+    """Entering it stores the application's subscriptions, before the worker claims any job."""
+
+    def __init__(
+        self, client: JobClient, places: Places, declared: Callable[[], Sequence[Subscription]]
+    ) -> None:
+        super().__init__(client, places.subscriptions)
+        self._client = client
+        self._places = places
+        self._declared = declared
+        self._stored: dict[str, Subscription] = {}
+
+    async def __aenter__(self) -> Self:
+        await self._store_declared()
+        await super().__aenter__()
+        self._decode()
+        return self
+
+    def wants_success(self, function: str) -> bool:
+        """Tell whether any handler subscribes to the successes of a job function."""
+        if not self._stored or function in self._stored:
+            return False
+        return any(each.matches(EventType.JOB_DONE, function) for each in self._stored.values())
+
+    async def run(self) -> None:
+        """Follow all subscriptions and restore its own, until cancelled."""
+        await first_of(self._follow(), self._restore())
+
+    async def _follow(self) -> None:
+        while True:
+            await self._changes()
+            self._decode()
+
+    async def _restore(self) -> None:
+        while True:
+            await asyncio.sleep(RESTORE_S)
+            try:
+                await self._store_declared()
+            except (Unavailable, MaybeDone) as error:
+                log.warning("cannot store a subscription", error=str(error))
+
+    async def _store_declared(self) -> None:
+        for each in self._declared():
+            if self._stored.get(each.handler) != each:
+                await self._client.txn(success=subscribe_ops(self._places, each))
+
+    def _decode(self) -> None:
+        found = map(decode_subscription, self.requests.keys.values())
+        self._stored = {each.handler: each for each in found if each is not None}

@@ -1,0 +1,80 @@
+"""Applies requests to cancel to the jobs that a worker holds.
+
+A durable function that has begun is asked to undo its work, unless its pipeline only stops it. Any
+other job is aborted.
+"""
+
+from collections.abc import Callable, Collection, Iterable
+
+from coord.workers.flows.recorder import Recorder
+from coord.workers.jobs.lifecycle.durable import AT_ONCE, STOPPED, UNDO, decode_act, mark_of
+from coord.workers.worker.children.child_pool import ChildPool
+from coord.workers.worker.claiming.claimer import Fetched
+from coord.workers.worker.held_job import (
+    HeldJob,
+)
+from coord.workers.worker.running.job_requests import CancelRequests
+
+
+class Canceller:
+    """Decides between undoing and aborting; `held` is a live view of the worker's jobs."""
+
+    def __init__(
+        self,
+        *,
+        requests: CancelRequests,
+        held: Collection[HeldJob],
+        pool: ChildPool,
+        recorder: Recorder,
+        abort: Callable[[HeldJob, str], None],
+    ) -> None:
+        self._cancels = requests
+        self._held = held
+        self._pool = pool
+        self._recorder = recorder
+        self._abort = abort
+
+    async def run(self) -> None:
+        """Apply requests as they arrive, until cancelled."""
+        while True:
+            if requests := await self._cancels.new_requests():
+                # Only the newest claim counts: the verdicts on earlier claims of the same job are
+                # already on their way.
+                newest: dict[str, HeldJob] = {held.id: held for held in self._held}
+                for job, reason in requests:
+                    if (held := newest.get(job.removeprefix(UNDO))) is not None:
+                        self._on_request(held, reason, is_undo=job.startswith(UNDO))
+
+    def check(self, jobs: Iterable[HeldJob], fetched: Fetched) -> None:
+        """Apply the requests that were made before these jobs were claimed."""
+        if not (fetched.cancels or self._cancels.requests.keys):
+            return
+        for held in jobs:
+            if (reason := self._cancels.reason(held.id)) is None:
+                reason = fetched.cancels.get(held.id)
+            if reason is not None and self._may_undo(held, reason):
+                self._undo(held, reason)
+            else:
+                held.cancel_reason = reason
+
+    def _on_request(self, held: HeldJob, reason: str, *, is_undo: bool) -> None:
+        if is_undo:
+            act = decode_act(reason.encode())
+            self._recorder.notify_cancel(held, act.what if act else "")
+        elif self._may_undo(held, reason):
+            self._undo(held, reason)
+        else:
+            self._abort(held, reason)
+
+    def _version(self, held: HeldJob) -> int:
+        """Return the version of a job's function in this worker; 0 unless it is durable."""
+        parameters = self._pool.known.functions.get(held.job.name)
+        return 0 if parameters is None else parameters.version
+
+    def _may_undo(self, held: HeldJob, reason: str) -> bool:
+        """Tell whether a request to end a job means that it must undo its work first."""
+        has_begun = held.job.is_durable or (held.run > 0 and self._version(held) > 0)
+        return has_begun and not reason.startswith((AT_ONCE, STOPPED))
+
+    def _undo(self, held: HeldJob, reason: str) -> None:
+        self._recorder.cancel(held, mark_of(held.job, self._version(held) or 1), reason)

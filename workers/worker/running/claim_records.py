@@ -1,0 +1,178 @@
+"""Writes into the claims of jobs what must outlive their worker: starts and checkpoints.
+
+A start is recorded before it happens, unless the job is short, has attempts to spare and was never
+lost. That job's start is recorded only if it turns out to be long. See `jobs.attempts`.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+import structlog
+from attrs import Factory, define
+from msgspec.structs import replace
+
+from coord.client import ops
+from coord.client.retrying import pause_before_retry
+from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
+from coord.protocol.requests import Txn, TxnOp, TxnReply
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.jobs.job import Job, decode_job, encode_job
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.worker.children.child_pool import ChildPool
+from coord.workers.worker.held_job import HeldJob
+
+SCAN_S = 1.0  # interval of the search for new checkpoints and unrecorded starts
+REWRITE_BYTES_PER_S = 100_000  # of one job; a checkpoint writes its arguments again
+RECORDS_MAX = 128  # per transaction
+RECORDS_BYTES_MAX = 256 * 1024
+
+log = structlog.get_logger("workers")
+
+
+@define
+class _Record:
+    value: bytes
+    is_sent: bool = False
+    is_in_doubt: bool = False
+    afterwards: list[Callable[[], None]] = Factory(list)
+
+
+class ClaimRecords:
+    """The records of one session that the store has not confirmed; at most one for each job."""
+
+    def __init__(
+        self,
+        client: KeyStore,
+        pool: ChildPool,
+        on_recorded: Callable[[Sequence[tuple[HeldJob, bool]]], None],
+    ) -> None:
+        """Prepare; `on_recorded` gets jobs, each with whether its claim still stands."""
+        self.pending: dict[HeldJob, _Record] = {}
+        self._client = client
+        self._pool = pool
+        self._on_recorded = on_recorded
+        self._added = asyncio.Event()
+        self._answered = asyncio.Event()
+
+    def add(self, held: HeldJob, *, in_company: bool) -> None:
+        """Record that a job starts or runs, with its last checkpoint."""
+        job = attempts.started(held.job, held.kv.claims, held.attempt, in_company=in_company)
+        held.job = job
+        if held.position and held.position != job.position:  # as in `HeldJob.record_progress`
+            started_unix_ms = job.started_unix_ms or held.started_unix_ms
+            job = replace(
+                attempts.progressed(job), position=held.position, started_unix_ms=started_unix_ms
+            )
+        held.recorded_position = held.position
+        held.recorded_s = asyncio.get_running_loop().time()
+        self.pending[held] = _Record(_encoded(held, job))
+        self._added.set()
+
+    def after_write(self, held: HeldJob, then: Callable[[], None]) -> None:
+        """Call `then` once no record of a pending job can reach the store any more."""
+        if self.pending[held].is_sent:
+            self.pending[held].afterwards.append(then)
+        else:
+            del self.pending[held]
+            then()
+
+    async def quiet(self) -> None:
+        """Wait until no verdict waits for a record."""
+        while any(record.afterwards for record in self.pending.values()):
+            self._answered.clear()
+            await self._answered.wait()
+
+    async def scan(self) -> None:
+        """Record new checkpoints and the starts of long jobs, until cancelled."""
+        while True:
+            await asyncio.sleep(SCAN_S)
+            now_s = asyncio.get_running_loop().time()
+            for held in self._pool.assigned:
+                if held not in self.pending and _is_behind(held, now_s):
+                    self.add_running(held)
+
+    def add_running(self, held: HeldJob) -> None:
+        """Record a running job, unless it is durable: the recorder rewrites those claims."""
+        if not ((known := self._pool.known.functions.get(held.job.name)) and known.version):
+            self.add(held, in_company=attempts.is_in_company(held.job))
+
+    async def send(self) -> None:
+        """Send records as they are added, until cancelled."""
+        while True:
+            await self._added.wait()
+            self._added.clear()
+            while batch := self._next_batch():
+                await self._send(batch)
+                self._answered.set()
+
+    def _next_batch(self) -> dict[HeldJob, _Record]:
+        batch: dict[HeldJob, _Record] = {}
+        size_bytes = 0
+        for held, record in self.pending.items():
+            size_bytes += len(record.value)
+            if batch and (len(batch) == RECORDS_MAX or size_bytes > RECORDS_BYTES_MAX):
+                break
+            batch[held], record.is_sent = record, True
+        return batch
+
+    async def _send(self, batch: dict[HeldJob, _Record]) -> None:
+        try:
+            reply = await self._client.txn(success=[_rewriting(*each) for each in batch.items()])
+        except (Unavailable, MaybeDone) as error:
+            log.warning("cannot record the start or position of jobs", error=str(error))
+            for record in batch.values():
+                record.is_in_doubt |= isinstance(error, MaybeDone)
+            if error.code is ErrorCode.NO_SPACE:
+                self._let_verdicts_pass(batch)
+            await pause_before_retry(error)
+            return
+        results = []
+        for (held, record), answer in zip(batch.items(), reply.replies, strict=True):
+            assert isinstance(answer, TxnReply)
+            del self.pending[held]
+            held.rewrites += 1
+            for then in record.afterwards:
+                then()
+            if not record.afterwards:
+                results.append((held, answer.succeeded))
+        self._on_recorded(results)
+
+    def _let_verdicts_pass(self, batch: dict[HeldJob, _Record]) -> None:
+        """Verdicts make room in a full store, so they must not wait for records."""
+        for held, record in batch.items():
+            record.is_sent = False
+            if record.afterwards:
+                del self.pending[held]
+            for then in record.afterwards:
+                then()
+
+
+def _is_behind(held: HeldJob, now_s: float) -> bool:
+    """Tell whether the store should learn of the start or the checkpoint of a job now."""
+    if not held.started_unix_ms:
+        return False
+    if held.position != held.recorded_position:
+        return now_s - held.recorded_s >= SCAN_S + len(held.kv.value) / REWRITE_BYTES_PER_S
+    return not attempts.is_started(held.job) and now_s - held.held_s >= SCAN_S
+
+
+def _encoded(held: HeldJob, job: Job) -> bytes:
+    """Return the value of a claim; a job near the maximum size keeps only the record."""
+    try:
+        return encode_job(job)
+    except Misuse:
+        stored = decode_job(held.kv.value)
+        assert stored is not None
+    try:
+        return encode_job(attempts.with_record_of(stored, job))
+    except Misuse:  # see `has_room_for_record`
+        return held.kv.value
+
+
+def _rewriting(held: HeldJob, record: _Record) -> Txn:
+    """Return a write that raises the version of a claim once, as a snooze expects."""
+    key, put = held.kv.key, ops.put(held.kv.key, record.value, ignore_lease=True)
+    once: TxnOp = put
+    if record.is_in_doubt and len(record.value) <= RECORDS_BYTES_MAX:
+        once = ops.txn([ops.value(key, "!=", record.value)], [put])
+    return ops.txn([ops.created(key, "==", held.token)], [once])

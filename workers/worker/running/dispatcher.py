@@ -1,0 +1,314 @@
+"""Gives claimed jobs to child processes in order, and returns those that wait too long.
+
+A worker claims short jobs ahead of time. They wait in its backlog, or in a child behind the job
+that runs there. If that job turns out to be long, they go back to the queue for other workers.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice, takewhile
+
+from coord.recipes.parts.timer import Timer
+from coord.workers.jobs.fleet.functions import RELEASED
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.worker.children.child_pool import ChildPool
+from coord.workers.worker.held_call import jobs_of
+from coord.workers.worker.held_job import (
+    Defer,
+    HeldJob,
+    Leave,
+    PutBack,
+    Verdict,
+    before_start,
+)
+from coord.workers.worker.running.claim_records import ClaimRecords
+from coord.workers.worker.running.gatherer import Gatherer
+from coord.workers.worker.running.isolation import DEFER_MS, Separation, Suspects
+from coord.workers.worker.running.job_requests import LogFeeds
+from coord.workers.worker.running.pipeline_stops import PipelineStops
+
+SWEEP_S = 0.1
+BACKLOG_WAIT_S = 0.25  # how long a claimed job may wait for a child
+
+
+class Dispatcher:
+    """The jobs of one session that may start, and have no child yet."""
+
+    def __init__(
+        self,
+        *,
+        worker: str,
+        pool: ChildPool,
+        gatherer: Gatherer,
+        stops: PipelineStops,
+        log_feeds: LogFeeds,
+        records: ClaimRecords,
+        timer: Timer,
+        is_in_doubt: Callable[[], bool],
+        settle: Callable[[HeldJob, Verdict], None],
+        on_slots_freed: Callable[[], None],
+    ) -> None:
+        """Begin with an empty backlog.
+
+        Args:
+            is_in_doubt: tells whether the claims may have ended.
+            settle: sends the verdict on a job that will not start here.
+            on_slots_freed: called when more may be claimed: fewer jobs wait, or some share a slot.
+        """
+        self.backlog: deque[HeldJob] = deque()
+        """Oldest first. The jobs of batch functions wait in the gatherer instead."""
+        self.suspects = Suspects()
+        self.last_deferred: tuple[JobId, int] | None = None
+        """The job that last had to wait for its turn to run apart, and until when."""
+        self._separation = Separation()
+        self._lines = (self.backlog, self.suspects.waiting, self._separation.waiting)
+        self._at_stake: set[HeldJob] = set()
+        """The last attempts whose starts are recorded and whose verdicts are not."""
+        self._records = records
+        self._is_in_doubt = is_in_doubt
+        self._name = worker
+        self._pool = pool
+        self._gatherer = gatherer
+        self._stops = stops
+        self._log_feeds = log_feeds
+        self._timer = timer
+        self._settle = settle
+        self._on_slots_freed = on_slots_freed
+        self._is_scheduled = False
+        self._is_closed = False
+        self._sweep_timer: asyncio.TimerHandle | None = None
+
+    def add(self, jobs: Sequence[HeldJob]) -> None:
+        """Let jobs wait for a child, or for the rest of their batch."""
+        batches, now_s = self._pool.application.batches, asyncio.get_running_loop().time()
+        for held in jobs:
+            crashes = attempts.crashes(held.job)
+            if crashes and not self.suspects.admit(held, self._pool.slots):
+                held.held_s = now_s
+                self.suspects.waiting.append(held)
+            elif (crashes or held.job.attempts_max == 1) and not self._separation.admit(
+                held, now_s
+            ):
+                held.held_s = now_s
+                self._separation.waiting.append(held)
+            elif held.job.name in batches:
+                self._gatherer.add(held)
+            else:
+                held.held_s = now_s
+                self.backlog.append(held)
+        if jobs:
+            self.sweep_later()
+
+    def add_running(self, held: HeldJob) -> None:
+        """Note a job that an earlier session has started."""
+        if attempts.crashes(held.job):
+            self.suspects.admit(held, self._pool.slots)
+        self._separation.admit(held, asyncio.get_running_loop().time())
+
+    def remove(self, held: HeldJob) -> bool:
+        """Take a job out; return False if it was not waiting."""
+        for line in self._lines:
+            if held in line:
+                line.remove(held)
+                return True
+        return self._gatherer.remove(held)
+
+    def return_backlog(self) -> None:
+        """Return all jobs of the backlog to their queues."""
+        for line in self._lines:
+            while line:
+                self._settle(line.popleft(), PutBack())
+
+    def on_recorded(self, results: Sequence[tuple[HeldJob, bool]]) -> None:
+        """Start the jobs that have waited for their records, if their claims still stand."""
+        now_s = asyncio.get_running_loop().time()
+        for held, stands in results:
+            if not held.needs_record:
+                continue
+            held.needs_record, held.held_s = not stands, now_s
+            if not stands and self.remove(held):
+                self._settle(held, PutBack())
+        for call in self._gatherer.calls:
+            call.held_s = max(
+                call.held_s, *(held.recorded_s and held.held_s for held in call.members)
+            )
+        self.dispatch()
+
+    def forget(self, jobs: Sequence[HeldJob]) -> None:
+        """Note that the verdicts on jobs are stored, which others may have waited for."""
+        self._separation.forget(jobs)
+        if self._at_stake or self.suspects.admitted:
+            for held in jobs:
+                self._at_stake.discard(held)
+                self.suspects.forget(held)
+            self.dispatch_soon()
+
+    def close(self) -> None:
+        """Start no more jobs, because the pool passes to the next session."""
+        self._is_closed = True
+        if self._sweep_timer is not None:
+            self._sweep_timer.cancel()
+
+    def dispatch_soon(self) -> None:
+        """Give waiting jobs to children at the end of this loop iteration, after all answers."""
+        waits = self.backlog or self._gatherer.calls or self.suspects.waiting
+        if waits and not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self.dispatch)
+
+    def dispatch(self) -> None:
+        """Give waiting jobs to the children that have room."""
+        self._is_scheduled = False
+        if self._is_closed or self._is_in_doubt():
+            return
+        if self.suspects.waiting:
+            self.add(list(self.suspects.admit_waiting(self._pool.slots)))
+        if self._gatherer.calls and not self._dispatch_calls():
+            return  # a call needs an idle child, which short jobs behind it would never leave it
+        if self.backlog:
+            if self._stops.has_checked:
+                # After a pause of this process, their pipelines may have stopped unnoticed.
+                self._return([held for held in self._waiting_too_long() if held.stage is not None])
+            waiting = len(self.backlog)
+            self._dispatch_backlog()
+            if len(self.backlog) < waiting:
+                self._on_slots_freed()
+
+    def put_back(self, held: HeldJob) -> None:
+        """Return a job to its queue; one that few workers can run is left to those again."""
+        wanted = RELEASED if held.taken is None else held.taken[0]
+        self._settle(held, PutBack() if wanted is RELEASED else Leave(wanted))
+
+    def sweep_later(self) -> None:
+        """Schedule the periodic check, which goes on while any job waits or runs."""
+        if self._sweep_timer is None and not self._is_closed:
+            self._sweep_timer = asyncio.get_running_loop().call_later(SWEEP_S, self._sweep)
+
+    def _dispatch_backlog(self) -> None:
+        """Give jobs in order while there is room; end those that have expired while they waited."""
+        backlog, now_unix_ms = self.backlog, self._timer.now_unix_ms()
+
+        def may_start(held: HeldJob) -> bool:
+            return not held.needs_record and before_start(held, self._name, now_unix_ms) is None
+
+        while True:
+            count = self._pool.give(takewhile(may_start, backlog))
+            self._on_given([backlog.popleft() for _ in range(count)])
+            if not backlog or (ending := before_start(backlog[0], self._name, now_unix_ms)) is None:
+                break
+            self._settle(backlog.popleft(), ending)
+        if backlog and backlog[0].needs_record:
+            self._record_starts(backlog)
+        if backlog and self._pool.allows_overtaking:
+            # The first job cannot starve: a process that becomes free brings its slot along.
+            others = [held for held in backlog if not self._pool.needs_process(held.job)]
+            self._record_starts(others)
+            jobs = list(filter(may_start, others))
+            given = jobs[: self._pool.give(iter(jobs))]
+            for held in given:
+                backlog.remove(held)
+            self._on_given(given)
+
+    def _dispatch_calls(self) -> bool:
+        """Give calls to children; return whether there was room for all that may start."""
+        calls, now_unix_ms = self._gatherer.calls, self._timer.now_unix_ms()
+        for held in [held for call in calls for held in call.members]:
+            if (ending := before_start(held, self._name, now_unix_ms)) is not None:
+                self._gatherer.remove(held)  # it has expired while it waited
+                self._settle(held, ending)
+        wanted = list(calls)
+        count = self._pool.give(takewhile(_is_recorded, wanted))
+        self._record_starts(wanted[count:])
+        for given in wanted[:count]:
+            calls.remove(given)
+            self._on_given(given.members)
+            self._on_slots_freed()  # its jobs now take only one slot
+        return count == len(wanted)
+
+    def _record_starts(self, waiting: Iterable[HeldJob]) -> None:
+        """Record the starts of the first jobs or calls, as far as slots are free for them.
+
+        A record travels together with the verdict on the slot's last job, and never further ahead.
+        """
+        for each in islice(waiting, max(0, self._pool.slots - self._pool.running)):
+            for held in jobs_of(each):
+                if not held.needs_record or held in self._records.pending:
+                    continue
+                if held is each and held.is_last_attempt:
+                    if len(self._at_stake) >= 2 * self._pool.slots:
+                        return
+                    self._at_stake.add(held)
+                is_apart = self._pool.slots == 1 or self.suspects.is_apart(held)
+                self._records.add(held, in_company=not is_apart or len(jobs_of(each)) > 1)
+
+    def _is_being_recorded(self, each: HeldJob) -> bool:
+        return any(held in self._records.pending for held in jobs_of(each))
+
+    def _on_given(self, jobs: Sequence[HeldJob]) -> None:
+        if self._log_feeds.requests.keys:
+            for held in jobs:
+                self._log_feeds.started(held)
+
+    def _sweep(self) -> None:
+        """Take back jobs that wait in children behind long ones; return those waiting too long."""
+        self._sweep_timer = None
+        self._pool.take_back()
+        self._pool.watch_loops()
+        self._pool.watch_memory()
+        if self._has_waiting:
+            self._review_waiting()
+        if self._has_waiting or self._pool.running:
+            self.sweep_later()
+
+    @property
+    def _has_waiting(self) -> bool:
+        return any(self._lines) or bool(self._gatherer.calls)
+
+    def _review_waiting(self) -> None:
+        self._review_separated()
+        self.dispatch()
+        self._return(self._waiting_too_long())
+        long_ago_s = asyncio.get_running_loop().time() - BACKLOG_WAIT_S
+        for held in self._gatherer.take_calls(
+            lambda call: call.held_s < long_ago_s and not self._is_being_recorded(call)
+        ):
+            self.put_back(held)
+        while self.suspects.waiting and self.suspects.waiting[0].held_s < long_ago_s:
+            self._defer(self.suspects.waiting.popleft())
+
+    def _review_separated(self) -> None:
+        """Admit those whose way is clear. The others soon try again, on any worker."""
+        line, now_s = self._separation.waiting, asyncio.get_running_loop().time()
+        admitted, overdue = [], []
+        for held in [line.popleft() for _ in range(len(line))]:
+            if self._separation.admit(held, now_s):
+                admitted.append(held)
+            elif now_s - held.held_s < BACKLOG_WAIT_S:
+                line.append(held)
+            else:
+                overdue.append(held)
+        self.add(admitted)
+        for held in overdue:
+            self._defer(held)
+
+    def _defer(self, held: HeldJob) -> None:
+        # Back in its queue, it would be the first job that this worker claims again.
+        due_unix_ms = self._timer.now_unix_ms() + DEFER_MS + self._pool.slots
+        self.last_deferred = held.id, due_unix_ms
+        self._settle(held, Defer(due_unix_ms))
+
+    def _waiting_too_long(self) -> list[HeldJob]:
+        long_ago_s = asyncio.get_running_loop().time() - BACKLOG_WAIT_S
+        old = takewhile(lambda held: held.held_s < long_ago_s, self.backlog)
+        return [held for held in old if held not in self._records.pending]
+
+    def _return(self, jobs: Sequence[HeldJob]) -> None:
+        for held in jobs:
+            self.backlog.remove(held)
+            self.put_back(held)
+
+
+def _is_recorded(call: HeldJob) -> bool:
+    return not any(held.needs_record for held in jobs_of(call))

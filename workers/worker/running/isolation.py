@@ -1,0 +1,148 @@
+"""Keeps a job from being ended by the crash of another. No I/O.
+
+A job whose run has ended with its worker, or with a process that it shared, is a suspect until a
+run ends in another way. Suspects run like other jobs, except in their last attempt: then a worker
+holds few suspects, and fewer after each further crash. A crash uses up a last attempt only if its
+job ran apart, as the only suspect. A job with a single attempt cannot be spared, so it is kept from
+the suspects that have crashed twice.
+"""
+
+import math
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator
+from itertools import takewhile
+
+from coord.errors import Misuse
+from coord.workers.child_protocol import Failed
+from coord.workers.jobs.job import Attempt, JobId, encode_job
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.worker.held_job import HeldJob, PutBack
+
+ALONE_EVERY = 5
+NARROWING = 8  # each crash of a last attempt divides the number of suspects in a worker by this
+DEFER_MS = 1_000  # and a millisecond for each slot, because so many may wait
+REPEATED_CRASHES = 2  # one is usually the fault of the machine, and must delay nobody
+SEPARATION_S = 30.0
+RETURN_S = 3 * DEFER_MS / 1000  # a deferred job that is not back by then has gone elsewhere
+FORGET_S = 600.0
+
+
+def runs_alone(held: HeldJob) -> bool:
+    """Tell whether a job gets a call of its own, so that no other job can fail this attempt."""
+    if held.is_last_attempt:
+        return held.attempt > 1 or attempts.crashes(held.job) > 0
+    return held.attempt % ALONE_EVERY == 0
+
+
+def spared(held: HeldJob, crash: Failed, worker: str, now_unix_ms: int) -> PutBack | None:
+    """Return the verdict on a last attempt that has crashed among others; None if that counts."""
+    is_wanted = held.cancel_reason is None and not (held.is_overdue or held.is_interrupted)
+    # Jobs of a batch function are repeated with their call, and a replay repeats no recorded step.
+    # Other single attempts never are.
+    may_repeat = held.job.attempts_max > 1 or crash.had_company or held.flow is not None
+    if not (is_wanted and may_repeat and held.is_last_attempt and attempts.is_in_company(held.job)):
+        return None
+    cause = f"{attempts.CRASHED_IN_COMPANY}\n{crash.cause}"
+    run = Attempt(held.attempt, cause, worker, held.started_unix_ms, now_unix_ms, crash.log)
+    try:
+        encode_job(held.job.with_run(run))
+    except Misuse:  # it has no room for the record, without which it would be spared for ever
+        return None
+    return PutBack(run)
+
+
+class Suspects:
+    """The suspects of one worker; there are never more than any of them allows."""
+
+    def __init__(self) -> None:
+        self.waiting: deque[HeldJob] = deque()
+        """Those that have found no room, oldest first. They take no slot."""
+        self.admitted: dict[HeldJob, float] = {}
+        """Those that may run, each with the number of suspects that it allows."""
+        self._allowed: Counter[float] = Counter()
+
+    def admit(self, held: HeldJob, slots: int) -> bool:
+        """Let a suspect run if there is room for it; return whether it may."""
+        if held not in self.admitted:
+            most = _most_suspects(held, slots)
+            if len(self.admitted) >= min(most, min(self._allowed, default=most)):
+                return False
+            self.admitted[held] = most
+            self._allowed[most] += 1
+        return True
+
+    def admit_waiting(self, slots: int) -> Iterator[HeldJob]:
+        """Yield the waiting suspects for which there is room now."""
+        while self.waiting and self.admit(self.waiting[0], slots):
+            yield self.waiting.popleft()
+
+    def forget(self, held: HeldJob) -> None:
+        """Note that the verdict on a job is stored."""
+        if (most := self.admitted.pop(held, None)) is not None:
+            self._allowed -= Counter({most: 1})
+
+    def is_apart(self, held: HeldJob) -> bool:
+        """Tell whether a job is the only suspect for as long as it runs."""
+        return self.admitted.get(held) == 1
+
+
+class Separation:
+    """Keeps the single attempts of one worker from starting beside repeated suspects.
+
+    Steady work would starve such a suspect. So it keeps new single attempts out while it keeps
+    coming back for its turn, and while it runs, each for at most SEPARATION_S.
+    """
+
+    def __init__(self) -> None:
+        self.waiting: deque[HeldJob] = deque()
+        """Those of both kinds that may not start yet."""
+        self._singles: set[HeldJob] = set()
+        """The single attempts that may run."""
+        self._until_s: dict[HeldJob, float] = {}
+        """The suspects that may run, and until when each keeps others out; the latest is last."""
+        self._turn_s: dict[JobId, float] = {}
+        """When each suspect that was refused runs in any case; the earliest is first."""
+        self._reserved_until_s = -math.inf
+
+    def admit(self, held: HeldJob, now_s: float) -> bool:
+        """Let a job run unless one of the other kind is in its way; return whether it may."""
+        if held in self._singles or held in self._until_s:
+            return True
+        if _is_repeated_suspect(held):
+            return self._admit_suspect(held, now_s)
+        if held.job.attempts_max == 1:
+            if now_s < max(self._reserved_until_s, next(reversed(self._until_s.values()), now_s)):
+                return False
+            self._singles.add(held)
+        return True
+
+    def _admit_suspect(self, held: HeldJob, now_s: float) -> bool:
+        turns = self._turn_s
+        for gone in list(takewhile(lambda job: turns[job] + FORGET_S < now_s, turns)):
+            del turns[gone]
+        if now_s < turns.setdefault(held.id, now_s + SEPARATION_S) and self._singles:
+            self._reserved_until_s = now_s + RETURN_S
+            return False
+        del turns[held.id]
+        self._reserved_until_s = -math.inf
+        self._until_s[held] = now_s + SEPARATION_S
+        return True
+
+    def forget(self, jobs: Iterable[HeldJob]) -> None:
+        """Note that the verdicts on jobs are stored."""
+        if self._singles or self._until_s:
+            for held in jobs:
+                self._singles.discard(held)
+                self._until_s.pop(held, None)
+
+
+def _is_repeated_suspect(held: HeldJob) -> bool:
+    """Tell whether so many runs of a job have crashed in a row that the next one may as well."""
+    return attempts.crashes(held.job) >= REPEATED_CRASHES
+
+
+def _most_suspects(held: HeldJob, slots: int) -> float:
+    if not held.is_last_attempt:
+        return math.inf
+    crashes = min(attempts.crashes(held.job), 1 + attempts.spared(held.job))
+    return max(1, int(slots // NARROWING**crashes))

@@ -1,0 +1,109 @@
+"""What a worker does while it cannot tell whether its lease, and so its claims, will stand.
+
+Leases do not age while the cluster is down, but they do if only this worker is cut off. So jobs go
+on, and nothing new starts. An exclusive job must not meet its successor on another worker: it is
+interrupted shortly before the lease may end, and killed if it has not stopped by then.
+"""
+
+import asyncio
+import math
+from collections.abc import Callable
+from itertools import count
+
+import structlog
+
+from coord.client.retrying import until_answered
+from coord.client.session import Session
+from coord.recipes.parts.interfaces import KeptLease
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
+from coord.workers.limits.store import read_rules
+from coord.workers.worker.children.child_pool import ChildPool
+from coord.workers.worker.held_job import HeldJob
+from coord.workers.worker.settings import WorkerSettings
+
+TICK_S = 0.001  # a shorter sleep may not advance the clock
+CHECK_S = 0.1  # interval of checks whether the cluster has answered
+CLOCK_CHECK_S = 1.0  # timers of the event loop stand still while the machine is suspended
+KILL_AHEAD_S = 0.25  # before the lease may end
+RULES_S = 1.0  # interval of the search for limits whose rules are not known
+RULES_KEPT = 10  # such intervals
+IN_DOUBT = "the cluster did not answer its worker"
+
+log = structlog.get_logger("workers")
+
+
+class OutageGuard:
+    """Ends the exclusive jobs of one session before its lease can end."""
+
+    def __init__(
+        self,
+        client: JobClient,
+        session: KeptLease,
+        settings: WorkerSettings,
+        pool: ChildPool,
+    ) -> None:
+        self._client = client
+        self._settings = settings
+        self._pool = pool
+        # Any other session ends by its own clock, and is never in doubt.
+        self._patient = session if isinstance(session, Session) and session.patient else None
+        ttl_s = settings.ttl_ms / 1000
+        self._kill_s = min(KILL_AHEAD_S, ttl_s / 20)
+        # A healthy lease is sure for two thirds of its time to live.
+        self._doubt_s = self._kill_s + min(settings.cleanup_s, ttl_s / 4)
+        self._is_exclusive_by_limit: dict[str, bool] = {}
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether the lease may have ended, or may before a new job could be stopped."""
+        return self._sure_for_s() <= self._doubt_s
+
+    def is_exclusive(self, held: HeldJob) -> bool:
+        """Tell whether a job must not overlap with its successor, or may be such a job."""
+        return held.job.name in self._pool.application.exclusive or any(
+            self._is_exclusive_by_limit.get(limit, True) for limit in held.job.limits
+        )
+
+    async def run(self, on_confirmed: Callable[[], None]) -> None:
+        """Outlast each outage, until cancelled."""
+        if self._patient is None:
+            return
+        while True:
+            while self._sure_for_s() > self._doubt_s:  # renewals move the deadline
+                await self._sleep_towards(self._doubt_s, CLOCK_CHECK_S)
+            jobs = self._pool.interrupt_some(self.is_exclusive, IN_DOUBT)
+            event = "lease in doubt; no job starts, and exclusive jobs are interrupted"
+            log.warning(event, worker=self._settings.name, interrupted=jobs)
+            while self._kill_s < self._sure_for_s() <= self._doubt_s:
+                await self._sleep_towards(self._kill_s, CHECK_S)
+            if self._sure_for_s() <= self._kill_s:
+                self._pool.kill_interrupted()
+            while self.is_in_doubt:  # noqa: ASYNC110 - the client renews without telling
+                await asyncio.sleep(CHECK_S)
+            log.info("lease confirmed; all claims still stand", worker=self._settings.name)
+            on_confirmed()
+
+    async def follow_rules(self) -> None:
+        """Learn which limits of the running jobs only have a rate, until cancelled."""
+        if self._patient is None:
+            return
+        for turn in count(1):
+            await asyncio.sleep(RULES_S)
+            names = {limit for held in self._pool.assigned for limit in held.job.limits}
+            known = self._is_exclusive_by_limit if turn % RULES_KEPT else {}
+            unknown = sorted(
+                it for it in names - known.keys() if not it.startswith(BUILT_IN_LIMITS)
+            )
+            self._is_exclusive_by_limit = known | await self._read_rules(unknown)
+
+    async def _read_rules(self, limits: list[str]) -> dict[str, bool]:
+        places = self._settings.places
+        rules = await until_answered(lambda: read_rules(self._client, places, limits))
+        return {name: bool(rule and rule.concurrency) for name, rule in rules.items()}
+
+    def _sure_for_s(self) -> float:
+        return math.inf if self._patient is None else self._patient.sure_for_ms / 1000
+
+    async def _sleep_towards(self, sure_for_s: float, most_s: float) -> None:
+        await asyncio.sleep(min(max(self._sure_for_s() - sure_for_s, TICK_S), most_s))

@@ -1,0 +1,155 @@
+"""Which claimed jobs share a call of a batch function, and when that call starts. No I/O.
+
+A job's wait counts from when it was enqueued or due, so time in the store is not spent again in a
+worker. In a backlog, every job has thus waited long enough when it is claimed. A call still takes
+what the queue has for it, and starts with less than its size only when no more jobs are coming.
+"""
+
+from collections.abc import Callable
+
+from attrs import Factory, define
+
+from coord.workers.jobs.fleet.functions import Batching
+from coord.workers.jobs.job import Job
+from coord.workers.worker.held_job import HeldJob
+from coord.workers.worker.running.isolation import runs_alone
+
+CALL_BYTES_MAX = 16 * 1024 * 1024  # of stored jobs; a call that reaches it starts
+OPEN_MAX = 64  # gatherings of a worker; beyond that, the oldest start early
+OPEN_BYTES_MAX = 64 * 1024 * 1024  # of their stored jobs; likewise
+CLAIMING_MS = 100  # that a call has at least for its claims, however short its wait
+
+Key = tuple[str, str, int, int]
+"""What the jobs of a call share: queue, function, soft limit, hard limit."""
+
+
+@define(eq=False)
+class PendingBatch:
+    """The jobs that wait for one call.
+
+    Attributes:
+        opened_unix_ms: when it got its first job.
+        due_unix_ms: from then on, it starts as soon as no more jobs are coming.
+        latest_unix_ms: then it starts in any case.
+        limits: the limits that all its jobs are under.
+        size_by_limits: how many of them these limits admit at a time; None until that is known.
+        filled_unix_ms: until then, a rate that holds jobs back is still admitting more for it.
+        taken: how many of its jobs were left by other workers, or released by a gate.
+    """
+
+    key: Key
+    size: int
+    opened_unix_ms: int
+    due_unix_ms: int
+    latest_unix_ms: int
+    limits: frozenset[str]
+    size_by_limits: int | None = None
+    filled_unix_ms: int = 0
+    taken: int = 0
+    size_bytes: int = 0
+    jobs: dict[HeldJob, None] = Factory(dict)
+
+    @property
+    def queue(self) -> str:
+        """The queue of its jobs."""
+        return self.key[0]
+
+    def has_waited(self, now_unix_ms: int) -> bool:
+        """Tell whether it has waited long enough, or its limits admit no further job."""
+        return now_unix_ms >= max(self.due_unix_ms, self.filled_unix_ms) or len(self.jobs) >= (
+            self.size_by_limits or self.size
+        )
+
+
+def _key(held: HeldJob) -> Key:
+    job = held.job
+    return held.id.queue, job.name, job.soft_limit_ms, job.hard_limit_ms
+
+
+def _latest_unix_ms(job: Job, wait_ms: int, now_unix_ms: int) -> int:
+    """Return the end of a wait that begins now; it takes at most half of the job's time left."""
+    expires_unix_ms = 0 if job.was_started else job.expires_unix_ms
+    overdue_unix_ms = job.overdue_unix_ms(0) if job.started_unix_ms else 0
+    halves_ms = [(end - now_unix_ms) // 2 for end in (expires_unix_ms, overdue_unix_ms) if end]
+    return now_unix_ms + min([max(wait_ms, CLAIMING_MS), *halves_ms])
+
+
+class PendingBatches:
+    """The gatherings of one worker."""
+
+    def __init__(self) -> None:
+        self.open: dict[Key, PendingBatch] = {}
+        self.count = 0
+        """How many jobs they have."""
+
+    def add(self, held: HeldJob, batching: Batching, now_unix_ms: int) -> list[list[HeldJob]]:
+        """Add a job; return the jobs of the calls that are full now."""
+        if runs_alone(held):
+            return [[held]]
+        job, key = held.job, _key(held)
+        ready_unix_ms = min(now_unix_ms, max(job.created_unix_ms, job.due_unix_ms) or now_unix_ms)
+        due_unix_ms = ready_unix_ms + batching.wait_ms
+        latest_unix_ms = _latest_unix_ms(job, batching.wait_ms, now_unix_ms)
+        found = self.open.get(key)
+        if found is None:
+            limits = frozenset(job.limits)
+            found = PendingBatch(
+                key, batching.size, now_unix_ms, due_unix_ms, latest_unix_ms, limits
+            )
+            self.open[key] = found
+        found.due_unix_ms = min(found.due_unix_ms, due_unix_ms)
+        found.latest_unix_ms = min(found.latest_unix_ms, latest_unix_ms)
+        if not found.limits.issubset(job.limits):
+            found.limits, found.size_by_limits = found.limits.intersection(job.limits), None
+        found.jobs[held] = None
+        self._account(found, held, 1)
+        is_full = len(found.jobs) >= found.size or found.size_bytes >= CALL_BYTES_MAX
+        return [self.close(found)] if is_full else []
+
+    def remove(self, held: HeldJob) -> bool:
+        """Remove a job; return whether it was here."""
+        found = self.open.get(_key(held))
+        if found is None or held not in found.jobs:
+            return False
+        del found.jobs[held]
+        self._account(found, held, -1)
+        if not found.jobs:
+            self.close(found)
+        return True
+
+    def due(
+        self, now_unix_ms: int, is_drained: Callable[[PendingBatch], bool]
+    ) -> list[PendingBatch]:
+        """Return those whose wait is over; `is_drained` tells that no more jobs are coming now."""
+        due, kept, kept_bytes = [], 0, 0
+        for each in reversed(self.open.values()):
+            if (
+                now_unix_ms >= each.latest_unix_ms
+                or (each.has_waited(now_unix_ms) and is_drained(each))
+                or kept >= OPEN_MAX
+                or kept_bytes + each.size_bytes > OPEN_BYTES_MAX
+            ):
+                due.append(each)
+            else:
+                kept, kept_bytes = kept + 1, kept_bytes + each.size_bytes
+        return due[::-1]
+
+    def next_unix_ms(self, now_unix_ms: int) -> int | None:
+        """Return the next time at which `due` may return more; None if there is none."""
+        times = [each.latest_unix_ms for each in self.open.values()]
+        waits = (max(each.due_unix_ms, each.filled_unix_ms) for each in self.open.values())
+        times += [time for time in waits if time > now_unix_ms]
+        return min(times, default=None)
+
+    def close(self, found: PendingBatch) -> list[HeldJob]:
+        """End a wait, and return its jobs; none if it has ended already."""
+        if self.open.get(found.key) is not found:
+            return []
+        del self.open[found.key]
+        self.count -= len(found.jobs)
+        return list(found.jobs)
+
+    def _account(self, found: PendingBatch, held: HeldJob, sign: int) -> None:
+        self.count += sign
+        found.size_bytes += sign * len(held.kv.value)
+        found.taken = max(0, found.taken + sign * (held.taken is not None))

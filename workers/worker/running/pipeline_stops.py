@@ -1,0 +1,161 @@
+"""Keeps a worker from starting jobs of pipelines that were cancelled or have failed.
+
+A claimed job of a pipeline waits here for one read, which all jobs claimed meanwhile share. Stops
+after that read arrive by watch; see `coord.workers.pipelines.stops`. Other jobs never come here.
+
+A job that its stage does not list is cancelled: a user of one queue must not feed or fail the
+pipelines of others.
+"""
+
+import asyncio
+import math
+from collections.abc import Callable, Collection
+
+from coord.client.concurrency.tasks import first_of
+from coord.client.retrying import until_answered
+from coord.protocol.model import EventKind
+from coord.recipes.parts.paging import read_keys
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queries.lookup import range_replies
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.keys import PipelinePlaces, stage_of
+from coord.workers.pipelines.stops import (
+    STOPPED,
+    Stop,
+    failure_cause,
+    read_notice,
+    read_stops,
+    stop_reads,
+)
+from coord.workers.worker.held_job import End, HeldJob, Verdict
+from coord.workers.worker.outage_log import warn
+from coord.workers.worker.running.job_requests import Requests
+
+
+class PipelineStops(Requests):
+    """The stops of pipelines, for one session of a worker."""
+
+    def __init__(
+        self,
+        client: JobClient,
+        places: Places,
+        held: Collection[HeldJob],
+        checked: Callable[[list[HeldJob]], None],
+        cancel: Callable[[HeldJob, str], None],
+    ) -> None:
+        """Prepare; nothing is sent.
+
+        Args:
+            client: connection to the store.
+            places: the keys of the space.
+            held: all jobs that the worker holds; always up to date.
+            checked: gets the jobs given to `check` back; stopped ones have a `cancel_reason`.
+            cancel: cancels a job that was checked earlier, with a reason.
+        """
+        self._group_open = places.group_open
+        self._places = PipelinePlaces(places)
+        super().__init__(client, self._places.stops)
+        self.has_checked = False
+        """Whether this worker has had any job of a pipeline."""
+        self._client = client
+        self._held = held
+        self._checked = checked
+        self._cancel = cancel
+        self._unchecked: list[HeldJob] = []
+        self._late: list[tuple[Stop, float]] = []
+        """Stops heard while the current read is under way, with their revisions."""
+        self._wakeup = asyncio.Event()
+
+    def check(self, held: HeldJob) -> None:
+        """Find out whether a job that was just claimed may start."""
+        self._unchecked.append(held)
+        self._wakeup.set()
+
+    @property
+    def is_checking(self) -> bool:
+        """Whether any job waits for its check."""
+        return bool(self._unchecked)
+
+    def take_unchecked(self) -> list[HeldJob]:
+        """Return the jobs that still wait for their check, which then never comes."""
+        unchecked, self._unchecked = self._unchecked, []
+        return unchecked
+
+    def on_verdict(self, held: HeldJob, verdict: Verdict) -> None:
+        """Stop the other jobs here if a verdict fails the stage, even before it is stored."""
+        if (stop := stop_by(held, verdict)) is not None:
+            self._stop(stop, math.inf)
+
+    async def follow(self) -> None:
+        """Check jobs and follow the notices, until cancelled."""
+        await first_of(self._check_for_ever(), self._follow_notices())
+
+    async def _follow_notices(self) -> None:
+        while True:
+            for event in await self._changes():
+                if event.kind is EventKind.PUT:
+                    self._stop(read_notice(self._places, event.kv), event.kv.mod_revision)
+
+    def _stop(self, stop: Stop, revision: float) -> None:
+        if self._unchecked:
+            self._late.append((stop, revision))
+        for held in list(self._held):
+            if _is_stopped(held, stop, revision):
+                self._cancel(held, STOPPED + stop.cause)
+
+    async def _check_for_ever(self) -> None:
+        while True:
+            await self._wakeup.wait()
+            self._wakeup.clear()
+            await until_answered(self._check, warn("cannot read whether pipelines stop"))
+
+    async def _check(self) -> None:
+        waiting = self._unchecked
+        jobs = list(waiting)
+        pipelines = sorted({_family(held)[0] for held in jobs})
+        reads = (self._client.txn(success=stop_reads(self._places, each)) for each in pipelines)
+        keys = [self._group_open(held.job.group) + held.id.encode() for held in jobs]
+        entries, replies = await asyncio.gather(
+            read_keys(self._client, keys), asyncio.gather(*reads)
+        )
+        if waiting is not self._unchecked:
+            return  # they were taken meanwhile
+        del waiting[: len(jobs)]
+        stops, self._late = self._late, []
+        stages = {}
+        for pipeline, reply in zip(pipelines, replies, strict=True):
+            stages[pipeline], found = read_stops(self._places, pipeline, range_replies(reply))
+            stops += ((stop, reply.revision) for stop in found)
+        for held, entry in zip(jobs, entries, strict=True):
+            pipeline, stage = _family(held)
+            held.stage = stages[pipeline].get(stage)
+            for stop, revision in stops:
+                if held.cancel_reason is None and _is_stopped(held, stop, revision):
+                    held.cancel_reason = STOPPED + stop.cause
+            if entry is None:
+                held.stage = None
+                held.cancel_reason = held.cancel_reason or "its pipeline does not know this job"
+        self.has_checked = True
+        self._checked(jobs)
+
+
+def stop_by(held: HeldJob, verdict: Verdict) -> Stop | None:
+    """Return the stop that a verdict means for the pipeline of its job; None if there is none."""
+    is_dead = isinstance(verdict, End) and verdict.ending.state is State.DEAD
+    if not is_dead or held.stage is None or not held.stage.is_in_last_round:
+        return None
+    pipeline, stage = _family(held)
+    return Stop(pipeline, failure_cause(stage, f"job {held.id} is dead"), stage)
+
+
+def _is_stopped(held: HeldJob, stop: Stop, revision: float) -> bool:
+    # A later claim may belong to a retry of the pipeline; its own read decides.
+    if held.stage is None or held.token > revision:
+        return False
+    pipeline, stage = _family(held)
+    return pipeline == stop.pipeline and stop.applies_to(stage, held.stage)
+
+
+def _family(held: HeldJob) -> tuple[str, str]:
+    return stage_of(held.job.group) or ("", "")
