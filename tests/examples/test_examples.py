@@ -21,6 +21,11 @@ WARNED = {
     "06_config.py": "the setting 'rate' in Config of 'examples/settings/' is invalid, so its last "
     "valid value is used: Expected `int`, got `str`\n"
 }
+# True, and therefore said, on working days before 07:00 in Berlin.
+EARLY_WARNING = re.compile(
+    r"schedule greeting: it has run today already, at (?P<day>\S+)T0[0-6]:\S+, "
+    r"and runs again at (?P=day)T07:00:00\+0[12]:00\n"
+)
 PRINTED = {
     "01_put_get.py": """\
 hello
@@ -235,9 +240,11 @@ def test_an_example_of_a_release_prints_the_same(path: Path, environment: dict[s
 
 
 def _run(program: Path, environment: dict[str, str]) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
+    ran = subprocess.run(
         [sys.executable, str(program)], env=environment, capture_output=True, text=True, timeout=60
     )
+    ran.stderr = EARLY_WARNING.sub("", ran.stderr)
+    return ran
 
 
 def test_every_example_is_run() -> None:
