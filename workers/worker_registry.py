@@ -3,7 +3,6 @@
 import re
 from collections.abc import Iterable, Sequence
 from enum import Enum
-from typing import Annotated
 
 import msgspec
 from attrs import frozen
@@ -15,8 +14,6 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
 from coord.version import VERSION
-from coord.workers.jobs.fields.stored_fields import Since
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.fleet.functions import (
     KnownFunctions,
     Wanted,
@@ -28,7 +25,7 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.queue_patterns import is_served
 
-OLDEST_PEER = (0, 5)  # the oldest release whose workers can run beside this one
+OLDEST_PEER = (0, 6)  # the oldest release whose workers can run beside this one
 JOBS_LISTED_MAX = 50
 _SLOTS = "slots="
 KINDS_MAX = 16  # kinds of left jobs in the first read of a queue
@@ -92,8 +89,8 @@ class WorkerEntry(msgspec.Struct, frozen=True):
     functions: str = ""
     warnings: tuple[str, ...] = ()
     queue_patterns: tuple[str, ...] = ()
-    excluded_queues: Annotated[tuple[str, ...], Since(2)] = ()
-    failing: Annotated[tuple[str, ...], Since(2)] = ()
+    excluded_queues: tuple[str, ...] = ()
+    failing: tuple[str, ...] = ()
 
     @property
     def given_queues(self) -> tuple[str, ...]:
@@ -142,12 +139,7 @@ async def send_command(client: KeyStore, places: Places, worker: str, order: Wor
 
 
 async def send_slots(client: KeyStore, places: Places, worker: str, slots: int) -> int:
-    """Tell a worker how many jobs to run at a time from now on; see `send_command`.
-
-    Raises:
-        Refused: a worker of an older format level is running.
-    """
-    await FormatLevel(client, places).require(2, "changing the slots of a worker")
+    """Tell a worker how many jobs to run at a time from now on; see `send_command`."""
     return await _send(client, places, worker, f"{_SLOTS}{slots}")
 
 

@@ -17,7 +17,7 @@ from coord.workers.pipelines.run import Run
 from coord.workers.schedules.schedule import Backfill, Schedule, ScheduleState
 
 ROOT = Path(__file__).resolve().parents[2]
-OF_THE_OLDEST_LEVEL = ROOT / "tests/golden/releases/0.5.0/stored-fields.txt"
+OF_THE_OLDEST_LEVEL = ROOT / "tests/golden/releases/0.6.0/stored-fields.txt"
 NOT_STORED = (
     # Between a worker and its children, which have one version.
     "child_protocol", "flows.messages", "worker",
@@ -97,4 +97,5 @@ def test_all_parts_of_a_rewritten_record_keep_or_refuse_unknown_fields(record):
 
 
 if __name__ == "__main__":
-    print("\n".join(sorted(set(without_level(stored_structs(), ())))))  # noqa: T201
+    found = {f"{name}.{each}" for name, kind in stored_structs() for each in kind.__struct_fields__}
+    print("\n".join(sorted(found)))  # noqa: T201

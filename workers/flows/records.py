@@ -7,12 +7,10 @@ record belongs to is decided by its fields, in `replay.matching`.
 """
 
 from enum import IntEnum
-from typing import Annotated
 
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JournalLine
 
@@ -111,8 +109,8 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         alias: the name that it goes by since a person has given it to another call.
         cause: for a suspension, what all jobs share that are suspended for the same reason.
         checkpoint: the last one of an unfinished step, as JSON.
-        is_mistake: whether a step has failed for good because of a mistake in the code. At format
-            level 1, only the note says so.
+        is_mistake: whether a step has failed for good because of a mistake in the code. In a
+            record of format level 1, only the note says so.
     """
 
     kind: Kind
@@ -145,8 +143,8 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     parts: dict[str, bytes] = {}
     alias: str = ""
     cause: str = ""
-    checkpoint: Annotated[str, Since(2)] = ""
-    is_mistake: Annotated[bool, Since(2)] = False
+    checkpoint: str = ""
+    is_mistake: bool = False
 
     @property
     def is_legacy(self) -> bool:

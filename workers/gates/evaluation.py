@@ -388,7 +388,7 @@ async def read_window(
     key, space = places.mark(gate.name), places.space
     while True:
         found = await read_mark(client, space, key, counted, began, is_steward=is_steward)
-        if found is None or found.mark.number >= state.openings:
+        if found.mark.number >= state.openings:
             return found
         # It was opened by hand, for the rest of a split call, or by an older steward.
         revision = (await client.txn()).revision

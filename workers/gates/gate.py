@@ -8,7 +8,7 @@ gate/history/NAME/SEQ        its history, oldest event first              value:
 queue/Q/shut/gate-NAME       exists while the gate keeps queue Q closed to new jobs
 """
 
-from typing import Annotated, Any, Literal, TypeVar, cast, get_args
+from typing import Any, Literal, TypeVar, cast, get_args
 
 import msgspec
 from attrs import frozen
@@ -34,7 +34,6 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_types, check_whole
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
 from coord.workers.jobs.keys import Places
 
@@ -107,7 +106,7 @@ class GateState(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     first: tuple[str, ...] = ()
     has_failed: bool = False
     is_split: bool = False
-    is_prepared: Annotated[bool, Since(2)] = False
+    is_prepared: bool = False
 
     @property
     def is_open_to_all(self) -> bool:

@@ -94,13 +94,11 @@ class GateKind(Kind[Gate]):
 
     async def _counting(self, gate: Gate) -> list[TxnOp]:
         """Check a gate against the format level, and return the operations that count for it."""
-        levels = FormatLevel(self._client, self._places.space)
-        await levels.check(gate)
+        await FormatLevel(self._client, self._places.space).check(gate)
         if gate.rearm == "never":
             return []
         queues = success_queues(counted_leaves(gate.condition))
         if gate.awaited:
-            await levels.require(2, "a gate with Arrived that rearms")
             queues = sorted({*queues, gate.queue})
         return counting(self._places.space, queues)
 

@@ -9,7 +9,7 @@ so every ended job counts for one opening.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import ClassVar, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 from attrs import field, frozen
@@ -22,7 +22,6 @@ from coord.recipes.parts.paging import ask
 from coord.workers.gates.conditions import Condition, Leaf, LeafState, NoneDead, QueueSize, leaves
 from coord.workers.gates.counts import counting, ended_since, read_totals
 from coord.workers.jobs.fields.unknown_fields import decode_as
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 
@@ -41,7 +40,6 @@ class Mark(msgspec.Struct, frozen=True, omit_defaults=True):
         before: the mark that the last opening of a gate has replaced.
     """
 
-    since: ClassVar[int] = 2
     revision: int
     done: dict[str, int] = {}
     number: int = 0
@@ -58,7 +56,6 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
         revisions: its dead jobs are those after the first of these, up to the second.
     """
 
-    since: ClassVar[int] = 2
     unix_ms: int
     is_open: bool = False
     done: dict[str, int] = {}
@@ -118,8 +115,8 @@ async def read_mark(
     began: Callable[[], Awaitable[tuple[int, int]]],
     *,
     is_steward: bool,
-) -> StoredMark | None:
-    """Return a mark; None while older workers, which do not count, keep it from being made.
+) -> StoredMark:
+    """Return a mark.
 
     What it lacks is made from the endings that are stored; the steward stores that.
 
@@ -137,8 +134,6 @@ async def read_mark(
         found = StoredMark(key, stored or Mark(0), kv.mod_revision if kv else 0)
         if stored is not None and stored.done.keys() >= set(queues):
             return found
-        if not await FormatLevel(client, places).is_reached(2):
-            return None
         if is_steward and queues:
             revision = (await client.txn(success=counting(places, queues))).revision
         else:

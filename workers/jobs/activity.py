@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Seque
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from enum import Enum
-from typing import Annotated, Any, Literal, TypeVar, cast
+from typing import Any, Literal, TypeVar, cast
 
 import msgspec
 
@@ -27,7 +27,6 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 
@@ -69,7 +68,7 @@ class Activity(msgspec.Struct, kw_only=True):
     names: list[str]
     count: int = 1
     detail: str = ""
-    action_id: Annotated[str, Since(2)] = ""
+    action_id: str = ""
 
     def has(self, text: str) -> bool:
         """Tell whether it contains each word of a text, ignoring case."""

@@ -7,7 +7,7 @@ msgpack if they contain bytes; the first byte distinguishes them.
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
-from typing import TYPE_CHECKING, Annotated, Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -17,7 +17,6 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.fields.bad_arguments import not_kept
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.states import State
 
@@ -247,7 +246,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     crashes: int = 0
     costs: dict[str, int] = {}
     report_within_ms: int = 0
-    failed_step: Annotated[Attempt | None, Since(2)] = None
+    failed_step: Attempt | None = None
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         soft_limit: Duration = ALIAS
@@ -359,7 +358,7 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     pages: tuple[int, ...] = ()
     unconsumed_signals: tuple[str, ...] = ()
     skipped: str = ""
-    moved_to: Annotated[str, Since(2)] = ""
+    moved_to: str = ""
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield all details by name in plain form, so that `dict(ending)` is ready for JSON."""

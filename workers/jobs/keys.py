@@ -73,7 +73,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     progress/ID                progress of a running job, under its worker's lease
     worker/NAME                a living worker, under its lease
     functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
-    feature/FEATURE/NAME       a worker knows this feature, under its lease; see `features`
+    feature/level-N/NAME       a worker knows this level, under its lease; see `format_level`
     feature/@steward           producers may admit jobs while this holds   value: Compare
     hold/WHY                   no worker may enter while such a key exists; see `holds`
     order/NAME                 an order to a living worker
@@ -547,12 +547,12 @@ class Places:
 
     @property
     def sessions(self) -> bytes:
-        """The prefix of the tombstones of living workers; see `losses`."""
+        """The prefix of the tombstones of living workers up to 0.6.0; nothing reads them."""
         return self.features + b"@living/"
 
     @property
     def tombstones(self) -> bytes:
-        """The prefix of the tombstones of workers whose leases have ended."""
+        """The prefix of those tombstones after the end of their leases; workers delete them."""
         return self.features + b"@ended/"
 
     @property

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from operator import le
-from typing import ClassVar
 
 import msgspec
 from attrs import evolve
@@ -23,7 +22,6 @@ class Acknowledgement(msgspec.Struct, frozen=True, omit_defaults=True):
         reason: a text for people.
     """
 
-    since: ClassVar[int] = 2
     by: str
     until_unix_ms: int
     extent: tuple[int, ...] = ()

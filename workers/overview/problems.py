@@ -67,7 +67,6 @@ class ProblemStore:
         if unnamed := [each.about for each in problems if not each.problem]:
             raise _invalid(f"the problem of {unnamed[0]} cannot be acknowledged, only mended")
         site, by = self._jobs.site, by or await user_of(self._jobs.client) or this_person()
-        await site.levels.require(2, "acknowledging a problem")
 
         async def storing(problem: Finding) -> TxnOp:
             for_ms = given_ms or (YEAR_MS if problem.problem in EVENTS else DAY_MS)

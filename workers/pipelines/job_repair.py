@@ -116,7 +116,6 @@ async def _prepared(
 
 async def give_up(site: Site, job_id: JobId, reason: str) -> None:
     """Let a failed job count as skipped; see `PipelineStore.give_up`."""
-    await site.levels.require(2, "giving up a job")
     pipeline, stage = await _skip(site, job_id, reason)
     for _ in range(TRIES_MAX):
         _, run = await _run(site, pipeline)

@@ -65,7 +65,7 @@ class StagePages:
 
     A cursor (the last complete page, and a number of items of the next one) thus says exactly which
     jobs are enqueued. `causes` are those of the pipeline's run, and `passes` those of the stage.
-    With `may_name_results`, results that do not fit into a job are left for it to read.
+    Results that do not fit into a job are left for it to read.
     """
 
     client: KeyStore
@@ -75,7 +75,6 @@ class StagePages:
     is_fed: bool
     causes: Mapping[str, str] = field(factory=dict)
     passes: tuple[int, ...] = ()
-    may_name_results: bool = False
 
     async def after(self, page: str) -> AsyncIterator[tuple[str, Calls]]:
         """Yield the pages of `lazily_after`, each with all its calls."""
@@ -162,8 +161,6 @@ class StagePages:
         return call
 
     async def _results_arg(self, stages: Sequence[str]) -> object:
-        if not self.may_name_results:
-            return await _all(self._results(stages))
         found: list[object] = []
         left_bytes = INLINE_BYTES_MAX // len(self.stage.added_args)
         async for each in self._results(stages):

@@ -128,11 +128,6 @@ async def prepare_retry(
     if definition is not None:
         after = with_new_jobs(after, spec, hooked=hooked)
     after = await _with_current_options(site, after, old, None if definition is None else spec)
-    if kv.key.startswith(PipelinePlaces(site.places).live) or any(
-        at.passes or at.changes or (at.state is StageState.WAITING and at.opened_unix_ms)
-        for at in after.stages.values()
-    ):
-        await site.levels.require(2, "a repair of single jobs, or of a running pipeline")
     return PreparedRetry(pipeline, kv, run, after, plan, spec, definition is not None)
 
 

@@ -7,13 +7,12 @@ msgpack. The first byte distinguishes the two, as for jobs.
 
 import re
 from enum import Enum
-from typing import Annotated, Any, ClassVar
+from typing import Any
 
 import msgspec
 
 from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo, RunOutcome
@@ -63,7 +62,6 @@ class OptionChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     `is_declared` tells a change of its declaration from one of the pipeline's definition.
     """
 
-    since: ClassVar[int] = 2
     before: JobTemplate
     after: JobTemplate
     is_declared: bool = False
@@ -112,10 +110,10 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     when: StageWhen = "success"
     last_round: int | None = None
     hooked: bool = False
-    passes: Annotated[tuple[int, ...], Since(2)] = ()
-    changes: Annotated[tuple[OptionChange, ...], Since(2)] = ()
-    given_up: Annotated[tuple[str, ...], Since(2)] = ()
-    is_announced: Annotated[bool, Since(2)] = False
+    passes: tuple[int, ...] = ()
+    changes: tuple[OptionChange, ...] = ()
+    given_up: tuple[str, ...] = ()
+    is_announced: bool = False
 
     @property
     def expected(self) -> int:
@@ -171,8 +169,8 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     may_overlap: bool = False
     fail_fast: bool = True
     overdue_unix_ms: int = 0
-    declared: Annotated[dict[str, str], Since(2)] = {}
-    is_partial: Annotated[bool, Since(2)] = False
+    declared: dict[str, str] = {}
+    is_partial: bool = False
 
     @property
     def title(self) -> str:
@@ -207,7 +205,6 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
 class _Wrapped(msgspec.Struct, frozen=True):
     """A repaired run, which 0.5.0 must not read: its retry would drop what the repair has noted."""
 
-    since: ClassVar[int] = 2
     name: str
     newer: Run
 

@@ -122,10 +122,7 @@ async def check_gates(
     """
     for stage in pipeline.stages:
         refuse_seconds(f"stage {stage.name!r}", stage.gate)
-    levels = FormatLevel(client, places)
-    await levels.check(pipeline)
-    if any(stage.when == "ended" for stage in pipeline.stages):
-        await levels.require(2, 'a stage with when="ended"')
+    await FormatLevel(client, places).check(pipeline)
     if leaves := pipeline.store_leaves:
         await check_pipelines_exist(client, places, leaves)
     own = {call.queue for stage in pipeline.stages for call in stage.calls}

@@ -132,7 +132,7 @@ class Stepper:
         if len(moved := _done_waiting(at, after)) > GATES_A_STEP:  # the others are in the next step
             at = evolve(at, observed={name: observed[name] for name in moved[:GATES_A_STEP]})
             after = advance(spec, at.run, facts := evolve(facts, observed=at.observed))
-        if after != at.run and _is_new(at) and await self._site.levels.is_reached(2):
+        if after != at.run and _is_new(at):
             after = msgspec.structs.replace(after, declared=await self._view.declared(spec))
         if not stopped_stages(at.run, facts):
             self.ask_again(at.id)  # those asked before the pipeline was retried
@@ -180,10 +180,9 @@ class Stepper:
         self, pipeline: str, spec: Pipeline, run: Run, name: str, beside: Sequence[Batch]
     ) -> Batch:
         site, stage, at = self._site, spec.stage(name), run.stages[name]
-        takes_results = stage.collect or stage.inputs or (stage.for_each and not at.released)
-        is_current = bool(takes_results) and await site.levels.is_reached(2)
-        source = stage.for_each.stage if stage.for_each and at.cursor == Cursor() else ""
-        if is_current and source and await is_mixed(site.client, site.places, pipeline, source):
+        is_first = at.cursor == Cursor() and (stage.inputs or not at.released)
+        source = stage.for_each.stage if stage.for_each and is_first else ""
+        if source and await is_mixed(site.client, site.places, pipeline, source):
             at = msgspec.structs.replace(at, cursor=Cursor(BY_NUMBER))
         causes = run.causes if stage.collect else {}
         pages = StagePages(
@@ -194,7 +193,6 @@ class Stepper:
             name in spec.fed,
             causes,
             at.passes,
-            is_current,
         )
         now_unix_ms = site.timer.now_unix_ms()
         return await next_jobs(
@@ -325,7 +323,7 @@ class Stepper:
         """Tell of the stages that have failed while other branches go on."""
         causes = run.causes if run.state is RunState.RUNNING and not run.fail_fast else {}
         new = [name for name in causes if not run.stages[name].is_announced]
-        if not new or not await self._site.levels.is_reached(2):
+        if not new:
             return run, []
         for name in new:
             run = run.with_stage(name, msgspec.structs.replace(run.stages[name], is_announced=True))

@@ -600,8 +600,8 @@ class ScheduleStore:
             progress: gets the number of schedules that are changed, and that of all.
 
         Raises:
-            Misuse, Refused, ScheduleChanged: for the first schedule that cannot be changed; or a
-                worker of a lower format level is running. Nothing is changed.
+            Misuse, Refused, ScheduleChanged: for the first schedule that cannot be changed.
+                Nothing is changed.
             MaybeDone: the cluster was lost on the way; `actions` tells what has become of it.
         """
         actions = self._actions(what, by, why)
@@ -639,7 +639,7 @@ class ScheduleStore:
 
         Raises:
             NothingToUndo: there is no such action, or it was taken back already.
-            Refused: it has not ended, or a worker of a lower format level is running.
+            Refused: it has not ended.
         """
         actions = self._actions("undo", by, why, await self._catalog())
         return await actions.undo(action, next_period=next_period, stop=stop_runs)

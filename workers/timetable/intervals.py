@@ -7,7 +7,7 @@ the list of holes and the conditions that wait for another schedule all read it 
 
 from collections.abc import Iterable
 from enum import Enum
-from typing import Annotated, Any, TypeAlias
+from typing import Any, TypeAlias
 
 import msgspec
 from attrs import frozen
@@ -16,7 +16,6 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.keys import Places, is_pipeline_id
@@ -63,8 +62,8 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     continues: str = ""
     removed: tuple[str, ...] | None = None
     replaces: str = ""
-    without_steps: Annotated[bool, Since(2)] = False
-    stage: Annotated[str, Since(2)] = ""
+    without_steps: bool = False
+    stage: str = ""
 
     @property
     def is_requested(self) -> bool:

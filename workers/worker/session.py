@@ -54,7 +54,7 @@ from coord.workers.worker.children.child_pool import ChildPool, RunTimes
 from coord.workers.worker.claiming.circuit_breaker import CircuitBreaker
 from coord.workers.worker.claiming.claimer import Fetched, JobClaimer
 from coord.workers.worker.claiming.kept_slots import KeptSlots
-from coord.workers.worker.claiming.losses import trusts_records, without_tombstone
+from coord.workers.worker.claiming.losses import trusts_records
 from coord.workers.worker.claiming.reclaim import reclaim
 from coord.workers.worker.claiming.unrunnable_jobs import UnrunnableJobs, release_entry
 from coord.workers.worker.committing.committer import Committer
@@ -890,9 +890,6 @@ class WorkerSession:
                 await self._committer.wait_idle()
                 if self._statistics is not None:
                     await self._statistics.write(self._places)
-                if not self._held and self._claimer.is_settled:
-                    step = without_tombstone(self._places, self._name, self._claimer.queues)
-                    await self._client.txn(step.compare, step.success)
         for job in sorted(str(held.id) for held in self._held.values()):
             log.warning("not returned; returns when the lease expires", worker=self._name, job=job)
 

@@ -147,8 +147,6 @@ def _names(instance: object, attribute: object, value: tuple[str, ...]) -> None:
 def _excluded(instance: "WorkerSettings", attribute: object, value: tuple[str, ...]) -> None:
     if both := sorted({*instance.queues} & {*value}):
         raise ValueError(f"{both[0]!r} is both served and excluded")
-    if value and instance.format_level < 2:
-        raise ValueError("excluding queues needs format level 2, because coord 0.5.0 ignores it")
     _names(instance, attribute, (*instance.queues, *value))
     starts = tuple(each[:-1] for each in instance.queues if is_pattern(each))
     for each in value:
@@ -214,8 +212,7 @@ class WorkerSettings(_WorkerSettingsAliases):
         format_level: the highest format level that it announces. A lower one keeps its space
             readable for the release of that level.
         excluded_queues: names or patterns of queues that it does not serve, although they fit a
-            pattern of `queues`. Among all of both, the longest match decides. It needs format
-            level 2 in its space.
+            pattern of `queues`. Among all of both, the longest match decides.
         max_jobs: it exits after so many attempts; 0 for never.
         max_idle: it exits once it has had no job for so long; 0 for never.
     """

@@ -25,7 +25,6 @@ from coord.recipes.parts.liveness import liveness_session
 from coord.recipes.parts.timer import SteadyTimer, Timer, WallTimer
 from coord.version import VERSION
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.queue_patterns import is_pattern
 from coord.workers.statistics.writer import StatisticsWriter
@@ -87,7 +86,6 @@ class Worker:
         self._started_unix_ms = self._timer.now_unix_ms()
         self._clock = ClockCheck(client, timer or WallTimer(), steady)
         self._session: WorkerSession | None = None
-        self._has_registered = False
         self._lease = 0
         """The lease of the last session, until it has surely ended in the cluster, too."""
         self._to_tell: dict[str, str] = {}
@@ -183,7 +181,6 @@ class Worker:
 
         Raises:
             AppNotLoaded: the application cannot be imported; no job was claimed.
-            Refused: it excludes queues, and a worker of an older format level is running.
         """
         checking = asyncio.create_task(self._clock.run())
         try:
@@ -281,10 +278,6 @@ class Worker:
     async def _work_under(self, session: KeptLease) -> None:
         client, settings = self._client, self._settings
         await self._unless_stopped(self._end_lease())
-        if settings.excluded_queues and not self._has_registered:
-            # Older workers would count on this one for those queues, and leave jobs to it.
-            levels = FormatLevel(client, settings.places)
-            await self._unless_stopped(levels.require(2, "excluding queues"))
         self._lease = session.lease
         # The steward's chores must not start with a wrong clock.
         await self._unless_stopped(self._clock.compared.wait())
@@ -311,7 +304,6 @@ class Worker:
             resize=self._pool.resize,
         )
         if await self._unless_stopped(registration.enter()):
-            self._has_registered = True
             await self._unless_stopped(self._log_unserved())
             # This needs a task of its own: a task group that fails while it is ending leaves its
             # task marked as cancelled.

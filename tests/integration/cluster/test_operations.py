@@ -26,7 +26,7 @@ __all__ = ["site"]
 
 pytestmark = pytest.mark.integration
 
-LAST_RELEASE = "d7b390f9"
+LAST_RELEASE = "f23bd380"
 
 
 def test_a_majority_lost_for_good_costs_nothing_that_the_survivor_held(site: Site) -> None:
@@ -189,8 +189,8 @@ def test_members_are_updated_one_by_one_under_load(site: Site, last_release: Pat
             shutil.rmtree(second.data)
             second.run("sh", "replace-disk.sh", COORD_ENDPOINTS=clients(machines))
 
-            third.run("sh", "upgrade.sh", PACKAGE="old", CLIENT=third.client)
-            assert client.status(third.client).version == "0.5.0"
+            third.run("sh", "upgrade.sh", PACKAGE="old", COORD_ENDPOINTS=clients(machines))
+            assert client.status(third.client).version == "0.6.0"
         assert written.errors == []
         written.check(client)
     site.check(machines)

@@ -14,7 +14,6 @@ from coord.testing.local import in_loop
 from coord.workers import App, FlowStore, Hooks, Kit, RunningStep, State, Suspension
 from coord.workers.flows.records import SHARED_CRASH_NOTE, Status, encode_record
 from coord.workers.jobs.errors import NotReplayable
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.durable import DEAD, RECORDS, FlowKeys
@@ -65,18 +64,6 @@ def test_a_cancelled_function_leaves_no_error_of_its_step(shop: Shop, kit: Kit, 
     kit.run()
     shop.app.jobs.cancel(handle.id, now=now)
     assert (handle.wait().state, errors(kit)) == (State.CANCELLED, [])
-
-
-def test_an_older_worker_is_left_no_error_that_it_would_not_delete(
-    shop: Shop, kit: Kit, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def is_reached(_: object, level: int) -> bool:
-        return level == 1
-
-    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
-    handle = deliver(shop, failures=1)
-    kit.run()
-    assert (errors(kit), handle.status().job.failed_step) == ([], None)
 
 
 def test_waking_ends_the_backoff_of_a_step(shop: Shop, kit: Kit) -> None:

@@ -11,7 +11,6 @@ from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import in_loop
 from coord.workers import Gate, Job, Limit, LimitStore, Order, Signal
 from coord.workers.jobs.admission.direct_admission import inviting
-from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.jobs.job import decode_job
 from coord.workers.jobs.lifecycle.transitions import admit_if
 from coord.workers.jobs.store import JobStore
@@ -22,7 +21,7 @@ from coord.workers.pipelines.spec import JobTemplate
 LEDGER = json.loads((Path(__file__).parents[2] / "golden/ledger-1.json").read_text())
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden/admission.json").read_text())
 LIMITS = ("api", "@order.account.7")
-NO_LONGER_READ = {"coord/feature/metered-starts/w"}  # only 0.4.0 counts this flag
+NO_LONGER_READ = {"coord/feature/metered-starts/w", "coord/feature/order/w"}  # flags up to 0.5.0
 VALUES = {
     "job": Job(
         "f", limits=LIMITS, tries=1, skip_if_dead=True, metered=True, was_claimed=True, lost=1
@@ -46,7 +45,6 @@ async def test_keys_are_written_as_in_the_golden_file():
     job_id = await world.enqueue(job)
     (kv,) = (await world.client.get(world.q.parked, prefix=True)).kvs
     await world.take(admit_if(world.places, job_id, kv, job, (), metered=True))
-    await world.client.txn(success=announcing(world.places, "w", 0))
     stored = (await world.client.get(b"coord/", prefix=True)).kvs
     wanted = {key: value for key, value in GOLDEN["keys"].items() if key not in NO_LONGER_READ}
     assert wanted.items() <= {kv.key.decode(): kv.value.decode() for kv in stored}.items()

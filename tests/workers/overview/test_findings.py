@@ -346,7 +346,6 @@ async def test_slow_reads_are_told() -> None:
 async def test_a_dead_job_that_blocks_its_order_key_is_an_error_and_its_limit_is_not() -> None:
     patient = await _well()
     store, job = patient.store, Job("f", limits=("disk", "@order.a"))
-    await patient.client.put(store.places.feature("order") + b"w", b"")
     first, *_ = [await store.enqueue("q", job) for _ in range(3)]
     found = await store.find(first)
     assert found is not None

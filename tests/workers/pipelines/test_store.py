@@ -19,7 +19,7 @@ from coord.workers.errors import (
 )
 from coord.workers.pipelines import cleanup, start
 from coord.workers.pipelines.run import RunState
-from coord.workers.pipelines.spec import Collect, JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 
 ONE = Pipeline("p", (Stage("s", (JobTemplate("a"),)),), keep_ms=5_000)
@@ -236,28 +236,3 @@ async def test_a_pipeline_whose_spec_is_unreadable_fails_and_holds_up_nobody() -
     async with world.steward():
         assert (await world.store.wait(broken)).cause == "its definition is unreadable"
         assert (await world.work(whole)).state is RunState.DONE
-
-
-@pytest.mark.parametrize("size_bytes", [600_000, 524_280])
-@in_loop
-async def test_beside_an_older_worker_results_must_fit_into_the_job_that_collects_them(
-    size_bytes: int,
-) -> None:
-    world = PipelineWorld()
-    await world.client.put(world.places.workers + b"older")
-    spec = Pipeline(
-        "p",
-        (
-            Stage("s", (JobTemplate("a"), JobTemplate("a"))),
-            Stage("t", collect=Collect(("s",), JobTemplate("b"), "x")),
-        ),
-    )
-    async with world.steward():
-        made = await world.store.start(spec)
-        worker = await world.worker()
-        for held in await world.take(worker):
-            await worker.complete(held, "y" * size_bytes)
-        run = await world.store.wait(made)
-        assert run.state is RunState.FAILED
-        assert "1048576 bytes" in run.cause
-        assert "app.pipelines.results(id, stage)" in run.cause

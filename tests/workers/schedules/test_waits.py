@@ -23,6 +23,7 @@ from coord.workers import (
     all_done,
 )
 from coord.workers.gates import counts
+from coord.workers.gates.gate import GatePlaces
 from coord.workers.gates.run_reads import RunHistory
 from coord.workers.schedules.starting import chore
 
@@ -282,16 +283,15 @@ def test_what_is_stored_for_counts_and_signals_stays_readable(kit) -> None:
     assert of("load") == ["01 03"]
 
 
-def test_a_wait_that_began_beside_an_older_worker_is_finished(kit) -> None:
-    kit.client.put("coord/worker/older", "{}")
+def test_a_wait_that_began_without_marks_and_counts_is_finished(kit) -> None:
     schedule("load", "0 3 * * *", gate=QueueSize("uploads", 2, "done"))
     app.gates.set(Gate("rows", QueueSize("uploads", 2, "done"), "rows", "empty"))
     work.options(queue="rows").enqueue("row")
     work.options(queue="uploads").enqueue("upload")
     kit.advance(hours=4)
-    assert not kit.client.get("coord/group/@opening/", prefix=True).kvs
-    kit.client.delete("coord/group/@count/done/", prefix=True)  # it would have written none
-    kit.client.delete("coord/worker/older")
+    mark = GatePlaces(app.places).mark("rows")
+    for new in (b"coord/group/@opening/", b"coord/group/@count/done/", mark):
+        assert kit.client.delete(new, prefix=True).deleted  # 0.5.0 wrote none of these
     uploading(kit, 1)
     assert (of("load"), ran.count("row")) == (["01 03"], 1)
 

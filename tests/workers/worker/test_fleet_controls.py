@@ -8,7 +8,6 @@ from unittest.mock import Mock
 import pytest
 
 from coord.cli.jobs.workers.until_empty import end_when_empty
-from coord.errors import Refused
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import Job, JobStore, State
 from coord.workers.testing.running_worker import shows, working
@@ -79,22 +78,6 @@ async def test_excluded_queues_are_not_served_and_the_longest_match_decides(
 def test_an_exclusion_that_cannot_apply_is_refused(queues: str, excluded: str) -> None:
     with pytest.raises(ValueError, match="both served" if queues == excluded else "pattern"):
         WorkerSettings("w", PoolSettings("a:b"), (queues,), excluded_queues=(excluded,))
-
-
-@in_loop
-async def test_queues_are_not_excluded_beside_workers_that_would_not_know(
-    cluster: LocalCluster,
-) -> None:
-    settings: dict[str, Any] = {"queues": ("*",), "excluded_queues": ("video",)}
-    with pytest.raises(ValueError, match="format level 2"):
-        WorkerSettings("w", PoolSettings("a:b"), format_level=1, **settings)
-    shop = Shop(cluster)
-    await shop.enqueue("a")
-    await shop.store.client.put(shop.store.places.workers + b"old", b"{}")
-    with pytest.raises(Refused, match="excluding queues needs format level 2"):
-        async with shop.doomed(1, **settings):
-            await shop.started()
-    assert await shop.started() == []
 
 
 @in_loop

@@ -95,13 +95,12 @@ class Shop:
             with suppress(asyncio.CancelledError):
                 await running
 
-    async def lose(self, *, with_tombstone: bool, is_left: bool = False) -> None:
+    async def lose(self, *, is_old: bool = False, is_left: bool = False) -> None:
         """Claim the first job as a worker that is lost before it starts it."""
         client, places = self.store.client, self.store.places
         async with client.session() as session:
-            if with_tombstone:  # as any worker since 0.5.0
+            if not is_old:  # as any worker since 0.5.0
                 await losses.mark_recording(client, places)
-                await client.txn(success=[losses.tombstone(places, "gone", session.lease)])
             at = places.queue("default")
             place = at.parked if is_left else at.ready
             await Claimer(client, session, place, at.held_by("gone")).try_claim()
@@ -136,7 +135,7 @@ async def test_a_lost_claim_is_free_unless_a_single_attempt_may_have_begun_witho
     shop = Shop(cluster)
     job = await shop.enqueue("a", attempts_max=attempts_max)
     client, places = shop.store.client, shop.store.places
-    await shop.lose(with_tombstone=not is_old)
+    await shop.lose(is_old=is_old)
     if is_parked:
         (kv,) = (await client.get(places.queue("default").ready, prefix=True)).kvs
         stored = decode_job(kv.value)
@@ -165,7 +164,7 @@ async def test_a_job_that_is_lost_before_its_start_and_then_parked_still_passes_
 
     at, release = places.queue("default"), Release(returned=True)
     assert not release.covers(*await waiting(at.ready))
-    await shop.lose(with_tombstone=True)
+    await shop.lose()
     move = revoke(places, job, *await waiting(at.ready), ("db",))
     await client.txn(move.compare, move.ops)
     assert release.covers(*await waiting(at.parked))
@@ -191,7 +190,7 @@ async def test_a_job_that_was_left_to_other_workers_loses_no_attempt_before_its_
         move = leave(places, job, stored, "old", kv.create_revision, 1, wanted.kind, 0)
         await client.txn(move.compare, [*move.ops, *announce_left(places, [("default", wanted)])])
     for _ in range(times):
-        await shop.lose(with_tombstone=True, is_left=True)
+        await shop.lose(is_left=True)
     shop.go.set()
     async with shop.doomed(1):
         ending = await shop.store.wait(job)
@@ -214,20 +213,6 @@ async def test_the_rules_notice_a_single_attempt_that_runs_again(
         await shop.store.wait(job)
     wrong = shop.breaches({job: len(starts + await shop.started())})
     assert any("ran again" in each for each in wrong) is not is_recorded
-
-
-@in_loop
-async def test_only_the_newest_tombstones_stay(
-    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(losses, "TOMBSTONES_MAX", 2)
-    shop = Shop(cluster)
-    for _ in range(5):
-        await shop.lose(with_tombstone=True)
-    client, places = shop.store.client, shop.store.places
-    before = (await client.get(places.tombstones, prefix=True)).kvs
-    await losses.prune_tombstones(client, places)
-    assert (await client.get(places.tombstones, prefix=True)).kvs == before[-2:]
 
 
 @in_loop
@@ -466,10 +451,13 @@ async def test_the_stored_forms_are_those_of_the_golden_file(cluster: LocalClust
         assert msgspec.json.decode(golden[name], type=type(value)) == value
         assert msgspec.json.encode(value).decode() == golden[name]
     shop = Shop(cluster)
-    await shop.lose(with_tombstone=True)
-    kv, mark = (await shop.store.client.get(shop.store.places.features, prefix=True)).kvs
-    assert kv.key.decode().startswith(golden["tombstone"])
+    await shop.lose()
+    (mark,) = (await shop.store.client.get(shop.store.places.features, prefix=True)).kvs
     assert mark.key.decode() == golden["recording"]
+    await shop.store.client.put(golden["tombstone"] + "1")
+    async with shop.doomed(1):
+        await shop.started()
+        assert not (await shop.store.client.get(golden["tombstone"], prefix=True)).kvs
 
 
 @pytest.mark.parametrize("was_lost", [False, True])
@@ -480,7 +468,7 @@ async def test_an_expired_job_says_whether_a_lost_worker_may_have_begun_it(
     shop = Shop(cluster)
     job = await shop.enqueue("push", expires_unix_ms=WallTimer().now_unix_ms() - 1)
     if was_lost:
-        await shop.lose(with_tombstone=True)
+        await shop.lose()
     async with shop.doomed(1):
         ending = await shop.store.wait(job)
     assert ending.state is State.EXPIRED

@@ -6,7 +6,7 @@ forgets all loops that have begun since it did, which is how they nest.
 """
 
 from types import CodeType, FrameType
-from typing import Annotated, Any, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 from attrs import define
@@ -24,7 +24,6 @@ from coord.workers.flows.replay.effects import BEGIN, FLUSH, Effects, Wait
 from coord.workers.flows.replay.run import Checked, Run
 from coord.workers.flows.source import callers, calling_frame, is_result_dropped, short_hash
 from coord.workers.flows.steps import BadValue
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.lifecycle.durable import RECORDS
 
 OPENING_CALLS = 8
@@ -49,7 +48,7 @@ class Progress(msgspec.Struct, array_like=True):
     items: bytes = b""
     opening: list[bytes] = []
     following: bytes = b""
-    is_saved_early: Annotated[bool, Since(2)] = False
+    is_saved_early: bool = False
 
 
 @define(eq=False)
@@ -249,7 +248,7 @@ class Loops:
         elif not loop.is_resumed:
             if is_first:
                 progress.following = mark
-                progress.is_saved_early = self._run.level >= 2 and _is_in_rest(loop)
+                progress.is_saved_early = _is_in_rest(loop)
                 hint = msgspec.msgpack.encode(progress)
                 journal.amend(loop.call.name, replace(journal.records[loop.call.name], hint=hint))
         else:

@@ -23,12 +23,11 @@ from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.errors import StepFailed, Suspended, misuse
 from coord.workers.flows.identity import READ
 from coord.workers.flows.journal import putting
-from coord.workers.flows.messages import Failure, Limit, ReadLevel, StepStarted, Write
+from coord.workers.flows.messages import Failure, Limit, StepStarted, Write
 from coord.workers.flows.records import (
     IN_DOUBT_NOTE,
     LOGS_BYTES_MAX,
     LOST_KIND,
-    MISTAKE_NOTE,
     NOTHING,
     SHARED_CRASH_NOTE,
     STEP_LOG_BYTES_MAX,
@@ -62,8 +61,6 @@ class StepAttempts:
     def __init__(self, run: Run) -> None:
         self._run = run
         self.mutating: set[str] = set()
-        self._unkept: set[str] = set()
-        """The steps whose checkpoints were not kept in this run."""
 
     def make(self, call: Call, step: Step, kind: Any, record: Record) -> Effects[Record]:
         """Return the final record of a step, after as many attempts as that takes."""
@@ -155,7 +152,7 @@ class StepAttempts:
     def _back_off(self, record: Record) -> Effects[None]:
         """Wait for the next attempt; meanwhile the job is listed with the error of the last."""
         failed = None
-        if record.attempts and (yield ReadLevel()).level >= 2:
+        if record.attempts:
             failed = Attempt(record.attempts, record.error, ended_unix_ms=record.ended_unix_ms)
         yield from self._run.wait(Wait(record.due_unix_ms, failed_step=failed))
 
@@ -184,7 +181,7 @@ class StepAttempts:
                     run.journal.forget(call.name)
             run.check()
             record = self._with_mutation(call, step, self._with_log(record, invoke))
-            record = self._with_checkpoint(call, record, invoke.checkpoint)
+            record = _with_checkpoint(record, invoke.checkpoint)
             return self._raised(call, step, record, error)
         record = self._with_mutation(call, step, self._with_log(record, invoke))
         return self._returned(call, step, kind, record, result)
@@ -194,7 +191,7 @@ class StepAttempts:
     ) -> list[Limit | StepStarted]:
         """Return what the worker needs to record the end of a step that cannot do so itself."""
         run, notices = self._run, list[Limit | StepStarted]()
-        record = self._with_checkpoint(call, record, checkpoint)
+        record = _with_checkpoint(record, checkpoint)
         if not step.options.lazy or checkpoint or record.attempts or run.link.attempt > 1:
             notices.append(StepStarted(call.name, run.journal.numbered(record)))
         if (limit_ms := step.options.hard_limit_ms) and not step.is_async:
@@ -208,21 +205,6 @@ class StepAttempts:
                 Limit(call.name, limit_ms, Write((change,), True, (_failure(call, late),)))
             )
         return notices
-
-    def _with_checkpoint(self, call: Call, record: Record, checkpoint: str) -> Record:
-        """Return a record with a checkpoint; after a new one, its attempts are counted anew."""
-        if checkpoint == record.checkpoint:
-            return record
-        if self._run.level >= 2:
-            return replace(record, checkpoint=checkpoint, attempts=0)
-        if call.name not in self._unkept:
-            self._unkept.add(call.name)
-            self._run.log.warning(
-                "%s: its checkpoints need format level 2, and a running worker has a lower one; "
-                "another attempt would start from the beginning",
-                call,
-            )
-        return replace(record, checkpoint="")
 
     def _with_log(self, record: Record, invoke: Invoke) -> Record:
         """Return a record whose log ends with the output of an attempt."""
@@ -292,17 +274,13 @@ class StepAttempts:
         found = suspending_in(error, run.declared) if mistake is None else mistake
         others = (StepFailed,) if mistake is None else ()
         if found is None or is_expected(found, self._handlers(call), *others):
-            return self._count(call, record if mistake is None else self._as_mistake(record))
+            failed = record if mistake is None else replace(record, is_mistake=True)
+            return self._count(call, failed)
         record = self._count(call, replace(record, status=Status.WAITING, types=b""))
         if not self._is_single(step):  # which asks a person instead
             run.suspend_for_error(found, origin_of(found, run.declared, call.line))
             raise Suspended
         return record
-
-    def _as_mistake(self, record: Record) -> Record:
-        if self._run.level >= 2:
-            return replace(record, is_mistake=True)
-        return replace(record, note=f"{MISTAKE_NOTE}: {record.error_kind}")
 
     def _handlers(self, call: Call) -> list[CodeType]:
         """Return the functions that could catch the failure of a step."""
@@ -351,3 +329,10 @@ def _kind_of(error: Exception) -> str:
 def too_long(limit_ms: int) -> TimeoutError:
     """Return the error of a step at its time limit."""
     return TimeoutError(f"hard limit of {limit_ms} ms exceeded")
+
+
+def _with_checkpoint(record: Record, checkpoint: str) -> Record:
+    """Return a record with a checkpoint; after a new one, its attempts are counted anew."""
+    if checkpoint == record.checkpoint:
+        return record
+    return replace(record, checkpoint=checkpoint, attempts=0)

@@ -9,8 +9,8 @@ from typing import Annotated, Any, get_args, get_origin
 import msgspec
 from attrs import frozen
 
-RELEASES = {1: "0.5.0", 2: "0.6.0"}
-"""The first release of each level."""
+RELEASES = {2: "0.6.0", 3: "0.7.0"}
+"""The first release of each level that can run beside this one."""
 OLDEST_LEVEL, NEWEST_LEVEL = min(RELEASES), max(RELEASES)
 
 

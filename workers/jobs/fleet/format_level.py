@@ -4,14 +4,16 @@ Each release that stores something new has the next level. Two rules let it run 
 before it:
 
 1. Nothing above the level of the space is written. A stored field names the level that introduced
-   it, as in ``retry_for_ms: Annotated[int, Since(2)] = 0`` (see `stored_fields`), and so does a new
-   struct, as ``since: ClassVar[int] = 2``. A field at its default needs no level.
+   it, as in ``retry_for_ms: Annotated[int, Since(3)] = 0`` (see `stored_fields`), and so does a new
+   struct, as ``since: ClassVar[int] = 3``. A field at its default needs no level.
    Whoever stores a record awaits `FormatLevel.check`. For a new key or a new meaning, await
    `require`; where the old format can serve meanwhile, ask `is_reached`.
 2. No program drops a field that it does not know; see `unknown_fields`.
 
 A worker announces its levels under ``feature/level-N/WORKER``, in the transaction and under the
 lease of its registry entry. The space has a level if that has as many keys as the registry.
+The oldest level counts as reached, whatever wrote the data. A worker of a release below it is an
+error for the doctor, and no new worker starts beside it; see `WorkerEntry.version_fault`.
 """
 
 import msgspec
@@ -31,15 +33,11 @@ from coord.workers.jobs.fields.stored_fields import (
 from coord.workers.jobs.keys import Places
 
 TRUSTED_MS = 1_000  # a level falls when an older worker starts, so an answer is not kept for long
-# Level 1 has no number in the store. Its programs count these flags instead.
-_FLAGS_OF_LEVEL_1 = (
-    "order", "limit-costs", "waiting-claims", "direct-admission", "repairs", "pushes",
-)  # fmt: skip
 
 
 def announcing(places: Places, worker: str, lease: int, level: int = NEWEST_LEVEL) -> list[Put]:
     """Return the operations with which a worker announces the levels up to `level`."""
-    names = (*_FLAGS_OF_LEVEL_1, *map(_name, range(OLDEST_LEVEL + 1, level + 1)))
+    names = map(_name, range(OLDEST_LEVEL, level + 1))  # the previous release counts the oldest
     return [ops.put(places.feature(name) + worker.encode(), lease=lease) for name in names]
 
 

@@ -12,7 +12,6 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.job import Job, JobId, JobOutcome, encode_ending, encode_job, rank
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
@@ -40,7 +39,6 @@ async def move(site: Site, job_id: JobId, queue: str | None, priority: int | Non
     """Move a job; see `JobStore.move`."""
     queue = None if queue is None else check_name("queue", queue)
     digit = None if priority is None else rank(priority)
-    await FormatLevel(site.client, site.places).require(2, "moving a job")
     for _ in range(TRIES_MAX):
         found = await find_moved(site, job_id)
         job_id = found.id

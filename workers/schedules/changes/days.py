@@ -49,7 +49,6 @@ async def signal(
         following = next_due(rule, max(last, 0))
         hint = "" if following is None else f"; the next due time is {iso(following, rule.zone)}"
         raise _invalid(f"schedule {name!r} is not due at {due}{hint}")
-    await site_of(context).levels.require(2, "a signal to a day")
     of_day, of_time = signal_prefixes(space, RunInfo(first, first, rule.zone, schedule=name))
     record = SignalRecord(now_unix_ms, by, message, await user_of(context.client))
     oldest = local_time(max(min(now_unix_ms, first) - KEPT_MS, 0), "UTC").date()
@@ -71,7 +70,6 @@ async def mark_done(
         list[IntervalRecord](),
         0,
     )
-    await site.levels.require(2, "marking a due time as done")
     while tries < TRIES_MAX:
         known = await known_schedule(context, name)
         records = await intervals(context, known, first, last)

@@ -39,7 +39,7 @@ from coord.workers.schedules.changes.history import (
     restored,
     rests_on_an_action,
 )
-from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule, is_large
+from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.gaps import adding, gaps_of, with_gaps
 from coord.workers.schedules.pauses.repeats import RUNS_COMPARED, Repeat, lost_skips, repeat_of
@@ -167,8 +167,6 @@ class EditContext:
         await FormatLevel(self.client, self.places.space).check(new)
         if new.pipeline is not None:
             await check_gates(self.client, self.places.space, new.pipeline, new.name)
-        if is_large(new):
-            await FormatLevel(self.client, self.places.space).require(2, "so large a pipeline")
         tell(new.name, await self.warnings(old, new), warn)
 
     async def warnings(self, old: Schedule | None, new: Schedule) -> list[str]:

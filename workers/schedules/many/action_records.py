@@ -9,7 +9,7 @@ process that was given up for dead changes nothing more. The steward settles a m
 
 import hashlib
 from collections.abc import AsyncIterator, Mapping, Sequence
-from typing import ClassVar, Literal, Self
+from typing import Literal, Self
 
 import msgspec
 from attrs import frozen
@@ -50,7 +50,6 @@ class ScheduleAction(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True)
             back; "" for none.
     """
 
-    since: ClassVar[int] = 2
     what: str
     state: ActionState
     names: tuple[str, ...]

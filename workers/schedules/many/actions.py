@@ -46,9 +46,7 @@ from coord.workers.schedules.many.action_work import ActionWork, Progress
 from coord.workers.timetable.intervals import read_fired
 
 SCHEDULES_MAX = 50_000
-NO_RECORD = (
-    "it has no record, and so no undo as a whole: upgrade all workers, and run `coord role renew`"
-)
+NO_RECORD = "it has no record, and so no undo as a whole: run `coord role renew`"
 
 
 @frozen
@@ -112,7 +110,6 @@ class Actions:
                 raise plan.error
         if not (wanted := [name for name in names if plans[name].is_change]):
             return ActionResult(done=tuple(names), warnings=_warnings(plans))
-        await self._site.levels.require(2, "an edit of many schedules")
         work = self._work(opened := await self._begin(wanted, is_whole=True), plans)
         try:
             await work.each(
@@ -179,11 +176,10 @@ class Actions:
         return await OpenAction.begin(self._site, record, names, is_whole=is_whole)
 
     async def _work_if_possible(self, names: Sequence[str]) -> ActionWork:
-        """Begin with a record; neither an older worker nor an older role may prevent a pause."""
+        """Begin with a record; an older role must not prevent a pause."""
         _check_count(names)
-        if await self._site.levels.is_reached(2):
-            with if_permitted():
-                return self._work(await self._begin(names))
+        with if_permitted():
+            return self._work(await self._begin(names))
         return self._work(None)
 
     async def _try_each(
@@ -279,7 +275,6 @@ class Actions:
             raise NothingToUndo(f"action {action} has been taken back already")
         if (await client.get(at.living_action(action))).kvs:
             raise Refused(f"action {action} has not ended; nothing was undone")
-        await self._site.levels.require(2, "the undo of an action on many schedules")
         return record, await read_names(client, at, action)
 
     async def _undo_runs(self, record: ScheduleAction, started: Mapping[str, str]) -> ActionResult:

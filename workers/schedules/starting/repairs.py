@@ -164,7 +164,7 @@ class Repairs:
 
     async def _repaired(self, last: IntervalRecord, record: Interval) -> Interval:
         """Return the record for a failed pipeline without steps: it goes on, if it still can."""
-        if self._request.inherits and await self._site.levels.is_reached(2):
+        if self._request.inherits:
             with suppress(Refused):  # it was deleted, or has other parameters; a new run is safe
                 return replace(await self._continued(last, record), without_steps=True)
         is_at_risk = record.cause is Cause.BACKFILL and await self._may_be_durable()
@@ -173,7 +173,6 @@ class Repairs:
     async def _alone(self, last: IntervalRecord, record: Interval) -> Interval:
         """Return the record that runs one stage: in the pipeline of a good day, or by itself."""
         request, own = self._request, self._last.get(last.due_unix_ms)
-        await self._site.levels.require(2, "a run of one stage")
         record = replace(record, stage=request.stage)
         if own is not None and last.state == "done" and not request.params:
             has_steps = (await self._notes()).get(own.number, False)

@@ -8,7 +8,6 @@ import asyncio
 import secrets
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import ClassVar
 
 import msgspec
 
@@ -31,7 +30,6 @@ _MARK = b"stop."
 class StopRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """The run to stop, by its number or as ALL_RUNS; and later what the steward has done."""
 
-    since: ClassVar[int] = 2
     number: int
     reason: str
     answer: StoppedRuns | None = None
@@ -41,10 +39,9 @@ async def request_stop(site: Site, name: str, number: int, reason: str) -> Stopp
     """Let the steward stop the runs of a schedule.
 
     Raises:
-        Refused: the user may not edit the schedule, or the steward may be too old for this.
+        Refused: the user may not edit the schedule.
         Unavailable: no steward has answered; one that starts within 30 s still stops them.
     """
-    await site.levels.require(2, "stopping runs with a role for some schedules")
     key = SchedulePlaces(site.places).receipts_of(name) + _MARK + secrets.token_hex(16).encode()
     revision = await _send(site, name, key, StopRequest(number, reason))
     with suppress(TimeoutError):

@@ -4,12 +4,9 @@ Decisions use only the records of intervals. Data of 0.4.0 have none, so theirs 
 older fields, which are also still shown.
 """
 
-from typing import Annotated
-
 import msgspec
 from msgspec.structs import replace
 
-from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL, Since, level_of
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.schedules.schedule import Backfill, Owed, Rule, ScheduleState, decode, encode
 from coord.workers.schedules.starting.owed import first_owed
@@ -22,11 +19,11 @@ class _Wrapped(msgspec.Struct, frozen=True):
 
     Attributes:
         repairs: as 0.5.0 stores one that repairs runs.
-        newer: one above the oldest format level, whose new fields 0.5.0 would drop.
+        newer: one that runs a single stage, or continues a run without steps.
     """
 
     repairs: Backfill | None = None
-    newer: Annotated[Backfill | None, Since(2)] = None
+    newer: Backfill | None = None
 
 
 def with_old_fields(state: ScheduleState) -> ScheduleState:
@@ -68,7 +65,8 @@ def encode_backfill(backfill: Backfill) -> bytes:
         Misuse: it is too large.
     """
     value = encode(replace(backfill, interval_starts=_starts(backfill.intervals)))
-    return value if level_of(backfill) == OLDEST_LEVEL else b'{"newer":%b}' % value
+    is_wrapped = any(each.stage or each.without_steps for each in backfill.intervals)
+    return b'{"newer":%b}' % value if is_wrapped else value
 
 
 def decode_backfill(value: bytes) -> Backfill | None:

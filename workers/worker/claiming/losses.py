@@ -2,50 +2,15 @@
 
 A lost claim without a record is no attempt (`attempts`), because every worker since 0.5.0 records
 starts. The data of a space can be older, so one key marks the revision since which that holds.
-
-Workers of 0.5.0 look for a tombstone instead: one more claimed key of each worker, which returns in
-the same revision as its jobs. It is written for them, and never read here.
 """
-
-from collections.abc import Iterable
 
 from coord.client import ops
 from coord.errors import ErrorCode, Refused, Unavailable
-from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Put, SortOrder, SortTarget, Txn
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.job import Job, JobId, enqueued_revision
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
-
-TOMBSTONES_MAX = 1_000
-
-
-def tombstone(places: Places, worker: str, lease: int) -> Put:
-    """Return the operation by which a session promises to record starts."""
-    own = worker.encode() + b"/"
-    return ops.put(
-        places.sessions + own, lease=lease, sequence=True, claimed_from=places.tombstones + own
-    )
-
-
-def without_tombstone(places: Places, worker: str, queues: Iterable[str]) -> Txn:
-    """Return the step that deletes the tombstone of a worker that leaves and holds no job."""
-    none_held = [ops.missing(places.queue(each).held_by(worker), prefix=True) for each in queues]
-    own = places.sessions + worker.encode() + b"/"
-    return ops.txn(none_held[:TXN_OPS_MAX], [ops.delete(own, prefix=True)])
-
-
-async def prune_tombstones(client: KeyStore, places: Places) -> None:
-    """Delete the oldest tombstones beyond TOMBSTONES_MAX."""
-    count = (await client.get(places.tombstones, prefix=True, count_only=True)).count
-    if count > TOMBSTONES_MAX:
-        oldest = await client.get(
-            places.tombstones, prefix=True, limit=min(count - TOMBSTONES_MAX, TXN_OPS_MAX),
-            sort_order=SortOrder.ASCEND, sort_target=SortTarget.CREATE,
-        )  # fmt: skip
-        await client.txn(success=[ops.delete(kv.key) for kv in oldest.kvs])
 
 
 async def mark_recording(client: KeyStore, places: Places) -> None:

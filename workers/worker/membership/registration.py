@@ -22,7 +22,7 @@ from coord.workers.jobs.fleet.format_level import FormatLevel, announcing
 from coord.workers.jobs.fleet.functions import KnownFunctions, encode_functions, last_functions_key
 from coord.workers.jobs.fleet.holds import hold_text
 from coord.workers.jobs.keys import Places
-from coord.workers.worker.claiming.losses import mark_recording, prune_tombstones, tombstone
+from coord.workers.worker.claiming.losses import mark_recording
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker_registry import (
     WorkerCommand,
@@ -95,7 +95,6 @@ class Registration:
         """
         await self._outlive_old_workers()
         await mark_recording(self._client, self._places)
-        await prune_tombstones(self._client, self._places)
         try:
             return await self._enter()
         except Unavailable as error:
@@ -123,13 +122,13 @@ class Registration:
             put = ops.put(self._key, ours, lease=self._session.lease)
             functions_key, update = self._functions_update()
             features = announcing(self._places, self._name, self._session.lease, self._format_level)
-            features.append(tombstone(self._places, self._name, self._session.lease))
+            leftovers = ops.delete(self._places.tombstones, prefix=True)
             ours_already = ops.leased(self._key, "==", self._session.lease)
             holds = ops.get(self._places.holds, prefix=True, limit=1)
             with session_ends():
                 reply = await self._client.txn(
                     [ops.missing(self._key), ops.missing(self._places.holds, prefix=True)],
-                    [put, *update, *features, ops.delete(self._order)],
+                    [put, *update, *features, ops.delete(self._order), leftovers],
                     [ops.get(self._key), ops.txn([ours_already], [put, update[0]]), holds],
                 )
             found = None if reply.succeeded else reply.replies[0]

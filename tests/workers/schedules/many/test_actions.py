@@ -10,7 +10,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from coord.client import ops
 from coord.errors import Misuse, Refused, Unavailable
 from coord.simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld, in_world
 from coord.simulation.jobs.harness.steward_term import new_term
@@ -270,18 +269,6 @@ async def test_a_mark_that_is_written_afterwards_takes_nothing_back(world: Sched
     await world.client.put(world.places.action_mark(action.id), ALL_OR_NOTHING)
     await run_steward(world)
     assert [*await prices(world)] == NAMES
-
-
-@in_world
-async def test_beside_an_older_worker_a_pause_works_without_a_record(world: ScheduleWorld) -> None:
-    await created(world)
-    await world.client.txn(success=[ops.put(PLACES.workers + b"old")])
-    done = await world.schedules.act_on_many("pause", NAMES)
-    assert (done.id, await paused(world)) == ("", "abc")
-    assert "no undo" in done.warnings[0]
-    with pytest.raises(Refused, match="format level 2"):
-        await world.schedules.update_many(priced(NAMES, 1))
-    assert not (await world.client.get(world.places.all_of_actions, prefix=True)).kvs
 
 
 @in_world
