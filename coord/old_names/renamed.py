@@ -225,6 +225,8 @@ RENAMED: dict[str, str] = {
         "WorkerSession.returned=on_returned WorkerSession.room=on_capacity "
         "WorkerSession.fetched=@fetched WorkerSession.freed=@freed WorkerSession.settled=@settled "
         "WorkerSession.wanted=@wanted WorkerSession.tell_stacks=publish_stacks "
+        "STACKS_S=coord.workers.worker.membership.member:STACKS_S "
+        "NO_JOB=coord.workers.worker.held_job:NO_JOB "
         "all_chores=coord.workers.worker.membership.elections:all_chores "
         "LOOK_S=coord.workers.worker.running.dispatcher:SWEEP_S "
         "KEEP_S=coord.workers.worker.running.dispatcher:BACKLOG_WAIT_S"

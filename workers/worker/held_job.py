@@ -46,6 +46,22 @@ def claim_of(kv: KeyValue) -> Claim:
     return kv.key, kv.create_revision
 
 
+@frozen
+class Fetched:
+    """The result of a claim in one queue.
+
+    Attributes:
+        kvs: the claimed keys, as they are now.
+        cancels: reasons by job id, for jobs of this queue whose cancellation was requested.
+        taken: for a job that other workers had left: what it needs, and the key to delete when its
+            claim ends.
+    """
+
+    kvs: list[KeyValue]
+    cancels: dict[str, str]
+    taken: tuple[Wanted, bytes] | None = None
+
+
 class HeldJob(msgspec.Struct, eq=False):
     """One claimed job.
 

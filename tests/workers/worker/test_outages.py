@@ -43,7 +43,7 @@ async def test_only_exclusive_jobs_are_interrupted_unless_all_are_to_stop(
             await until(lambda: all(log.exists() and log.read_text() for log in logs))
             free, _, *exclusive = (int(log.read_text()) for log in logs)
             assert worker._session
-            known = worker._session._outages
+            known = worker._session._runner.outages
             await until(lambda: stops or "api" in known._is_exclusive_by_limit)
             nodes.kill("n1")
             await until(lambda: not any(map(runs, [free] if stops else exclusive)))

@@ -1,5 +1,7 @@
 """Takes jobs from the queues.
 
+intake                  joins the others, and decides which claimed jobs may start
+room                    tells how many jobs the worker can take
 claimer, announcements  claim jobs, and hear of those that need a claim of their own
 unrunnable_jobs         leaves jobs to the workers that can run them
 circuit_breaker         keeps a worker on which a function fails from taking all its jobs

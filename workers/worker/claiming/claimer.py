@@ -12,7 +12,6 @@ from itertools import islice
 from typing import Protocol
 
 import structlog
-from attrs import frozen
 
 from coord.client.retrying import RETRY_S, pause_before_retry
 from coord.client.waiting_claim import open_claim
@@ -30,6 +29,7 @@ from coord.workers.jobs.queries.queue_patterns import best_match, is_pattern, qu
 from coord.workers.worker.claiming.announcements import Announcements
 from coord.workers.worker.claiming.unrunnable_jobs import LeftJobs
 from coord.workers.worker.held_job import Claim, claim_of
+from coord.workers.worker.held_job import Fetched as Fetched
 from coord.workers.worker.settings import WorkerSettings
 
 CLAIM_MAX = 512
@@ -38,22 +38,6 @@ SETTLE_S = 1.0  # how long a stopping worker waits to learn what its last claim 
 RECENT_MAX = 64  # queues of patterns that the registry names
 
 log = structlog.get_logger("workers")
-
-
-@frozen
-class Fetched:
-    """The result of a claim in one queue.
-
-    Attributes:
-        kvs: the claimed keys, as they are now.
-        cancels: reasons by job id, for jobs of this queue whose cancellation was requested.
-        taken: for a job that other workers had left: what it needs, and the key to delete when its
-            claim ends.
-    """
-
-    kvs: list[KeyValue]
-    cancels: dict[str, str]
-    taken: tuple[Wanted, bytes] | None = None
 
 
 class ClaimerOwner(Protocol):

@@ -1,5 +1,6 @@
 """Decides when a claimed job starts or stops.
 
+runner                        joins the others
 dispatcher                    gives jobs to the children in order
 gatherer, pending_batches     collect the jobs of batch functions
 isolation                     keeps a job from being ended by the crash of another (no I/O)

@@ -9,8 +9,8 @@ from collections.abc import Callable, Collection, Iterable
 from coord.workers.flows.recorder import Recorder
 from coord.workers.jobs.lifecycle.durable import AT_ONCE, STOPPED, UNDO, decode_act, mark_of
 from coord.workers.worker.children.child_pool import ChildPool
-from coord.workers.worker.claiming.claimer import Fetched
 from coord.workers.worker.held_job import (
+    Fetched,
     HeldJob,
 )
 from coord.workers.worker.running.job_requests import CancelRequests

@@ -17,7 +17,7 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import DEADLINE_S, ended, result, shows, working
 from coord.workers.worker.held_job import HeldJob
-from coord.workers.worker.session import WorkerSession
+from coord.workers.worker.running.runner import Runner
 from coord.workers.worker.shutdown import Urgency
 
 pytestmark = pytest.mark.integration
@@ -45,13 +45,13 @@ async def test_a_worker_claims_no_more_long_jobs_than_it_has_slots(
 async def test_free_slots_are_used_beside_a_job_that_has_waited_for_its_record(
     app: str, store: JobStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    on_recorded = WorkerSession._on_recorded
+    on_recorded = Runner._on_recorded
 
-    def answer_late(session: WorkerSession, results: list[tuple[HeldJob, bool]]) -> None:
+    def answer_late(runner: Runner, results: list[tuple[HeldJob, bool]]) -> None:
         """As over a network: the worker has told its room before the record is answered."""
-        asyncio.get_running_loop().call_later(0.05, on_recorded, session, results)
+        asyncio.get_running_loop().call_later(0.05, on_recorded, runner, results)
 
-    monkeypatch.setattr(WorkerSession, "_on_recorded", answer_late)
+    monkeypatch.setattr(Runner, "_on_recorded", answer_late)
     async with working(store.client, app, slots=2) as worker:
         while sum(child.is_ready for child in worker._pool._children) < 2:
             await ended(store, Job("noop"))  # a child that starts later would renew the claim

@@ -1,0 +1,147 @@
+"""Tells the claimer how many jobs a session can take."""
+
+from collections.abc import Callable, Collection, Mapping
+
+from coord.workers.jobs.fleet.functions import KnownFunctions
+from coord.workers.worker.claiming.circuit_breaker import CircuitBreaker
+from coord.workers.worker.claiming.claimer import Fetched, JobClaimer
+from coord.workers.worker.claiming.kept_slots import KeptSlots
+from coord.workers.worker.held_job import (
+    Claim,
+    HeldJob,
+)
+from coord.workers.worker.running.runner import Runner
+from coord.workers.worker.session_context import SessionContext
+
+AHEAD_OF_RECORDS = 4  # jobs per slot; one that waits for its record takes a round trip
+SUSPECTS_MAX = 1_000  # that wait without a slot
+
+
+class Room:
+    """The owner of the claimer of one session."""
+
+    def __init__(
+        self,
+        context: SessionContext,
+        runner: Runner,
+        breaker: CircuitBreaker,
+        room_until_exit: Callable[[], int],
+        on_fetched: Callable[[str, Fetched], None],
+    ) -> None:
+        self._context = context
+        self._held = context.held
+        self._pool = context.pool
+        self._run_times = context.run_times
+        self._runner = runner
+        self._dispatcher = runner.dispatcher
+        self._gatherer = runner.gatherer
+        self._breaker = breaker
+        self._room_until_exit = room_until_exit
+        self._on_fetched = on_fetched
+        self.is_recording = False
+        """Whether the last job that was claimed needs a record before its start."""
+        self.claimer = JobClaimer(context.client, context.lease, context.settings, self)
+        self.kept = KeptSlots(
+            context.client, context.places, self.claimer, context.spawn, self.claimer.update_soon
+        )
+
+    @property
+    def claims(self) -> Collection[Claim]:
+        """The claims of the held jobs."""
+        return self._held.by_claim
+
+    @property
+    def known(self) -> KnownFunctions:
+        """The job functions of the children."""
+        return self._pool.known
+
+    def may_linger(self, *, has_backlog: bool) -> bool:
+        """Tell whether a verdict is about to come, and no child would lack a job meanwhile."""
+        ends_at_once = self._run_times.are_instant and not self.is_recording
+        return ends_at_once and (bool(self._dispatcher.backlog) or not has_backlog)
+
+    def room_to_claim(self, *, has_backlog: bool) -> int:
+        """Return how many jobs to claim.
+
+        A claim that waits takes only free slots: by the time it is answered, the running jobs may
+        have turned out to be long.
+        """
+        if (
+            not self._context.is_claiming
+            or not self._pool.is_ready
+            or self._runner.outages.is_in_doubt
+        ):
+            return 0
+        ahead = 0
+        if has_backlog and not (self.kept.count or self._pool.is_stalled):
+            ahead = self._run_times.ahead(self._pool.slots)
+            if self.is_recording:
+                ahead = min(ahead, AHEAD_OF_RECORDS * self._pool.slots)
+        free, waiting = self._free_slots - self.kept.count, len(self._dispatcher.backlog)
+        is_behind = (waiting and not self._pool.has_few_processes) or self._gatherer.calls
+        if is_behind and not ahead:
+            return 0
+        return min(self._pool.claimable(free + ahead, waiting), self._room_until_exit())
+
+    def room_for_left(self) -> int:
+        """Return how many jobs left by other workers may be claimed now.
+
+        They do not have to wait until this worker is idle, because few workers may be able to run
+        them.
+        """
+        if (
+            self._pool.is_stalled
+            or self._runner.outages.is_in_doubt
+            or not (self._context.is_claiming and self._pool.is_ready)
+        ):
+            return 0
+        slots = self._pool.slots
+        room = slots + self._run_times.ahead(slots) - self._held.taken
+        if self._pool.has_few_processes:
+            waiting = self._held.taken and sum(
+                bool(held.taken) for held in self._dispatcher.backlog
+            )
+            room = self._pool.claimable(room, waiting)
+        return min(room + self._gatherer.room_for_left, self._room_until_exit())
+
+    def room_by_queue(self) -> Mapping[str, int]:
+        """Return the free slots of the queues that have their own, or are given a rest."""
+        slots = self._context.settings.queue_slots
+        room = {queue: slots[queue] - len(jobs) for queue, jobs in self._held.in_capped.items()}
+        return room | dict.fromkeys(self._breaker.resting_queues, 0)
+
+    def room_in_calls(self) -> Mapping[str, int]:
+        """Return how many jobs of some queues may be claimed for one free slot."""
+        missing = {} if self._dispatcher.backlog else self._gatherer.missing_by_queue()
+        return {queue: min(count, self._room_until_exit()) for queue, count in missing.items()}
+
+    def wants_left(self, queue: str, name: str) -> bool:
+        """Tell whether to claim the jobs of a function that other workers have left."""
+        return self._breaker.wants(queue, name)
+
+    def on_drained(self) -> None:
+        """Start the batches that have waited for more jobs."""
+        self._gatherer.recheck()
+
+    def on_fetched(self, queue: str, fetched: Fetched) -> None:
+        """Pass the claimed jobs on."""
+        self._on_fetched(queue, fetched)
+
+    def on_long_job(self, held: HeldJob) -> None:
+        """Note that a long job is about to take a slot."""
+        self.kept.on_long_job(held)
+        if held.job.name not in self._pool.application.batches and self._free_slots <= 0:
+            self._gatherer.start_due()  # before this job takes the last slot
+
+    @property
+    def _free_slots(self) -> int:
+        free = (
+            self._pool.slots
+            - len(self._held.by_claim)
+            + self._held.settling
+            + self._gatherer.filling
+        )
+        free += min(len(self._dispatcher.suspects.waiting), SUSPECTS_MAX)
+        for call in self._pool.calls:
+            free += len(call.members) - 1
+        return free

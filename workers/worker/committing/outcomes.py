@@ -1,0 +1,150 @@
+"""Turns the outcomes that the children report into verdicts."""
+
+import asyncio
+import contextlib
+from collections.abc import Sequence
+
+from coord.errors import CoordError
+from coord.workers.child_protocol import (
+    Failed,
+    Finished,
+    Outcome,
+    Snoozed,
+    Stopped,
+)
+from coord.workers.flows.recorder import Recorder
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.states import State
+from coord.workers.limits.pauses import pause_limit
+from coord.workers.worker.claiming.intake import Intake
+from coord.workers.worker.committing.runaway_guard import RunawayGuard
+from coord.workers.worker.committing.verdicts import Verdicts
+from coord.workers.worker.held_job import (
+    Answer,
+    End,
+    HeldJob,
+    RetryLater,
+    Verdict,
+    judge,
+)
+from coord.workers.worker.running.isolation import spared
+from coord.workers.worker.running.runner import Runner
+from coord.workers.worker.session_context import SessionContext
+from coord.workers.worker.shutdown import Urgency
+
+TERM_SPREAD_S = 1.0  # between the signals to a child and to its worker
+
+
+class Outcomes:
+    """Judges the attempts of one session, and keeps in each job what its next run needs."""
+
+    def __init__(
+        self,
+        context: SessionContext,
+        intake: Intake,
+        runner: Runner,
+        verdicts: Verdicts,
+        recorder: Recorder,
+        runaways: RunawayGuard,
+    ) -> None:
+        self._context = context
+        self._pool = context.pool
+        self._timer = context.timer
+        self._name = context.settings.name
+        self._draw = context.draw
+        self._breaker = intake.breaker
+        self._refuse = intake.refuse
+        self._dispatcher = runner.dispatcher
+        self._settle = verdicts.settle
+        self._settle_all = verdicts.settle_all
+        self._recorder = recorder
+        self._runaways = runaways
+
+    def start(self) -> None:
+        """Start its task."""
+        self._context.keep_running(self._runaways.run())
+
+    def on_outcomes(self, answers: Sequence[Answer]) -> None:
+        """Decide on the verdicts of attempts, and send them."""
+        now_unix_ms = self._timer.now_unix_ms()
+        finished = []
+        verdicts: list[tuple[HeldJob, Verdict]] = []
+        for held, outcome in answers:
+            if isinstance(outcome, Finished):
+                finished.append(held)
+                if self._breaker.circuits:
+                    self._breaker.on_success(held)
+                if outcome.spawned:
+                    self._runaways.add(held, outcome.spawned)
+                verdicts.append((held, judge(held, outcome, self._name, now_unix_ms, self._draw)))
+                continue
+            self._settle_all(verdicts)  # in order
+            verdicts = []
+            if isinstance(outcome, Failed) and outcome.is_misfit and held.cancel_reason is None:
+                self._refuse_misfit(held, outcome)
+            elif isinstance(outcome, Failed) and outcome.got_term:
+                self._context.spawn(self._judge_after_term(held, outcome, now_unix_ms))
+            else:
+                self._on_unfinished(held, outcome, now_unix_ms)
+        self._settle_all(verdicts)
+        self._context.counters.time_all(finished, now_unix_ms)
+        self._dispatcher.dispatch_soon()
+
+    def _refuse_misfit(self, held: HeldJob, outcome: Failed) -> None:
+        parameters = self._pool.known.functions.get(held.job.name)
+        before = held.taken[0].refused if held.taken is not None else ()
+        refused = {*before, parameters.types} if parameters is not None else before
+        self._refuse(held, outcome.cause, refused)
+
+    async def _judge_after_term(self, held: HeldJob, outcome: Failed, now_unix_ms: int) -> None:
+        """Take a failure for an interruption if TERM went to all processes, in whatever order."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(TERM_SPREAD_S):
+                await self._context.shutdown.at_least(Urgency.STOP)
+            held.is_interrupted = not held.is_overdue
+        self._on_unfinished(held, outcome, now_unix_ms)
+
+    def _on_unfinished(self, held: HeldJob, outcome: Outcome, now_unix_ms: int) -> None:
+        """Keep what the next run of a job needs, and send the verdict."""
+        self._context.counters.time(held, now_unix_ms)
+        held.record_progress()
+        held.reported_by = outcome.reported_by if isinstance(outcome, Failed) else frozenset()
+        if isinstance(outcome, Snoozed):
+            held.record_output(outcome, self._name, now_unix_ms)
+            self._breaker.on_success(held)
+        elif isinstance(outcome, Failed) and _may_be_our_fault(held, outcome):
+            self._breaker.on_failure(held)
+        if held.flow is not None and isinstance(outcome, Failed) and outcome.has_crashed:
+            self._recorder.end_steps(held, outcome.cause, is_shared=outcome.is_shared)
+        if held.flow is not None and held.flow.left.cancelled is not None:
+            held.cancel_reason = held.flow.left.cancelled
+        is_crash = isinstance(outcome, Failed) and outcome.is_shared
+        if not isinstance(outcome, Stopped):
+            held.job = attempts.crashed(held.job) if is_crash else attempts.ended(held.job)
+        verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
+        if isinstance(outcome, Failed) and is_crash:
+            verdict = spared(held, outcome, self._name, now_unix_ms) or verdict
+        if isinstance(outcome, Snoozed) and outcome.pause:
+            held.verdict = verdict
+            self._context.spawn(self._pause_and_settle(held, outcome, verdict))
+        else:
+            self._settle(held, verdict)
+        if isinstance(outcome, Failed) and outcome.is_lost:
+            is_fatal = isinstance(verdict, End) and verdict.ending.state is State.DEAD
+            if is_fatal or isinstance(verdict, RetryLater):
+                self._pool.report_loss(held, held.attempt, outcome.cause, is_fatal=is_fatal)
+
+    async def _pause_and_settle(self, held: HeldJob, asked: Snoozed, verdict: Verdict) -> None:
+        """Pause a limit before the verdict frees a slot of it."""
+        context = self._context
+        try:
+            await pause_limit(context.client, context.places, asked.pause, asked.after_ms)
+        except CoordError as error:
+            context.log.warning("cannot pause a limit", limit=asked.pause, error=str(error))
+        self._settle(held, verdict)
+
+
+def _may_be_our_fault(held: HeldJob, failure: Failed) -> bool:
+    """Tell whether neither the job nor anybody else has chosen to end an attempt like this."""
+    is_called_off = held.is_interrupted or held.cancel_reason is not None
+    return failure.again and failure.after_ms < 0 and not is_called_off

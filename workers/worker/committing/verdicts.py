@@ -1,0 +1,160 @@
+"""Follows each verdict of a session from its decision until the store has answered it."""
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+
+from coord.protocol.requests import TxnOp
+from coord.workers.flows.recorder import Recorder
+from coord.workers.jobs.states import State
+from coord.workers.limits.handover import Handover
+from coord.workers.worker.claiming.intake import Intake
+from coord.workers.worker.claiming.unrunnable_jobs import release_entry
+from coord.workers.worker.committing.committer import Committer
+from coord.workers.worker.held_job import (
+    End,
+    HeldJob,
+    Settled,
+    Settlement,
+    Verdict,
+    dead_letter,
+)
+from coord.workers.worker.membership.member import Member
+from coord.workers.worker.running.job_requests import Requests
+from coord.workers.worker.running.runner import Runner
+from coord.workers.worker.session_context import SessionContext
+from coord.workers.worker.telemetry import count_attempts, group_alike, log_verdicts
+
+
+class Verdicts:
+    """The owner of the committer: holds verdicts back behind records, and counts stored ones."""
+
+    def __init__(
+        self,
+        context: SessionContext,
+        intake: Intake,
+        runner: Runner,
+        member: Member,
+        recorder: Recorder,
+    ) -> None:
+        client, places, timer = context.client, context.places, context.timer
+        self._context = context
+        self._held = context.held
+        self._pool = context.pool
+        self._timer = timer
+        self._name = context.settings.name
+        self._claimer = intake.claimer
+        self._kept = intake.room.kept
+        self._runner = runner
+        self._records = runner.records
+        self._exit_rules = member.exit_rules
+        self._recorder = recorder
+        self.permits = Requests(client, places.permits)
+        self._committer = Committer(
+            client,
+            context.lease,
+            places,
+            self._name,
+            timer,
+            self,
+            Handover(client, places, timer, self.permits.requests),
+            wants_success=member.subscriptions.wants_success,
+            check_lease=context.check_lease,
+        )
+
+    def start(self, group: asyncio.TaskGroup) -> None:
+        """Start its tasks; `permits` must have been entered."""
+        self._context.keep_running(self.permits.run())
+        self._committer.open(group)
+
+    async def wait_idle(self) -> None:
+        """Wait until all verdicts are answered."""
+        await self._records.quiet()
+        await self._recorder.quiet()
+        await self._committer.wait_idle()
+
+    def close(self) -> None:
+        """Send nothing more."""
+        self._committer.close()
+
+    def settle(self, held: HeldJob, verdict: Verdict) -> None:
+        """Send a verdict; the slot of the job is free from now on."""
+        self.settle_all([(held, verdict)])
+
+    def settle_all(self, verdicts: Sequence[tuple[HeldJob, Verdict]]) -> None:
+        """Send verdicts in order."""
+        if not verdicts:
+            return
+        self._held.settling += len(verdicts)
+        at_once, staged = [], []
+        for pair in verdicts:
+            held, verdict = pair
+            held.verdict = verdict
+            if self._held.in_capped:
+                self._held.in_capped.get(held.id.queue, set()).discard(held)
+            if held.job.limits and held.started_unix_ms and self._context.is_claiming:
+                self._kept.on_ended(held)
+            if held in self._records.pending:
+                self._records.after_write(held, partial(self._send_verdict, *pair))
+            elif held.flow is not None:
+                self._send_verdict(*pair)
+            else:
+                at_once.append(pair)
+            if held.stage is not None:
+                staged.append(pair)
+        if at_once:
+            self._committer.settle_all(at_once)
+        for pair in staged:
+            self._runner.stops.on_verdict(*pair)
+        self._claimer.update_soon()  # after the committer, so that the claim shares its entry
+
+    def _send_verdict(self, held: HeldJob, verdict: Verdict) -> None:
+        if held.flow is None:
+            self._committer.settle(held, verdict)
+        else:
+            is_done = isinstance(verdict, End) and verdict.ending.state is State.DONE
+            then = partial(self._settle_recorded, held, verdict, is_done=is_done)
+            self._recorder.after_writes(held, then, is_done=is_done)
+
+    def _settle_recorded(self, held: HeldJob, verdict: Verdict, *, is_done: bool) -> None:
+        """Send the verdict on a durable function, unless the store has refused its records."""
+        if held.flow is not None and held.flow.refusal and not is_done:
+            verdict = dead_letter(held, held.flow.refusal, self._name, self._timer.now_unix_ms())
+        self._committer.settle(held, verdict)
+
+    # --- called by the committer ---
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether claimed jobs wait for a child."""
+        return bool(self._runner.dispatcher.backlog)
+
+    def release_ops(self, jobs: Sequence[HeldJob]) -> list[TxnOp]:
+        """Return the operations that delete the entries of left jobs, sent with their verdicts."""
+        return [release_entry(held.taken[1], held.kv) for held in jobs if held.taken]
+
+    def on_sending(self) -> None:
+        """Let the next claim travel with the verdicts."""
+        self._claimer.stop_lingering()
+
+    def on_settled(self, results: Sequence[Settlement]) -> None:
+        """Forget and count the jobs whose verdicts the store has answered."""
+        for jobs, verdict, how in group_alike(results):
+            self._runner.forget(jobs)
+            self._held.forget(jobs)
+            self._report(jobs, verdict, how)
+        self._claimer.update_soon()
+        self._exit_rules.on_settled()
+
+    def _report(self, jobs: Sequence[HeldJob], verdict: Verdict, how: Settled) -> None:
+        """Pass a group of `group_alike` to the log, the counters and the hooks."""
+        context = self._context
+        first, is_leaving = jobs[0], not context.is_claiming
+        log_verdicts(context.log, jobs, verdict, how)
+        context.counters.count(str(first.id), verdict, how, is_leaving=is_leaving, count=len(jobs))
+        if how is Settled.DONE and context.statistics is not None:
+            count_attempts(context.statistics, jobs, verdict)
+        if how is Settled.CANCELLED:
+            self._pool.report_outcomes(jobs, State.CANCELLED, first.cancel_reason or "cancelled")
+        elif how is Settled.DONE and isinstance(verdict, End):
+            self._pool.report_outcomes(jobs, verdict.ending.state, verdict.ending.cause)

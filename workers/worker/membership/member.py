@@ -1,0 +1,60 @@
+"""Everything that one session does as a member of its fleet."""
+
+import asyncio
+
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.recipes.errors import SessionLost
+from coord.workers.worker.membership.elections import Elections
+from coord.workers.worker.membership.exit_rules import ExitRules
+from coord.workers.worker.membership.registration import Registration
+from coord.workers.worker.membership.subscriptions import Subscriptions
+from coord.workers.worker.session_context import SessionContext
+
+STACKS_S = 0.3  # time for the children to write their stacks
+
+
+class Member:
+    """Keeps a session registered, campaigns for it, and ends it when its lease is lost."""
+
+    def __init__(self, context: SessionContext) -> None:
+        client, settings, pool = context.client, context.settings, context.pool
+        self.subscriptions = Subscriptions(
+            client, settings.places, lambda: pool.application.subscriptions
+        )
+        self.exit_rules = ExitRules(settings, context.counters, context.held.by_claim)
+        self.elections = Elections(client, context.lease, settings, pool, context.timer)
+        self._context = context
+        self._registration: Registration | None = None
+
+    def start(self, registration: Registration) -> None:
+        """Start its tasks; `subscriptions` must have been entered."""
+        context, self._registration = self._context, registration
+        context.keep_running(
+            self.subscriptions.run(),
+            self.exit_rules.run(context.shutdown),
+            self._fail_when_lost(),
+            self.elections.run_for_steward(),
+            self.elections.run_for_waker(),
+            registration.follow_commands(),
+            registration.run(),
+            registration.fail_when_deleted(),
+        )
+        if context.statistics is not None:
+            context.keep_running(context.statistics.run(context.places))
+
+    def publish_stacks(self) -> None:
+        """Collect the stacks of the children, and put them where the program that asked looks."""
+        if self._registration is not None:
+            self._context.spawn(self._publish_stacks(self._registration))
+
+    async def _publish_stacks(self, registration: Registration) -> None:
+        self._context.pool.ask_for_stacks()
+        await asyncio.sleep(STACKS_S)
+        text = self._context.pool.last_output[-VALUE_BYTES_MAX // 4 :]
+        await registration.put_ephemeral(
+            self._context.places.stacks(self._context.settings.name), text.encode()
+        )
+
+    async def _fail_when_lost(self) -> None:
+        await self._context.lease.lost.wait()
+        raise SessionLost

@@ -1,0 +1,203 @@
+"""Everything that one session does with a job between its admission and its outcome."""
+
+import contextlib
+from collections.abc import Callable, Sequence
+
+from coord.recipes.progress import Reporter
+from coord.workers.child_protocol import (
+    LogChunk,
+    ProgressReport,
+)
+from coord.workers.flows.recorder import Recorder
+from coord.workers.worker.held_job import (
+    HeldJob,
+    Verdict,
+)
+from coord.workers.worker.running.canceller import Canceller
+from coord.workers.worker.running.claim_records import ClaimRecords
+from coord.workers.worker.running.dispatcher import Dispatcher
+from coord.workers.worker.running.gatherer import Gatherer
+from coord.workers.worker.running.job_requests import CancelRequests, LogFeeds
+from coord.workers.worker.running.outage import OutageGuard
+from coord.workers.worker.running.pipeline_stops import PipelineStops
+from coord.workers.worker.running.start_reports import StartReports
+from coord.workers.worker.session_context import SessionContext
+
+
+class Runner:
+    """Starts the admitted jobs, follows them while they run, and stops them on request."""
+
+    def __init__(
+        self,
+        context: SessionContext,
+        recorder: Recorder,
+        *,
+        queue: Callable[[Sequence[HeldJob]], None],
+        settle: Callable[[HeldJob, Verdict], None],
+        is_drained: Callable[[str], bool],
+        on_slots_freed: Callable[[], None],
+    ) -> None:
+        """Prepare; nothing is sent.
+
+        Args:
+            queue: decides whether jobs may start, and passes those that may to `dispatcher`.
+            settle: sends the verdict on a job.
+            is_drained: tells whether a queue is not known to have more jobs.
+            on_slots_freed: called when more may be claimed.
+        """
+        client, places, name = context.client, context.places, context.settings.name
+        pool, timer, held = context.pool, context.timer, context.held.by_claim.values()
+        self._context = context
+        self._held = context.held
+        self._pool = pool
+        self._queue = queue
+        self._is_drained = is_drained
+        self._on_slots_freed = on_slots_freed
+        self._reported: set[str] = set()
+        self._reporter = Reporter(client, context.lease, places.progress, by=name)
+        self._starts = StartReports(client, places, timer)
+        self._cancels = CancelRequests(client, places)
+        self._log_feeds = LogFeeds(client, places, name, self._request_log)
+        self.stops = PipelineStops(client, places, held, self._on_checked, self._abort)
+        self.gatherer = Gatherer(client, places, name, pool, timer, self)
+        self.records = ClaimRecords(client, pool, self._on_recorded)
+        self.outages = OutageGuard(client, context.lease, context.settings, pool)
+        self.dispatcher = Dispatcher(
+            worker=name,
+            pool=pool,
+            gatherer=self.gatherer,
+            stops=self.stops,
+            log_feeds=self._log_feeds,
+            records=self.records,
+            timer=timer,
+            is_in_doubt=lambda: self.outages.is_in_doubt,
+            settle=settle,
+            on_slots_freed=on_slots_freed,
+        )
+        self.canceller = Canceller(
+            requests=self._cancels, held=held, pool=pool, recorder=recorder, abort=self._abort
+        )
+
+    async def enter(self, stack: contextlib.AsyncExitStack) -> None:
+        """Read the requests about jobs, and follow them until the stack is closed."""
+        for part in (self._reporter, self._cancels, self.stops, self._log_feeds):
+            await stack.enter_async_context(part)
+
+    def start(self, on_lease_confirmed: Callable[[], None]) -> None:
+        """Start its tasks."""
+        self._context.keep_running(
+            self.canceller.run(),
+            self.stops.follow(),
+            self._log_feeds.follow(),
+            self._starts.send(),
+            self.gatherer.run(),
+            self.records.send(),
+            self.records.scan(),
+            self.outages.run(on_lease_confirmed),
+            self.outages.follow_rules(),
+        )
+
+    def resume(self, held: HeldJob) -> None:
+        """Go on with a job that an earlier session has started."""
+        self._held.takes_queue_slot(held)
+        self.records.add_running(held)
+        self.dispatcher.add_running(held)
+        if held.job.metered:
+            self._starts.add(held)
+        if held.job.is_staged:  # its pipeline may have stopped unheard
+            self.stops.check(held)
+
+    def queue_all(self, jobs: Sequence[HeldJob]) -> None:
+        """Queue jobs, and start what can be started."""
+        self._queue(jobs)
+        self.dispatcher.dispatch()
+        if self._pool.application.batches:  # jobs that were gathered have left their slots
+            self.gatherer.recheck()
+            self._on_slots_freed()
+
+    def return_unstarted(self) -> None:
+        """Return the jobs that wait for a check or a batch, once the session no longer claims."""
+        self._on_checked(self.stops.take_unchecked())
+        self.queue_all(self.gatherer.take_all())
+
+    def forget(self, jobs: Sequence[HeldJob]) -> None:
+        """Drop all that is kept about some jobs of one queue, whose verdicts are stored."""
+        self._starts.discard(jobs)
+        self.dispatcher.forget(jobs)
+        for held in jobs if self._reported else ():
+            if held.id in self._reported:
+                self._reported.discard(held.id)
+                self._reporter.clear(str(held.id))
+
+    def _on_recorded(self, results: Sequence[tuple[HeldJob, bool]]) -> None:
+        self.dispatcher.on_recorded(results)
+
+    def _on_checked(self, jobs: Sequence[HeldJob]) -> None:
+        """Go on with jobs of pipelines; those that were regained have started already."""
+        for held in jobs:
+            if held.is_regained and held.cancel_reason is not None:
+                self._pool.cancel(held, held.cancel_reason)
+        self.queue_all([held for held in jobs if not held.is_regained])
+
+    def _abort(self, held: HeldJob, reason: str) -> None:
+        """Cancel a job wherever it is: waiting in this process, or in a child."""
+        if held.cancel_reason is not None:
+            return
+        held.cancel_reason = reason
+        if self.dispatcher.remove(held):
+            self._queue([held])  # which now ends it
+        else:
+            self._pool.cancel(held, reason)
+
+    def _request_log(self, job: str, beyond: int) -> None:
+        for held in self._pool.assigned:
+            if str(held.id) == job:
+                self._pool.request_log(held, beyond)
+
+    # --- called by the gatherer ---
+
+    @property
+    def held(self) -> Sequence[HeldJob]:
+        """The jobs this worker holds, running or waiting for a child."""
+        return list(self._held.by_claim.values())
+
+    def is_drained(self, queue: str) -> bool:
+        """Tell whether a queue was last found empty, and all its claimed jobs have arrived."""
+        return self._is_drained(queue) and not self.stops.is_checking
+
+    def put_back(self, held: HeldJob) -> None:
+        """Return a job to its queue."""
+        self.dispatcher.put_back(held)
+
+    def on_batches_ready(self) -> None:
+        """Start the batches that the gatherer has completed."""
+        self.dispatcher.dispatch()
+        self.dispatcher.sweep_later()
+
+    # --- what the children tell ---
+
+    def on_started(self, held: HeldJob) -> None:
+        """Report to the steward that a job under a rate has started."""
+        self._starts.add(held)
+
+    def on_progress(self, held: HeldJob, report: ProgressReport) -> None:
+        """Publish the progress of a job."""
+        self._reported.add(str(held.id))
+        self._reporter.report(str(held.id), report.done, report.total, report.message)
+
+    def on_returned(self, jobs: Sequence[HeldJob]) -> None:
+        """Put jobs that a child has returned at the front of the backlog."""
+        for held in reversed(jobs):
+            if held.cancel_reason is not None or held.needs_token or not self._context.is_claiming:
+                self._queue([held])  # which ends it, or returns it to the queue
+            elif held.job.name in self._pool.application.batches:
+                self._queue([held])  # for another call
+            else:
+                self.dispatcher.backlog.appendleft(held)
+        self._on_slots_freed()
+        self.dispatcher.dispatch()
+        self.dispatcher.sweep_later()
+
+    def on_log(self, held: HeldJob, said: LogChunk) -> None:
+        """Send the output of a job to those who follow it."""
+        self._context.spawn(self._log_feeds.pass_on(held, said))

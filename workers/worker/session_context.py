@@ -1,0 +1,123 @@
+"""What all parts of a session share: its connection, its tasks and the jobs that it holds."""
+
+import asyncio
+from collections.abc import Coroutine, Mapping, Sequence
+from functools import partial
+
+import structlog
+from attrs import Factory, define
+
+from coord.client import ops
+from coord.client.concurrency.tasks import join
+from coord.client.retrying import until_answered
+from coord.recipes.errors import SessionLost
+from coord.recipes.parts.interfaces import KeptLease
+from coord.recipes.parts.timer import Timer
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.keys import Places
+from coord.workers.statistics.writer import StatisticsWriter
+from coord.workers.worker.children.child_pool import ChildPool, RunTimes
+from coord.workers.worker.held_job import (
+    Claim,
+    Draw,
+    HeldJob,
+    claim_of,
+)
+from coord.workers.worker.settings import WorkerSettings
+from coord.workers.worker.shutdown import Shutdown
+from coord.workers.worker.telemetry import WorkerCounters
+
+
+class HeldJobs:
+    """The jobs that one session holds, from their claims until their verdicts are stored."""
+
+    def __init__(self, queue_slots: Mapping[str, int]) -> None:
+        self.by_claim: dict[Claim, HeldJob] = {}
+        self.settling = 0
+        """How many already have a verdict, so that their slots are free."""
+        self.taken = 0
+        """How many were left by other workers."""
+        self.in_capped: dict[str, set[HeldJob]] = {queue: set() for queue in queue_slots}
+        """The jobs that take the slots of each queue that has its own."""
+        self._queue_slots = queue_slots
+        self._idle = asyncio.Event()
+
+    def takes_queue_slot(self, held: HeldJob) -> bool:
+        """Give a job a slot of its queue, if that has its own; return whether the job may run."""
+        taken = self.in_capped.get(held.id.queue)
+        if taken is not None and len(taken) < self._queue_slots[held.id.queue]:
+            taken.add(held)
+        return taken is None or held in taken
+
+    def forget(self, jobs: Sequence[HeldJob]) -> None:
+        """Drop jobs whose verdicts the store has answered."""
+        self.settling -= len(jobs)
+        for held in jobs:
+            self.by_claim.pop(claim_of(held.kv), None)
+            self.taken -= held.taken is not None
+        if not self.by_claim:
+            self._idle.set()
+
+    async def all_ended(self) -> None:
+        """Wait until no job is held."""
+        while self.by_claim:
+            self._idle.clear()
+            await self._idle.wait()
+
+
+@define(eq=False)
+class SessionContext:
+    """The surroundings of one session. The pool, the run times and the counters outlive it.
+
+    Attributes:
+        is_claiming: whether the session still takes and starts jobs.
+        group: has all its tasks, once it runs; a failure of any ends the session.
+    """
+
+    client: JobClient
+    lease: KeptLease
+    settings: WorkerSettings
+    pool: ChildPool
+    run_times: RunTimes
+    counters: WorkerCounters
+    timer: Timer
+    draw: Draw
+    statistics: StatisticsWriter | None
+    held: HeldJobs
+    log: structlog.typing.FilteringBoundLogger
+    is_claiming: bool = True
+    shutdown: Shutdown = Factory(Shutdown)
+    group: asyncio.TaskGroup | None = None
+    _background: list[asyncio.Task[None]] = Factory(list)
+
+    @property
+    def places(self) -> Places:
+        """The keys of the space."""
+        return self.settings.places
+
+    def spawn(self, work: Coroutine[object, object, None]) -> None:
+        """Start work that ends by itself, and that the end of the session waits for."""
+        assert self.group is not None
+        join(self.group, work)
+
+    def keep_running(self, *work: Coroutine[object, object, None]) -> None:
+        """Start work that goes on until `stop_background`."""
+        assert self.group is not None
+        self._background += map(self.group.create_task, work)
+
+    def stop_background(self) -> None:
+        """Cancel all that `keep_running` has started."""
+        for task in self._background:
+            task.cancel()
+
+    async def check_lease(self) -> None:
+        """Return only if the lease stands, so that a claim which has ended is gone for good."""
+        entry = self.places.workers + self.settings.name.encode()
+        is_ours = ops.leased(entry, "==", self.lease.lease)
+        if not (await until_answered(partial(self.client.txn, [is_ours]))).succeeded:
+            self.spawn(_raise_lost())
+            await asyncio.Future()  # until the session ends its tasks
+
+
+async def _raise_lost() -> None:
+    raise SessionLost
