@@ -7,12 +7,15 @@ from typing import Any
 import pytest
 
 from coord.errors import Refused
-from coord.simulation.jobs.harness.job_world import JobWorld
+from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import in_loop, settle
 from coord.workers import App, Flow, Job, JobStore, Kit, State
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Attempt, decode_ending, encode_ending
+from coord.workers.limits.chore import AdmissionChore
+from coord.workers.limits.rule import Limit
+from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.store import PipelineStore
 
@@ -102,6 +105,22 @@ async def test_a_job_that_runs_or_is_part_of_other_work_stays(
         await world.claim()
     with pytest.raises(Refused, match=why):
         await store_of(world).move(job, priority=9)
+
+
+@in_loop
+async def test_a_job_that_is_moved_after_its_admission_does_not_block_its_limit() -> None:
+    world = JobWorld()
+    await LimitStore(world.client, world.places, world.timer).set("db", Limit(concurrency=1))
+    async with at_work(world, AdmissionChore):
+        job = await world.enqueue(Job("f", limits=("db",)))
+        await settle()
+        assert len(await world.items(world.places.admitted("db"))) == 1
+        await store_of(world).move(job, queue="other")
+        await world.enqueue(Job("f", limits=("db",)), queue="other")
+        for _ in range(2):
+            await settle()
+            (held,) = await world.start_all("other")
+            await world.end(held)
 
 
 def test_the_handle_of_a_moved_job_follows_it() -> None:
