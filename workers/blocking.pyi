@@ -49,6 +49,8 @@ from coord.workers.schedules.many.action_plans import ManyAction, Planned
 from coord.workers.schedules.many.action_records import ScheduleAction
 from coord.workers.schedules.many.action_work import Progress
 from coord.workers.schedules.many.actions import ActionResult
+from coord.workers.schedules.operations.edits import Preview
+from coord.workers.schedules.operations.reads import Listed, SchedulePage
 from coord.workers.schedules.schedule import Backfill, Schedule, StartedId
 from coord.workers.schedules.sheets.cells import DateOrder
 from coord.workers.schedules.sheets.changes import ChangePlan
@@ -56,7 +58,6 @@ from coord.workers.schedules.sheets.csv_file import Separator
 from coord.workers.schedules.starting.intervals import IntervalRecord
 from coord.workers.schedules.starting.runs import RunRecord
 from coord.workers.schedules.starting.unended import StoppedRuns
-from coord.workers.schedules.store import Listed, Preview, SchedulePage
 from coord.workers.timetable.intervals import Fired
 
 class ActivityLog:
@@ -437,100 +438,49 @@ class ScheduleStore:
     @property
     def timer(self) -> BlockingProxy:
         """The clock for the times of edits."""
-    def set(
-        self, schedule: Schedule, *, by: str = ..., why: str = ..., revision: int | None = ...
-    ) -> int:
-        """Create a schedule, or replace the one with the same name."""
-    def edit(
+    def find(self, name: str) -> Listed:
+        """Return a schedule."""
+    def get(self, name: str) -> Listed | None:
+        """Return a schedule; None if there is none of this name."""
+    def list(self) -> tuple[Listed, ...]:
+        """Return all schedules, by name."""
+    def search(
         self,
-        name: str,
+        text: str = ...,
         *,
-        unset: Collection[str] = ...,
-        by: str = ...,
-        why: str = ...,
-        revision: int | None = ...,
-        next_period: bool = ...,
-        **settings: Any,
-    ) -> int:
-        """Change some settings of a schedule, and keep all others: `edit("a", cron="0 9 * * *")`."""
-    def update(
+        paused: bool | None = ...,
+        after: str = ...,
+        limit: int = ...,
+        failed: bool = ...,
+        sort: SortBy = ...,
+    ) -> SchedulePage:
+        """Return a page of schedules, each with its last run."""
+    def names(
+        self, text: str = ..., *, paused: bool | None = ..., failed: bool = ...
+    ) -> tuple[str, ...]:
+        """Return the names of all schedules that `search` finds, for an action on many."""
+    def day(
         self,
-        name: str,
-        change: Callable[[Schedule | None], Schedule],
+        day: date | str = ...,
+        zone: str = ...,
         *,
-        by: str = ...,
-        why: str = ...,
-        revision: int | None = ...,
-        next_period: bool = ...,
-        warn: Callable[[str], object] | None = ...,
-    ) -> int:
-        """Store what `change` makes of the current schedule, or of None; otherwise like `edit`."""
-    def duplicate(
-        self, name: str, new_name: str, *, by: str = ..., why: str = ..., **settings: Any
-    ) -> int:
-        """Create a copy of a schedule, without its skips and runs; return its revision."""
-    def preview(self, old: Schedule | None, new: Schedule, *, next_period: bool = ...) -> Preview:
-        """Return what `update` would make of a change to a valid schedule; nothing is changed."""
-    def drift(self, name: str = ...) -> dict[str, Drift]:
-        """Return how the schedules that code or files declare differ from these, by name."""
-    def pause(
-        self,
-        name: str,
-        *,
-        until: Day | None = ...,
-        by: str = ...,
-        why: str = ...,
-        stop_runs: bool = ...,
-        warn: Callable[[str], object] | None = ...,
-    ) -> int:
-        """Let a schedule start no further run until it is resumed."""
-    def unended(self, name: str) -> tuple[RunRecord, ...]:
-        """Return the runs in the history of a schedule that wait or run, even if it was removed."""
-    def stop_runs(self, name: str, *, by: str = ...) -> StoppedRuns:
-        """Cancel a schedule's unended runs and the jobs that they spawned; pause its backfill."""
-    def skip(self, name: str, *, due: Day | None = ..., by: str = ..., why: str = ...) -> int:
-        """Leave out the next due time, or the one given as a time or as the day that has only it."""
-    def unskip(self, name: str, *, by: str = ..., why: str = ...) -> int:
-        """Take back the skips of all due times to come; return the current revision."""
-    def expire(self) -> tuple[str, ...]:
-        """Delete the schedules whose `forget_after` has passed, and return their names."""
-    def resume(
-        self,
-        name: str,
-        *,
-        by: str = ...,
-        why: str = ...,
-        revision: int | None = ...,
-        at: Day | None = ...,
-    ) -> int:
-        """Resume a schedule. Due times during the pause are skipped, except with queue_all."""
-    def remove(
-        self,
-        name: str,
-        *,
-        by: str = ...,
-        why: str = ...,
-        revision: int | None = ...,
-        stop_runs: bool = ...,
-        warn: Callable[[str], object] | None = ...,
-    ) -> int:
-        """Remove a schedule; its history remains, and `undo` restores it."""
+        text: str = ...,
+        outcomes: Collection[str] = ...,
+        name: str = ...,
+        after: str = ...,
+        limit: int = ...,
+    ) -> DayPage:
+        """Return a page of the due times of all schedules on a day, with what was or will be sent."""
     def removed(self, *, after: int = ..., limit: int = ...) -> RemovedPage:
         """Return a page of removed schedules, newest first; `after` is that of the last page."""
-    def undo(
-        self,
-        name: str,
-        *,
-        to: int | None = ...,
-        by: str = ...,
-        why: str = ...,
-        revision: int | None = ...,
-        next_period: bool = ...,
-        warn: Callable[[str], object] | None = ...,
-    ) -> int:
-        """Restore the previous settings, or those of version `to`, as a new edit from now on."""
-    def plan_restore(self, name: str, *, to: int | None = ..., next_period: bool = ...) -> Planned:
-        """Return what `undo` would do; nothing is changed."""
+    def drift(self, name: str = ...) -> dict[str, Drift]:
+        """Return how the schedules that code or files declare differ from these, by name."""
+    def history(self, name: str) -> tuple[Version, ...]:
+        """Return the edits of a schedule, oldest first, even if it was removed."""
+    def next(self, name: str, count: int = ...) -> tuple[int, ...]:
+        """Return the next due times of a schedule in Unix milliseconds, as if it were not paused."""
+    def changes(self) -> Iterator[tuple[str, Schedule | None]]:
+        """Yield all schedules by name, then each edited one; None for a removed schedule."""
     def act_on_many(
         self,
         action: ManyAction,
@@ -578,22 +528,40 @@ class ScheduleStore:
         """Take back the action on many schedules that has this id, but nothing that was done since."""
     def plan_undo(self, action: str, *, next_period: bool = ...) -> tuple[Planned, ...]:
         """Return what `undo_action` would change or leave alone; nothing is changed."""
-    def forget(self, name: str) -> int:
-        """Remove a schedule with its state and history; only its jobs remain."""
-    def run(
+    def export_csv(
         self,
-        name: str,
+        text: str = ...,
         *,
-        overlap: bool = ...,
-        due: Day | None = ...,
-        params: Mapping[str, object] | None = ...,
-        revision: int | None = ...,
-        again: bool = ...,
-        removed: Collection[str] | None = ...,
-        idempotency_key: str | None = ...,
-        stage: str = ...,
-    ) -> StartedId:
-        """Enqueue the job of a schedule now, even if it is paused; its due times do not change."""
+        paused: bool | None = ...,
+        failed: bool = ...,
+        separator: Separator = ...,
+    ) -> bytes:
+        """Return the schedules that `search` finds as a CSV file, whose import changes nothing."""
+    def plan_import(
+        self,
+        data: bytes,
+        *,
+        zone: str = ...,
+        encoding: str = ...,
+        dates: DateOrder = ...,
+        next_period: bool = ...,
+        progress: Progress | None = ...,
+    ) -> ChangePlan:
+        """Return what a CSV file would create and change, and its bad rows; nothing is changed."""
+    def plan_edit(
+        self,
+        names: Collection[str],
+        cells: Mapping[str, str] | None = ...,
+        *,
+        replace: tuple[str, str] | None = ...,
+        next_period: bool = ...,
+        progress: Progress | None = ...,
+    ) -> ChangePlan:
+        """Return what one edit would change in many schedules; nothing is changed."""
+    def apply_plan(
+        self, plan: ChangePlan, *, by: str = ..., why: str = ..., progress: Progress | None = ...
+    ) -> ActionResult:
+        """Make all changes of a plan or none, as one action with an undo; see `update_many`."""
     def plan_backfill(
         self,
         name: str,
@@ -647,77 +615,28 @@ class ScheduleStore:
         """Continue the backfill of a schedule where it was paused."""
     def cancel_backfill(self, name: str) -> int:
         """Drop the rest of a schedule's backfill, and cancel its unfinished runs."""
-    def find(self, name: str) -> Listed:
-        """Return a schedule."""
-    def get(self, name: str) -> Listed | None:
-        """Return a schedule; None if there is none of this name."""
-    def list(self) -> tuple[Listed, ...]:
-        """Return all schedules, by name."""
-    def search(
+    def run(
         self,
-        text: str = ...,
+        name: str,
         *,
-        paused: bool | None = ...,
-        after: str = ...,
-        limit: int = ...,
-        failed: bool = ...,
-        sort: SortBy = ...,
-    ) -> SchedulePage:
-        """Return a page of schedules, each with its last run."""
-    def names(
-        self, text: str = ..., *, paused: bool | None = ..., failed: bool = ...
-    ) -> tuple[str, ...]:
-        """Return the names of all schedules that `search` finds, for an action on many."""
-    def day(
-        self,
-        day: date | str = ...,
-        zone: str = ...,
-        *,
-        text: str = ...,
-        outcomes: Collection[str] = ...,
-        name: str = ...,
-        after: str = ...,
-        limit: int = ...,
-    ) -> DayPage:
-        """Return a page of the due times of all schedules on a day, with what was or will be sent."""
-    def export_csv(
-        self,
-        text: str = ...,
-        *,
-        paused: bool | None = ...,
-        failed: bool = ...,
-        separator: Separator = ...,
-    ) -> bytes:
-        """Return the schedules that `search` finds as a CSV file, whose import changes nothing."""
-    def plan_import(
-        self,
-        data: bytes,
-        *,
-        zone: str = ...,
-        encoding: str = ...,
-        dates: DateOrder = ...,
-        next_period: bool = ...,
-        progress: Progress | None = ...,
-    ) -> ChangePlan:
-        """Return what a CSV file would create and change, and its bad rows; nothing is changed."""
-    def plan_edit(
-        self,
-        names: Collection[str],
-        cells: Mapping[str, str] | None = ...,
-        *,
-        replace: tuple[str, str] | None = ...,
-        next_period: bool = ...,
-        progress: Progress | None = ...,
-    ) -> ChangePlan:
-        """Return what one edit would change in many schedules; nothing is changed."""
-    def apply_plan(
-        self, plan: ChangePlan, *, by: str = ..., why: str = ..., progress: Progress | None = ...
-    ) -> ActionResult:
-        """Make all changes of a plan or none, as one action with an undo; see `update_many`."""
-    def history(self, name: str) -> tuple[Version, ...]:
-        """Return the edits of a schedule, oldest first, even if it was removed."""
-    def firings(self, name: str) -> tuple[Fired, ...]:
-        """Return the last ten jobs a schedule enqueued, oldest first; see also `runs`."""
+        overlap: bool = ...,
+        due: Day | None = ...,
+        params: Mapping[str, object] | None = ...,
+        revision: int | None = ...,
+        again: bool = ...,
+        removed: Collection[str] | None = ...,
+        idempotency_key: str | None = ...,
+        stage: str = ...,
+    ) -> StartedId:
+        """Enqueue the job of a schedule now, even if it is paused; its due times do not change."""
+    def signal(self, name: str, signal: str, due: Day, message: str = ..., by: str = ...) -> None:
+        """Give a signal to the runs of one day, whether they have started or not."""
+    def mark_done(
+        self, name: str, first: Day, last: Day | None = ..., *, reason: str, by: str = ...
+    ) -> tuple[datetime, ...]:
+        """Let failed and missing due times count as done; what waits for them goes on."""
+    def stop_runs(self, name: str, *, by: str = ...) -> StoppedRuns:
+        """Cancel a schedule's unended runs and the jobs that they spawned; pause its backfill."""
     def runs(self, name: str, limit: int = ...) -> tuple[RunRecord, ...]:
         """Return the last `limit` runs of a schedule with their states, in the order of starting."""
     def intervals(
@@ -730,19 +649,101 @@ class ScheduleStore:
         outdated: bool = ...,
     ) -> tuple[IntervalRecord, ...]:
         """Return a record for each interval of a schedule, whether it has had a run or not."""
-    def signal(self, name: str, signal: str, due: Day, message: str = ..., by: str = ...) -> None:
-        """Give a signal to the runs of one day, whether they have started or not."""
-    def mark_done(
-        self, name: str, first: Day, last: Day | None = ..., *, reason: str, by: str = ...
-    ) -> tuple[datetime, ...]:
-        """Let failed and missing due times count as done; what waits for them goes on."""
-    def new_firings(self, name: str) -> Iterator[Fired]:
-        """Yield each job that a schedule enqueues from now on."""
+    def unended(self, name: str) -> tuple[RunRecord, ...]:
+        """Return the runs in the history of a schedule that wait or run, even if it was removed."""
     def standing(self, name: str) -> StartedId | None:
         """Return its unfinished job or pipeline; None if there is none or overlap is allowed."""
-    def next(self, name: str, count: int = ...) -> tuple[int, ...]:
-        """Return the next due times of a schedule in Unix milliseconds, as if it were not paused."""
-    def changes(self) -> Iterator[tuple[str, Schedule | None]]:
-        """Yield all schedules by name, then each edited one; None for a removed schedule."""
+    def firings(self, name: str) -> tuple[Fired, ...]:
+        """Return the last ten jobs a schedule enqueued, oldest first; see also `runs`."""
+    def new_firings(self, name: str) -> Iterator[Fired]:
+        """Yield each job that a schedule enqueues from now on."""
+    def set(
+        self, schedule: Schedule, *, by: str = ..., why: str = ..., revision: int | None = ...
+    ) -> int:
+        """Create a schedule, or replace the one with the same name."""
+    def edit(
+        self,
+        name: str,
+        *,
+        unset: Collection[str] = ...,
+        by: str = ...,
+        why: str = ...,
+        revision: int | None = ...,
+        next_period: bool = ...,
+        **settings: Any,
+    ) -> int:
+        """Change some settings of a schedule, and keep all others: `edit("a", cron="0 9 * * *")`."""
+    def update(
+        self,
+        name: str,
+        change: Callable[[Schedule | None], Schedule],
+        *,
+        by: str = ...,
+        why: str = ...,
+        revision: int | None = ...,
+        next_period: bool = ...,
+        warn: Callable[[str], object] | None = ...,
+    ) -> int:
+        """Store what `change` makes of the current schedule, or of None; otherwise like `edit`."""
+    def duplicate(
+        self, name: str, new_name: str, *, by: str = ..., why: str = ..., **settings: Any
+    ) -> int:
+        """Create a copy of a schedule, without its skips and runs; return its revision."""
+    def preview(self, old: Schedule | None, new: Schedule, *, next_period: bool = ...) -> Preview:
+        """Return what `update` would make of a change to a valid schedule; nothing is changed."""
+    def pause(
+        self,
+        name: str,
+        *,
+        until: Day | None = ...,
+        by: str = ...,
+        why: str = ...,
+        stop_runs: bool = ...,
+        warn: Callable[[str], object] | None = ...,
+    ) -> int:
+        """Let a schedule start no further run until it is resumed."""
+    def resume(
+        self,
+        name: str,
+        *,
+        by: str = ...,
+        why: str = ...,
+        revision: int | None = ...,
+        at: Day | None = ...,
+    ) -> int:
+        """Resume a schedule. Due times during the pause are skipped, except with queue_all."""
+    def skip(self, name: str, *, due: Day | None = ..., by: str = ..., why: str = ...) -> int:
+        """Leave out the next due time, or the one given as a time or as the day that has only it."""
+    def unskip(self, name: str, *, by: str = ..., why: str = ...) -> int:
+        """Take back the skips of all due times to come; return the current revision."""
+    def remove(
+        self,
+        name: str,
+        *,
+        by: str = ...,
+        why: str = ...,
+        revision: int | None = ...,
+        stop_runs: bool = ...,
+        warn: Callable[[str], object] | None = ...,
+    ) -> int:
+        """Remove a schedule; its history remains, and `undo` restores it."""
+    def undo(
+        self,
+        name: str,
+        *,
+        to: int | None = ...,
+        by: str = ...,
+        why: str = ...,
+        revision: int | None = ...,
+        next_period: bool = ...,
+        warn: Callable[[str], object] | None = ...,
+    ) -> int:
+        """Restore the previous settings, or those of version `to`, as a new edit from now on."""
+    def plan_restore(self, name: str, *, to: int | None = ..., next_period: bool = ...) -> Planned:
+        """Return what `undo` would do; nothing is changed."""
+    def forget(self, name: str) -> int:
+        """Remove a schedule with its state and history; only its jobs remain."""
+    def expire(self) -> tuple[str, ...]:
+        """Delete the schedules whose `forget_after` has passed, and return their names."""
 
 STORES: dict[str, str]

@@ -27,8 +27,7 @@ TOPICS = {
     "workers": ("worker", "steward"),
     "test kit": ("testing",),
 }
-
-
+_STORE_PARTS = ("reads", "edits", "runs", "backfills", "bulk")
 _BLOCKING = "These are summaries. The asyncio classes in `{}` describe arguments and errors.\n"
 
 
@@ -44,6 +43,10 @@ class AsAtRunTime(griffe.Extension):
                 method = copy.copy(wrapped.final_target if wrapped.is_alias else wrapped)
                 method.labels, method.lineno = set(), member.lineno
                 cls.set_member(name, method)
+        if cls.module.path.startswith("coord.workers.schedules.operations."):
+            # Members are sorted by their lines, which would shuffle the parts of the store.
+            for member in cls.members.values():
+                member.lineno += 10_000 * _STORE_PARTS.index(cls.module.name)
         for each in (cls, *cls.mro()):
             if listed := each.members.get("_plumbing"):
                 for name in ast.literal_eval(str(listed.value)):

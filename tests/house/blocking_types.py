@@ -117,12 +117,17 @@ class _ClassStub:
         self._own = set(dir(kind))
 
     def text(self) -> str:
-        source = _Source(self._kind.__module__)
-        members = dict(self._members(source, source.classes[self._kind.__name__]))
+        # The bases of a store only sort its source, so their members are shown as its own.
+        is_store = self._made and self._kind.__module__.startswith("coord.workers.")
+        parts = self._kind.__mro__[-2::-1] if is_store else (self._kind,)
+        members: dict[str, str] = {}
+        for part in parts:
+            source = _Source(part.__module__)
+            members.update(self._members(source, source.classes[part.__name__]))
         above = [
             self._stub.face_of(kind)
             for kind in self._kind.__bases__
-            if kind.__module__.startswith("coord.")
+            if kind.__module__.startswith("coord.") and kind not in parts
         ]
         head = f"class {self._kind.__name__}({', '.join(above)}):\n"
         return f'{head}    """{_summary(self._kind)}"""\n' + "\n".join(members.values())

@@ -4,6 +4,7 @@ schedule, checks, keys   a schedule, its validation, and its keys
 settings, setting_types  a schedule as the flat settings that people give
 job_settings, message    the job of a schedule, and the text by which people know it
 store                    `ScheduleStore`, the front of all folders below
+operations/              the methods of that store, by subject
 pauses/                  pauses and skips (no I/O)
 starting/                how due times become runs: the steward's part
 changes/                 what people do to one schedule

@@ -1,0 +1,179 @@
+"""Running the due times of a past period."""
+
+from collections.abc import Callable, Collection, Mapping
+from datetime import datetime
+
+from coord.workers.jobs.activity import recorded
+from coord.workers.jobs.run_info import local_time
+from coord.workers.schedules.changes import manual_runs
+from coord.workers.schedules.changes.manual_runs import BackfillRequest, Day, known_schedule
+from coord.workers.schedules.operations.reads import ScheduleReads
+from coord.workers.schedules.schedule import (
+    Backfill,
+)
+
+
+class Backfills(ScheduleReads):
+    """The part of `ScheduleStore` that starts and steers backfills."""
+
+    async def plan_backfill(
+        self,
+        name: str,
+        first: Day,
+        last: Day | None = None,
+        *,
+        failed: bool = False,
+        missing: bool = False,
+        params: Mapping[str, object] | None = None,
+        again: bool = False,
+        removed: Collection[str] | None = None,
+        stage: str = "",
+        outdated: bool = False,
+    ) -> tuple[datetime, ...]:
+        """Return the due times that `start_backfill` would run, or refuse as it would."""
+        known = await known_schedule(self._context, name)
+        zone = known.schedule.rule.zone
+        period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
+        request = BackfillRequest(
+            *period,
+            failed,
+            missing,
+            params=params or {},
+            again=again,
+            removed=removed,
+            stage=stage,
+            outdated=outdated,
+        )
+        times = await manual_runs.plan_backfill(self._context, known, request)
+        return tuple(local_time(due, zone) for due in times)
+
+    @recorded("schedule", "backfill", is_rare=True)
+    async def start_backfill(
+        self,
+        name: str,
+        first: Day,
+        last: Day | None = None,
+        *,
+        failed: bool = False,
+        missing: bool = False,
+        max_running: int | None = None,
+        params: Mapping[str, object] | None = None,
+        by: str = "",
+        revision: int | None = None,
+        again: bool = False,
+        removed: Collection[str] | None = None,
+        warn: Callable[[str], object] | None = None,
+        stage: str = "",
+        outdated: bool = False,
+    ) -> tuple[datetime, ...]:
+        """Run the due times of a past period, oldest first, even if the schedule is paused.
+
+        The steward starts each exactly once, also if processes crash. A failed run does not stop
+        the others.
+
+        Args:
+            name: the name of the schedule.
+            first: the first day or time, in the schedule's zone unless it has its own.
+            last: the last one, which is included; None for now.
+            failed: only due times whose last run has failed, was cancelled or has expired. Each
+                gets the parameters that were given for that run, and then `params`. A pipeline
+                is continued, also while its other branches run; one that has ended and cannot
+                be starts anew, which causes a warning.
+            missing: only those that never had a run; together with `failed`, both kinds.
+            max_running: how many runs at once; 0 for all. By default 1, or all if the schedule
+                allows overlap.
+            params: values for some of the schedule's parameters.
+            by: who requests it.
+            outdated: only those that `intervals` lists as outdated, or these as well.
+            again, removed, stage: as for `run`. One refused due time refuses the whole backfill.
+            warn: gets the warnings, which are otherwise logged.
+
+        Returns:
+            The due times, in the schedule's zone. If there is none, no backfill is started.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            ScheduleChanged: `revision` is given, and the schedule has another.
+            StillFilling: the previous backfill has not ended.
+            Misuse: the period is empty, has more than 10,000 due times, or ends in the future.
+            Refused: the history is too short for `failed` or `missing`, recorded steps might be
+                repeated.
+        """
+        zone = (await self.find(name)).schedule.rule.zone
+        period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
+        request = BackfillRequest(
+            *period,
+            failed,
+            missing,
+            max_running,
+            params or {},
+            by,
+            revision,
+            again,
+            removed,
+            stage,
+            outdated,
+        )
+        times = await manual_runs.start_backfill(self._context, name, request, warn)
+        return tuple(local_time(due, zone) for due in times)
+
+    @recorded("schedule", is_rare=True)
+    async def backfill(
+        self,
+        name: str,
+        after_unix_ms: int,
+        until_unix_ms: int,
+        *,
+        by: str = "",
+        max_running: int | None = None,
+        again: bool = False,
+    ) -> int:
+        """Like `start_backfill`, for the due times after one Unix time and up to another.
+
+        Returns:
+            The number of runs.
+        """
+        context = self._context
+        return await manual_runs.backfill(
+            context, name, after_unix_ms, until_unix_ms, by, max_running, again=again
+        )
+
+    async def get_backfill(self, name: str) -> Backfill | None:
+        """Return the backfill of a schedule with its progress; None if none is in progress.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+        """
+        return (await known_schedule(self._context, name)).backfill
+
+    @recorded("schedule", "pause backfill", is_rare=True)
+    async def pause_backfill(self, name: str) -> None:
+        """Let the backfill of a schedule start no further run; those that have started continue.
+
+        Raises:
+            NoBackfill: none is in progress.
+        """
+        await manual_runs.set_backfill_paused(self._context, name, paused=True)
+
+    @recorded("schedule", "resume backfill", is_rare=True)
+    async def resume_backfill(self, name: str) -> None:
+        """Continue the backfill of a schedule where it was paused.
+
+        Raises:
+            NoBackfill: none is in progress.
+        """
+        await manual_runs.set_backfill_paused(self._context, name, paused=False)
+
+    @recorded("schedule", "cancel backfill", is_rare=True)
+    async def cancel_backfill(self, name: str) -> int:
+        """Drop the rest of a schedule's backfill, and cancel its unfinished runs.
+
+        A call that fails may leave the backfill paused; repeat it.
+
+        Returns:
+            The number of cancelled runs.
+
+        Raises:
+            NoBackfill: none is in progress.
+        """
+        return await manual_runs.cancel_backfill(self._context, name)

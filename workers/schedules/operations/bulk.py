@@ -1,0 +1,251 @@
+"""Actions on many schedules, also through spreadsheets."""
+
+from collections.abc import AsyncGenerator, Collection, Iterable, Mapping, Sequence
+
+from coord.workers.app.catalog import Catalog
+from coord.workers.jobs.operations.receipts import check_key
+from coord.workers.schedules.changes import manual_runs
+from coord.workers.schedules.changes.edits import Change, EditAuthor
+from coord.workers.schedules.changes.manual_runs import Day
+from coord.workers.schedules.lists.listing import (
+    Search,
+    find_all,
+)
+from coord.workers.schedules.many.action_plans import ManyAction, Planned
+from coord.workers.schedules.many.action_records import ScheduleAction, newest_actions
+from coord.workers.schedules.many.action_work import Progress
+from coord.workers.schedules.many.actions import ActionResult, Actions
+from coord.workers.schedules.operations.reads import ScheduleReads
+from coord.workers.schedules.schedule import (
+    Schedule,
+)
+from coord.workers.schedules.sheets.cells import DateOrder
+from coord.workers.schedules.sheets.changes import ChangePlan, SheetPlanner
+from coord.workers.schedules.sheets.csv_file import Separator
+from coord.workers.schedules.sheets.export import exported
+
+
+class BulkActions(ScheduleReads):
+    """The part of `ScheduleStore` that acts on many schedules at once."""
+
+    async def act_on_many(
+        self,
+        action: ManyAction,
+        names: Iterable[str],
+        *,
+        until: Day | None = None,
+        stop_runs: bool = False,
+        by: str = "",
+        why: str = "",
+        idempotency_key: str | None = None,
+    ) -> ActionResult:
+        """Pause, resume, skip, remove or run many schedules, as one action with one undo.
+
+        One that fails does not stop the others. Resuming leaves alone a schedule that two different
+        pauses hold, such as its own and that of its campaign.
+
+        Args:
+            action: "pause", "resume", "skip", "remove" or "run".
+            names: up to 50,000 schedules.
+            until, stop_runs, by, why: as for `pause`.
+            idempotency_key: for 24 hours, a repetition acts only on those that were not changed.
+
+        Raises:
+            Misuse: the action is unknown, there are too many names, or `until` is not for a pause.
+        """
+        actions, given = self._actions(action, by, why), _names(names)
+        key = None if idempotency_key is None else check_key(idempotency_key)
+        decide, request = actions.acting(action, given, until), (str(until), why)
+        return await actions.act(given, decide, stop=stop_runs, key=key, request=request)
+
+    async def plan_action(
+        self, action: ManyAction, names: Iterable[str], *, until: Day | None = None
+    ) -> tuple[Planned, ...]:
+        """Return what `act_on_many` would do to each schedule; nothing is changed."""
+        actions, given = self._actions(action), _names(names)
+        return tuple(await actions.plan(given, actions.acting(action, given, until)))
+
+    async def update_many(
+        self,
+        changes: Mapping[str, Change],
+        *,
+        what: str = "edit",
+        by: str = "",
+        why: str = "",
+        revisions: Mapping[str, int] | None = None,
+        next_period: bool = False,
+        stop_runs: bool = False,
+        progress: Progress | None = None,
+    ) -> ActionResult:
+        """Create, change and remove many schedules, all or none, as one action with one undo.
+
+        It may pause a schedule, but ends no pause or skip. All changes are checked first, and then
+        take effect one by one. After a failure or a crash, those that were made are set back.
+
+        Args:
+            changes: for up to 50,000 names, a function from the current schedule to the wanted
+                one; None stands for none. It is called again after a concurrent edit.
+            what: the name of the action in its record, such as "import".
+            by, why, next_period: as for `edit`.
+            revisions: the expected revisions of some schedules, as from `plan_many`.
+            stop_runs: stop the runs of those that it pauses or removes.
+            progress: gets the number of schedules that are changed, and that of all.
+
+        Raises:
+            Misuse, Refused, ScheduleChanged: for the first schedule that cannot be changed.
+                Nothing is changed.
+            MaybeDone: the cluster was lost on the way; `actions` tells what has become of it.
+        """
+        actions = self._actions(what, by, why)
+        decide = actions.updating(changes, revisions or {}, next_period=next_period)
+        return await actions.update([*changes], decide, progress, stop=stop_runs)
+
+    async def plan_many(
+        self, changes: Mapping[str, Change], *, next_period: bool = False
+    ) -> tuple[Planned, ...]:
+        """Return what `update_many` would do to each schedule, or why it would fail."""
+        actions = self._actions("edit")
+        decide = actions.updating(changes, {}, next_period=next_period)
+        return tuple(await actions.plan([*changes], decide))
+
+    async def actions(self) -> AsyncGenerator[ScheduleAction, None]:
+        """Yield the actions on many schedules of the last 30 days, newest first."""
+        async for each in newest_actions(self.client, self.places):
+            yield each
+
+    async def undo_action(
+        self,
+        action: str,
+        *,
+        by: str = "",
+        why: str = "",
+        next_period: bool = False,
+        stop_runs: bool = False,
+    ) -> ActionResult:
+        """Take back the action on many schedules that has this id, but nothing that was done since.
+
+        A schedule is left alone if somebody has since changed the same setting, or has paused it
+        too. Only the undo of a pause or skip ends one. The undo of "run" stops the runs that have
+        not ended; any other undo is itself an action. If it fails for some schedules, repeat it.
+        The arguments are as for `update_many`; `stop_runs` is also for those that it sets back.
+
+        Raises:
+            NothingToUndo: there is no such action, or it was taken back already.
+            Refused: it has not ended.
+        """
+        actions = self._actions("undo", by, why, await self._catalog())
+        return await actions.undo(action, next_period=next_period, stop=stop_runs)
+
+    async def plan_undo(self, action: str, *, next_period: bool = False) -> tuple[Planned, ...]:
+        """Return what `undo_action` would change or leave alone; nothing is changed."""
+        actions = self._actions("undo", catalog=await self._catalog())
+        return tuple(await actions.plan_undo(action, next_period=next_period))
+
+    async def export_csv(
+        self,
+        text: str = "",
+        *,
+        paused: bool | None = None,
+        failed: bool = False,
+        separator: Separator = ",",
+    ) -> bytes:
+        """Return the schedules that `search` finds as a CSV file, whose import changes nothing.
+
+        Pipelines are left out, and secret and encoded values are "(hidden)". With the separator
+        ";", numbers have a decimal comma.
+        """
+        found = await find_all(manual_runs.site_of(self._context), Search(text, paused, failed))
+        return await exported([each for each, _ in found], await self._catalog(), separator)
+
+    async def plan_import(
+        self,
+        data: bytes,
+        *,
+        zone: str = "UTC",
+        encoding: str = "",
+        dates: DateOrder = "",
+        next_period: bool = False,
+        progress: Progress | None = None,
+    ) -> ChangePlan:
+        """Return what a CSV file would create and change, and its bad rows; nothing is changed.
+
+        Args:
+            data: the file, with up to 50,000 rows.
+            zone: for new schedules whose rows name none.
+            encoding: needed unless it is UTF-8, UTF-16, or clearly Windows-1252 or GB 18030.
+            dates: "dmy" or "mdy"; needed if dates such as 01/02/2027 do not show their order.
+            next_period: as for `edit`.
+            progress: gets the number of checked rows, and that of all.
+
+        Raises:
+            Misuse: the file as a whole cannot be read; the message names the cause.
+        """
+        planner = await self._sheet_planner(next_period, progress)
+        return await planner.of_file(data, zone, encoding, dates)
+
+    async def plan_edit(
+        self,
+        names: Collection[str],
+        cells: Mapping[str, str] | None = None,
+        *,
+        replace: tuple[str, str] | None = None,
+        next_period: bool = False,
+        progress: Progress | None = None,
+    ) -> ChangePlan:
+        """Return what one edit would change in many schedules; nothing is changed.
+
+        Args:
+            names: the schedules.
+            cells: new values by column, as in a file: `{"time": "10:00", "args.to": "ann"}`.
+            replace: a text, and what replaces it in titles, descriptions and plain arguments.
+            next_period, progress: as for `plan_import`.
+
+        Raises:
+            Misuse: a column is unknown, or nothing is asked for.
+        """
+        planner = await self._sheet_planner(next_period, progress)
+        return await planner.of_edit(
+            [names] if isinstance(names, str) else names, cells or {}, replace
+        )
+
+    async def apply_plan(
+        self, plan: ChangePlan, *, by: str = "", why: str = "", progress: Progress | None = None
+    ) -> ActionResult:
+        """Make all changes of a plan or none, as one action with an undo; see `update_many`.
+
+        Raises:
+            Misuse: it has a bad row.
+            ScheduleChanged: one of its schedules has changed since it was made.
+        """
+        plan.check()
+        return await self.update_many(
+            {each.name: _giving(each.after) for each in plan.planned},
+            what=plan.what,
+            by=by,
+            why=why,
+            revisions={each.name: each.revision for each in plan.planned},
+            next_period=plan.next_period,
+            progress=progress,
+        )
+
+    async def _sheet_planner(self, next_period: bool, progress: Progress | None) -> SheetPlanner:
+        async def stored() -> Sequence[Schedule]:
+            return [each.schedule for each in await self.list()]
+
+        catalog, now_unix_ms = await self._catalog(), self.timer.now_unix_ms()
+        return SheetPlanner(self.plan_many, stored, catalog, now_unix_ms, next_period, progress)
+
+    def _actions(
+        self, what: str, by: str = "", why: str = "", catalog: Catalog | None = None
+    ) -> Actions:
+        return Actions(
+            self._context, self._planner(catalog), self.activity, EditAuthor(what, by, why)
+        )
+
+
+def _names(given: Iterable[str]) -> Sequence[str]:
+    return [given] if isinstance(given, str) else [*dict.fromkeys(given)]
+
+
+def _giving(schedule: Schedule | None) -> Change:
+    return lambda _: schedule

@@ -1,0 +1,401 @@
+"""Creating, changing, pausing and removing one schedule."""
+
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from attrs import frozen
+
+from coord.client import ops
+from coord.protocol.requests import RangeReply
+from coord.recipes.errors import Contended
+from coord.workers.errors import ScheduleChanged
+from coord.workers.jobs.activity import recorded
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.site import TRIES_MAX
+from coord.workers.schedules.changes import manual_runs, switches, under_way
+from coord.workers.schedules.changes.edits import EditAuthor, tell, there
+from coord.workers.schedules.changes.manual_runs import Day
+from coord.workers.schedules.checks import as_meant, check_schedule
+from coord.workers.schedules.job_settings import as_declared
+from coord.workers.schedules.many.action_plans import Planned, planned
+from coord.workers.schedules.operations.reads import ScheduleReads
+from coord.workers.schedules.pauses import gaps, stops
+from coord.workers.schedules.schedule import (
+    Schedule,
+)
+from coord.workers.schedules.settings import checked_settings, with_entries, with_settings
+from coord.workers.schedules.starting.expiry import deleting, expiring, expiry_unix_ms
+from coord.workers.schedules.starting.firing import read_schedule
+
+
+@frozen
+class Preview:
+    """What an edit would store.
+
+    Attributes:
+        schedule: the schedule afterwards.
+        warnings: what it would send against the likely intention.
+        repeats_in: the period in which it would run again, such as "day"; "" for none.
+    """
+
+    schedule: Schedule
+    warnings: tuple[str, ...]
+    repeats_in: str
+
+
+class ScheduleEdits(ScheduleReads):
+    """The part of `ScheduleStore` that edits one schedule."""
+
+    @recorded("schedule")
+    async def set(
+        self, schedule: Schedule, *, by: str = "", why: str = "", revision: int | None = None
+    ) -> int:
+        """Create a schedule, or replace the one with the same name.
+
+        An identical schedule is left unchanged. A job that has only a name and arguments gets the
+        declared options. The pause and the skips are replaced too, with a warning if that ends one.
+        To keep them and the edits of people, use `App.schedule` or `edit` instead.
+        The zone "localtime" is stored under its real name. A step longer than its field, as in
+        `*/90 * * * *`, is logged.
+
+        Args:
+            schedule: the new schedule.
+            by: who changes it, for the history; by default, the user of the cluster or of this
+                process.
+            why: the reason, for the history.
+            revision: the expected revision of the current schedule (0: there is none); None for
+                any.
+
+        Returns:
+            The current revision of the schedule.
+
+        Raises:
+            Misuse: the schedule is invalid or would never be due; the message names the field.
+            ScheduleChanged: the current schedule has another revision.
+        """
+        check_schedule(schedule)
+        schedule = as_meant(schedule)
+        old, _ = await self._context.read(schedule.name)
+        if not (schedule.pipeline or schedule.job.checked or (old and old.job == schedule.job)):
+            schedule = as_declared(schedule, await self._catalog())
+        await self._context.check_storable(old, schedule)
+        if old and stops.ends_a_stop(old, schedule, self.timer.now_unix_ms()):
+            tell(schedule.name, ["`set` ends its pause or its skips; `edit` would keep them"], None)
+        return await self._context.put(
+            schedule.name, EditAuthor("set", by, why), schedule, revision
+        )
+
+    async def edit(
+        self,
+        name: str,
+        *,
+        unset: Collection[str] = (),
+        by: str = "",
+        why: str = "",
+        revision: int | None = None,
+        next_period: bool = False,
+        **settings: Any,
+    ) -> int:
+        """Change some settings of a schedule, and keep all others: `edit("a", cron="0 9 * * *")`.
+
+        Args:
+            name: the name of the schedule.
+            unset: the names of arguments to delete, or entries such as "params.region".
+            by, why, revision: as for `set`.
+            next_period: if new times would repeat a run of today, or of this week or month, leave
+                that one out. Otherwise it is logged as a warning.
+            settings: those of a file for `coord apply`. The entries of `args`, `params` and
+                `headers` are added to the stored ones.
+
+        Returns:
+            The current revision of the schedule.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            Misuse: a setting is unknown or invalid, or the function does not take the arguments.
+            ScheduleChanged: the current schedule has another revision.
+        """
+        checked, catalog = checked_settings(settings), await self._catalog()
+        names = [unset] if isinstance(unset, str) else unset
+
+        def change(old: Schedule | None) -> Schedule:
+            return with_settings(name, old, with_entries(there(old, name), checked, names), catalog)
+
+        return await self.update(
+            name, change, by=by, why=why, revision=revision, next_period=next_period
+        )
+
+    @recorded("schedule", "set")
+    async def update(
+        self,
+        name: str,
+        change: Callable[[Schedule | None], Schedule],
+        *,
+        by: str = "",
+        why: str = "",
+        revision: int | None = None,
+        next_period: bool = False,
+        warn: Callable[[str], object] | None = None,
+    ) -> int:
+        """Store what `change` makes of the current schedule, or of None; otherwise like `edit`.
+
+        Without `revision`, it is called again after a concurrent edit, so that both take effect.
+        `warn` gets the warnings of `preview`, which are otherwise logged.
+        """
+        for _ in range(TRIES_MAX):
+            old, read_at = await self._context.read(name)
+            if revision not in (None, read_at):
+                raise ScheduleChanged(name, read_at)
+            check_schedule(new := change(old))
+            new = await self._context.as_stored(old, new, next_period=next_period)
+            await self._context.check_storable(old, new, warn)
+            with suppress(ScheduleChanged):
+                return await self._context.put(name, EditAuthor("set", by, why), new, read_at)
+        raise Contended
+
+    async def duplicate(
+        self, name: str, new_name: str, *, by: str = "", why: str = "", **settings: Any
+    ) -> int:
+        """Create a copy of a schedule, without its skips and runs; return its revision.
+
+        `settings` are changes to the copy, as for `edit`. It is paused if the original is.
+
+        Raises:
+            UnknownSchedule: there is no schedule `name`.
+            ScheduleChanged: there already is a schedule `new_name`.
+        """
+        like = gaps.copy_of((await self.find(name)).schedule, self.timer.now_unix_ms())
+        changes = with_entries(like, checked_settings(settings), ())
+        new = with_settings(new_name, like, changes, await self._catalog())
+        return await self.update(new_name, lambda _: new, by=by, why=why, revision=0)
+
+    async def preview(
+        self, old: Schedule | None, new: Schedule, *, next_period: bool = False
+    ) -> Preview:
+        """Return what `update` would make of a change to a valid schedule; nothing is changed."""
+        new = await self._context.as_stored(old, new, next_period=next_period)
+        repeat, warnings = (
+            await self._context.repeat(old, new),
+            await self._context.warnings(old, new),
+        )
+        return Preview(new, tuple(warnings), repeat.unit if repeat else "")
+
+    @recorded("schedule", is_rare=True)
+    async def pause(
+        self,
+        name: str,
+        *,
+        until: Day | None = None,
+        by: str = "",
+        why: str = "",
+        stop_runs: bool = False,
+        warn: Callable[[str], object] | None = None,
+    ) -> int:
+        """Let a schedule start no further run until it is resumed.
+
+        Args:
+            name: the name of the schedule.
+            until: a time or the beginning of a day at which it resumes by itself. It then has no
+                due times before that, even with queue_all, and its field `paused` is False. A
+                longer pause stays as it is; see `resume`.
+            by, why: as for `set`.
+            stop_runs: also do what `stop_runs` does. Otherwise its runs continue, with a warning.
+            warn: gets the warnings, which are otherwise logged.
+
+        Returns:
+            The current revision of the schedule.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            Misuse: `until` has passed.
+            MaybeDone: it is paused, but its runs could not be stopped; the message says why.
+        """
+        signed = EditAuthor("pause", by, why)
+        revision = await self._switch(name, signed, partial(switches.pausing, until=until))
+        if until is not None and (paused := (await self._context.read(name))[0]):
+            tell(name, switches.longer_pause(paused, until, self.timer.now_unix_ms()), warn)
+        await self._after_stopping(name, by, warn, stop=stop_runs)
+        return revision
+
+    @recorded("schedule", is_rare=True)
+    async def resume(
+        self,
+        name: str,
+        *,
+        by: str = "",
+        why: str = "",
+        revision: int | None = None,
+        at: Day | None = None,
+    ) -> int:
+        """Resume a schedule. Due times during the pause are skipped, except with queue_all.
+
+        With `at`, a time or the beginning of a day, its pause ends then instead of now.
+
+        Returns:
+            The current revision of the schedule.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            ScheduleChanged: `revision` is given, and the schedule has another.
+            Misuse: `at` has passed.
+        """
+        signed = EditAuthor("resume", by, why)
+        return await self._switch(name, signed, partial(switches.resuming, at=at), revision)
+
+    @recorded("schedule", is_rare=True)
+    async def skip(self, name: str, *, due: Day | None = None, by: str = "", why: str = "") -> int:
+        """Leave out the next due time, or the one given as a time or as the day that has only it.
+
+        Without `due`, each call leaves out one more. With it, repeating the call does no harm.
+
+        Returns:
+            The current revision of the schedule.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            Refused: there is no such due time to come.
+        """
+        schedule = (await self.find(name)).schedule
+        wanted = switches.due_to_skip(schedule, due, self.timer.now_unix_ms())  # or it moves on
+        signed = EditAuthor("skip", by, why)
+        return await self._switch(name, signed, partial(gaps.skipping, due=wanted))
+
+    @recorded("schedule", is_rare=True)
+    async def unskip(self, name: str, *, by: str = "", why: str = "") -> int:
+        """Take back the skips of all due times to come; return the current revision.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+        """
+
+        def change(old: Schedule | None) -> Schedule:
+            return gaps.ending(there(old, name), "skip", self.timer.now_unix_ms())
+
+        return await self._context.edit(name, EditAuthor("unskip", by, why), change)
+
+    @recorded("schedule")
+    async def remove(
+        self,
+        name: str,
+        *,
+        by: str = "",
+        why: str = "",
+        revision: int | None = None,
+        stop_runs: bool = False,
+        warn: Callable[[str], object] | None = None,
+    ) -> int:
+        """Remove a schedule; its history remains, and `undo` restores it.
+
+        With `by`, it is a person's edit, and stays removed although a program declares it.
+        `stop_runs` and `warn` are as for `pause`.
+
+        Returns:
+            The revision that removed it.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            ScheduleChanged: `revision` is given, and the schedule has another.
+            MaybeDone: it is removed, but its runs could not be stopped; the message says why.
+        """
+
+        def change(old: Schedule | None) -> None:
+            there(old, name)
+
+        revision = await self._context.edit(name, EditAuthor("remove", by, why), change, revision)
+        await self._reconciler.replaced("schedule", name, by)
+        await self._after_stopping(name, by, warn, stop=stop_runs)
+        return revision
+
+    @recorded("schedule", is_rare=True)
+    async def undo(
+        self,
+        name: str,
+        *,
+        to: int | None = None,
+        by: str = "",
+        why: str = "",
+        revision: int | None = None,
+        next_period: bool = False,
+        warn: Callable[[str], object] | None = None,
+    ) -> int:
+        """Restore the previous settings, or those of version `to`, as a new edit from now on.
+
+        Its pause and its skips stay as they are, or as they were when it was removed. An undo
+        directly after an undo goes one version further back, and one directly after `resume` or
+        `unskip` takes that back. `next_period` and `warn` are as for `update`.
+
+        Returns:
+            The current revision of the schedule.
+
+        Raises:
+            NothingToUndo: there is no such version.
+            ScheduleChanged: there was a concurrent edit, or one since `revision`.
+        """
+        return await self._context.undo(
+            name, to, by, why, revision, warn=warn, next_period=next_period
+        )
+
+    async def plan_restore(
+        self, name: str, *, to: int | None = None, next_period: bool = False
+    ) -> Planned:
+        """Return what `undo` would do; nothing is changed."""
+        decide = partial(self._planner().restore, to=to, next_period=next_period)
+        return await planned(self._context, name, decide)
+
+    @recorded("schedule")
+    async def forget(self, name: str) -> int:
+        """Remove a schedule with its state and history; only its jobs remain.
+
+        Returns:
+            The number of deleted edits.
+        """
+        at = self._context.places
+        check_name("schedule", name)
+        reply = await self._context.client.txn(
+            success=[
+                ops.get(at.history(name), prefix=True, count_only=True),
+                *deleting(at, name),
+            ]
+        )
+        await self._reconciler.forget("schedule", name)
+        edits = reply.replies[0]
+        assert isinstance(edits, RangeReply)
+        return edits.count
+
+    async def expire(self) -> tuple[str, ...]:
+        """Delete the schedules whose `forget_after` has passed, and return their names.
+
+        The steward does this by itself, unless its role may not edit schedules.
+        """
+        site, names = manual_runs.site_of(self._context), []
+        for each in await self.list():
+            name = each.schedule.name
+            if not each.schedule.forget_after_ms or each.next_unix_ms is not None:
+                continue
+            known = await read_schedule(self.client, self.places, name)
+            at_unix_ms = await expiry_unix_ms(site, known) if known else None
+            if known and at_unix_ms and at_unix_ms <= self.timer.now_unix_ms():
+                move = expiring(self.places, known)
+                if (await self.client.txn(move.compare, move.ops)).succeeded:
+                    names.append(name)
+        return tuple(names)
+
+    async def _switch(
+        self,
+        name: str,
+        signed: EditAuthor,
+        change: Callable[..., Schedule],
+        revision: int | None = None,
+    ) -> int:
+        now = self.timer.now_unix_ms
+        return await self._context.edit(
+            name, signed, lambda old: change(there(old, name), now_unix_ms=now()), revision
+        )
+
+    async def _after_stopping(
+        self, name: str, by: str, warn: Callable[[str], object] | None, *, stop: bool
+    ) -> None:
+        told = await under_way.after_stopping(self._context, [name], by, stop=stop)
+        tell(name, told.get(name, ()), warn)

@@ -1,0 +1,311 @@
+"""Reading schedules: one, lists of them, their edits and their due times."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Collection
+from datetime import date
+from functools import cached_property
+from itertools import islice
+
+from attrs import frozen
+
+from coord.protocol.model import EventKind
+from coord.recipes.mirror import Mirror, read_all
+from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.paging import read_keys
+from coord.recipes.parts.timer import Timer, WallTimer
+from coord.workers.app.catalog import Application, Catalog, read_catalog
+from coord.workers.errors import UnknownSchedule
+from coord.workers.jobs.activity import ActivityLog
+from coord.workers.jobs.calls.checks import check_whole
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.keys import Places
+from coord.workers.reconcile.plan import Drift
+from coord.workers.reconcile.reconciler import Reconciler, drift
+from coord.workers.schedules.changes import manual_runs
+from coord.workers.schedules.changes.edits import EditContext
+from coord.workers.schedules.changes.history import Version, read_history
+from coord.workers.schedules.changes.kind import ScheduleKind
+from coord.workers.schedules.changes.manual_runs import known_schedule
+from coord.workers.schedules.changes.removed import RemovedPage, read_removed
+from coord.workers.schedules.checks import decode_schedule
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.lists.day_list import PAGE_DUE_TIMES, DayList, DayPage
+from coord.workers.schedules.lists.listing import (
+    PAGE_SCHEDULES,
+    Search,
+    SortBy,
+    find_all,
+    find_matches,
+    last_run,
+)
+from coord.workers.schedules.many.action_plans import Planner
+from coord.workers.schedules.pauses import gaps
+from coord.workers.schedules.schedule import (
+    Schedule,
+    ScheduleState,
+)
+from coord.workers.schedules.starting.firing import read_schedule
+from coord.workers.schedules.starting.plan import wake_unix_ms
+from coord.workers.schedules.starting.runs import RunRecord
+from coord.workers.schedules.starting.stored_form import decode_state, with_old_fields
+from coord.workers.timetable.times import dues
+
+LISTED_IN_A_TURN = 200
+
+
+@frozen
+class Listed:
+    """A schedule with its current state.
+
+    Attributes:
+        schedule: the schedule.
+        revision: the revision of its last change; pass it to `set` to detect concurrent edits.
+        state: the state of its due times.
+        next_unix_ms: when it fires next, including jitter; None for never, for example while it is
+            paused.
+        paused_until_unix_ms: the end of its pause, if it is paused until a time; else None.
+        skips_unix_ms: the coming due times that are skipped.
+    """
+
+    schedule: Schedule
+    revision: int
+    state: ScheduleState
+    next_unix_ms: int | None
+    paused_until_unix_ms: int | None = None
+    skips_unix_ms: tuple[int, ...] = ()
+
+
+@frozen
+class Summary:
+    """A schedule in a list, with its last run and how it differs from its declaration, if any."""
+
+    listed: Listed
+    last_run: RunRecord | None
+    drift: Drift | None
+
+
+@frozen
+class SchedulePage:
+    """Some schedules, the number of all that match, and `after` for the next page; "" if none."""
+
+    schedules: tuple[Summary, ...]
+    count: int
+    after: str
+
+
+class ScheduleReads:
+    """The part of `ScheduleStore` that finds schedules; all other parts build on it."""
+
+    def __init__(
+        self,
+        client: KeyStore,
+        places: Places | None = None,
+        timer: Timer | None = None,
+        app: Application | None = None,
+    ) -> None:
+        """Prepare; `app` checks and encodes edited arguments, instead of what workers publish."""
+        self._app = app
+        self._context = EditContext(
+            client,
+            SchedulePlaces(places or Places()),
+            timer or WallTimer(),
+            app.codecs if app else None,
+        )
+        self.activity: ActivityLog = ActivityLog(client, places or Places(), self._context.timer)
+        self._reconciler = Reconciler(client, self.places.space, self.activity)
+
+    @property
+    def client(self) -> KeyStore:
+        """The client it uses."""
+        return self._context.client
+
+    @property
+    def places(self) -> SchedulePlaces:
+        """The keys of schedules."""
+        return self._context.places
+
+    @property
+    def timer(self) -> Timer:
+        """The clock for the times of edits."""
+        return self._context.timer
+
+    async def find(self, name: str) -> Listed:
+        """Return a schedule.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+        """
+        listed = await self.get(name)
+        if listed is None:
+            raise UnknownSchedule(name)
+        return listed
+
+    async def get(self, name: str) -> Listed | None:
+        """Return a schedule; None if there is none of this name."""
+        check_name("schedule", name)
+        known = await read_schedule(self._context.client, self._context.places, name)
+        return None if known is None else self._listed(known.schedule, known.revision, known.state)
+
+    async def list(self) -> tuple[Listed, ...]:
+        """Return all schedules, by name."""
+        at = self._context.places
+        specs, _ = await read_all(self._context.client, at.specs, prefix=True)
+        states, _ = await read_all(self._context.client, at.states, prefix=True)
+        listed = []
+        for number, key in enumerate(sorted(specs), 1):
+            if not number % LISTED_IN_A_TURN:
+                await asyncio.sleep(0)  # a worker that is scraped must go on with its jobs
+            schedule = decode_schedule(specs[key].value)
+            if schedule is not None:
+                kept = states.get(at.state(schedule.name))
+                state = None if kept is None else decode_state(kept.value, schedule.rule)
+                listed.append(self._listed(schedule, specs[key].mod_revision, state))
+        return tuple(listed)
+
+    async def search(
+        self,
+        text: str = "",
+        *,
+        paused: bool | None = None,
+        after: str = "",
+        limit: int = PAGE_SCHEDULES,
+        failed: bool = False,
+        sort: SortBy = "name",
+    ) -> SchedulePage:
+        """Return a page of schedules, each with its last run.
+
+        Args:
+            text: words that a schedule must all have in its name, title, description, function,
+                queue, tags or arguments, except secret and encoded ones; case is ignored.
+            paused: only those that are paused, or only the others; None for all.
+            failed: only those whose last run has failed or expired, or that have missed a due time
+                and not run since.
+            sort: by "name", "title", the "next" due time, or with the last "edited" one first.
+            after: the `after` of the previous page.
+            limit: how many a page has at most.
+        """
+        check_whole("limit", limit, 1, 1_000)
+        site = manual_runs.site_of(self._context)
+        found = await find_matches(site, Search(text, paused, failed), sort, after, limit)
+        names = [kv.key.removeprefix(self.places.specs).decode() for kv in found.specs]
+        states = await read_keys(self.client, [self.places.state(name) for name in names])
+
+        async def summary(at: int) -> Summary | None:
+            spec, kept = found.specs[at], states[at]
+            if (schedule := decode_schedule(spec.value)) is None:
+                return None
+            state = decode_state(kept.value, schedule.rule) if kept else None
+            listed = self._listed(schedule, spec.mod_revision, state)
+            drift = (await self.drift(names[at])).get(names[at])
+            return Summary(listed, await last_run(site, schedule, listed.state), drift)
+
+        summaries = tuple(filter(None, await with_each(range(len(names)), summary)))
+        return SchedulePage(summaries, found.count, found.after)
+
+    async def names(
+        self, text: str = "", *, paused: bool | None = None, failed: bool = False
+    ) -> tuple[str, ...]:
+        """Return the names of all schedules that `search` finds, for an action on many."""
+        found = await find_all(manual_runs.site_of(self._context), Search(text, paused, failed))
+        return tuple(schedule.name for schedule, _ in found)
+
+    async def day(
+        self,
+        day: date | str = "today",
+        zone: str = "UTC",
+        *,
+        text: str = "",
+        outcomes: Collection[str] = (),
+        name: str = "",
+        after: str = "",
+        limit: int = PAGE_DUE_TIMES,
+    ) -> DayPage:
+        """Return a page of the due times of all schedules on a day, with what was or will be sent.
+
+        A run that has started on another day than it was due is listed on both. Removed schedules
+        are included, but not those that `forget` or `forget_after` has deleted. The first call
+        reads the edits of all schedules, and keeps them in memory for later ones.
+
+        Args:
+            day: a date, a text such as "2027-03-01", or "yesterday", "today" or "tomorrow".
+            zone: the time zone in which the day begins and ends.
+            text: as for `search`; it looks at the settings that applied at each due time.
+            outcomes: only due times with one of these; see `DueTime`.
+            name: only this schedule, even if it is due too often for the list of all.
+            after, limit: as for `search`.
+
+        Raises:
+            Misuse: the day, the zone or an outcome is invalid.
+        """
+        return await self._days.page(
+            day, zone, text=text, outcomes=outcomes, name=name, after=after, limit=limit
+        )
+
+    async def removed(self, *, after: int = 0, limit: int = PAGE_SCHEDULES) -> RemovedPage:
+        """Return a page of removed schedules, newest first; `after` is that of the last page."""
+        check_whole("limit", limit, 1, 1_000)
+        return await read_removed(self.client, self.places, after, limit)
+
+    async def drift(self, name: str = "") -> dict[str, Drift]:
+        """Return how the schedules that code or files declare differ from these, by name.
+
+        Args:
+            name: only this schedule; "" for all.
+        """
+        records = await self._reconciler.records(
+            kind := ScheduleKind(self._context, Catalog(self._app)), name
+        )
+        if not records:
+            return {}
+        specs, _ = await read_all(self.client, self.places.spec(name), prefix=not name)
+        stored = {key: decode_schedule(kv.value) for key, kv in specs.items()}
+        return {each: drift(kind, stored.get(kind.key(each)), records[each]) for each in records}
+
+    async def history(self, name: str) -> tuple[Version, ...]:
+        """Return the edits of a schedule, oldest first, even if it was removed."""
+        check_name("schedule", name)
+        return await read_history(self._context.client, self._context.places, name)
+
+    async def next(self, name: str, count: int = 5) -> tuple[int, ...]:
+        """Return the next due times of a schedule in Unix milliseconds, as if it were not paused.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+        """
+        known = await known_schedule(self._context, name)
+        assert known.state is not None
+        after = max(known.state.settled_unix_ms, self._context.timer.now_unix_ms())
+        return tuple(islice(dues(known.schedule.rule, after, 2**63), count))
+
+    async def changes(self) -> AsyncGenerator[tuple[str, Schedule | None], None]:
+        """Yield all schedules by name, then each edited one; None for a removed schedule."""
+        prefix = self._context.places.specs
+        async with Mirror(self._context.client, prefix) as mirror:
+            for key, kv in sorted(mirror.keys.items()):
+                yield key.removeprefix(prefix).decode(), decode_schedule(kv.value)
+            while True:
+                for event in await mirror.change():
+                    gone = event.kind is EventKind.DELETE
+                    schedule = None if gone else decode_schedule(event.kv.value)
+                    yield event.kv.key.removeprefix(prefix).decode(), schedule
+
+    @cached_property
+    def _days(self) -> DayList:
+        return DayList(manual_runs.site_of(self._context))
+
+    async def _catalog(self) -> Catalog:
+        return await read_catalog(self.client, self.places.space, self._app)
+
+    def _planner(self, catalog: Catalog | None = None) -> Planner:
+        return Planner(self._context, ScheduleKind(self._context, catalog or Catalog(self._app)))
+
+    def _listed(self, schedule: Schedule, revision: int, state: ScheduleState | None) -> Listed:
+        state = state or ScheduleState(settled_unix_ms=self._context.timer.now_unix_ms())
+        now, rule = self.timer.now_unix_ms(), schedule.rule
+        held: tuple[int | None, tuple[int, ...]] = None, ()
+        if rule.calendar is not None:
+            held = gaps.paused_until(rule, now), tuple(gaps.skipped_dues(rule, now))
+        return Listed(
+            schedule, revision, with_old_fields(state), wake_unix_ms(schedule, state), *held
+        )

@@ -1,0 +1,247 @@
+"""Starting, listing, signalling and stopping the runs of a schedule."""
+
+from collections.abc import AsyncGenerator, Collection, Mapping
+from datetime import datetime
+from typing import Any
+
+from attrs import evolve
+
+from coord.protocol.model import EventKind
+from coord.recipes.mirror import Mirror
+from coord.recipes.parts.interfaces import only
+from coord.workers.errors import UnknownSchedule
+from coord.workers.interfaces import user_of
+from coord.workers.jobs.activity import recorded
+from coord.workers.jobs.calls.checks import check_whole
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.operations.receipts import Receipts, check_key, created_id
+from coord.workers.jobs.run_info import plain_params
+from coord.workers.pipelines.store import stage_names
+from coord.workers.schedules.changes import days, manual_runs, under_way
+from coord.workers.schedules.changes.edits import EditContext
+from coord.workers.schedules.changes.history import last_schedule
+from coord.workers.schedules.changes.manual_runs import Day, known_schedule
+from coord.workers.schedules.keys import FIRINGS_KEPT
+from coord.workers.schedules.operations.reads import ScheduleReads
+from coord.workers.schedules.schedule import (
+    KEEP_RUNS,
+    ScheduleState,
+    StartedId,
+    decode,
+)
+from coord.workers.schedules.starting.firing import active_job
+from coord.workers.schedules.starting.intervals import IntervalRecord
+from coord.workers.schedules.starting.outdated import with_outdated
+from coord.workers.schedules.starting.runs import RunRecord, read_firings, read_runs
+from coord.workers.schedules.starting.unended import ALL_RUNS, StoppedRuns, unended_runs
+from coord.workers.timetable.intervals import Fired, decode_fired, started_id
+
+
+class ScheduleRuns(ScheduleReads):
+    """The part of `ScheduleStore` that deals with runs."""
+
+    async def run(
+        self,
+        name: str,
+        *,
+        overlap: bool = False,
+        due: Day | None = None,
+        params: Mapping[str, object] | None = None,
+        revision: int | None = None,
+        again: bool = False,
+        removed: Collection[str] | None = None,
+        idempotency_key: str | None = None,
+        stage: str = "",
+    ) -> StartedId:
+        """Enqueue the job of a schedule now, even if it is paused; its due times do not change.
+
+        Args:
+            name: the name of the schedule.
+            overlap: enqueue the job even if the previous one has not ended, whatever the overlap
+                policy is.
+            due: the past due time to run for, or its day if that has only one; None for now.
+            params: values for some of the schedule's parameters. A due time whose last run did
+                not succeed also gets those that were given for that run.
+            again: start anew, even if that repeats steps that durable functions have recorded for
+                `due`. Otherwise a failed pipeline is continued, as by a retry, and any other run
+                with such steps refuses the call.
+            removed: for a pipeline that is continued; see `PipelineStore.retry`.
+            idempotency_key: for 24 hours, this user's calls with this key start only one run, and
+                all return its id.
+            stage: run only this stage for `due`, by the current definition.
+
+        Returns:
+            The id of the job, or of the pipeline if the schedule starts one.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            ScheduleChanged: `revision` is given, and the schedule has another.
+            NotEnded: its previous job, `job_id`, has not ended.
+            Misuse: `due` is not one past due time, or a parameter is unknown or of another type; or
+                the key was used with other arguments.
+            Refused: recorded steps might be repeated; the message names the way out.
+        """
+        given = {
+            "overlap": overlap,
+            "due": due,
+            "params": params,
+            "revision": revision,
+            "again": again,
+            "removed": stage_names(removed),
+            **({"stage": stage} if stage else {}),
+        }
+        if idempotency_key is None:
+            return await self._run(name, self._context, given)
+        site, codecs = manual_runs.site_of(self._context), self._context.codecs
+        receipts = Receipts.of(
+            site,
+            self.places.receipts_of(name),
+            (await user_of(self.client), "run", check_key(idempotency_key)),
+            given | {"params": plain_params(params or {})},
+            codecs.fingerprint if codecs else None,
+        )
+        receipt = await receipts.once(
+            self.places.firings(name),
+            lambda client: self._run(name, evolve(self._context, client=client), given),
+        )
+        assert receipt is not None
+        return started_id(created_id(receipt))
+
+    @recorded("schedule")
+    async def signal(
+        self, name: str, signal: str, due: Day, message: str = "", by: str = ""
+    ) -> None:
+        """Give a signal to the runs of one day, whether they have started or not.
+
+        It stays for 400 days, so it also counts for a retry or a new run of that day. Repeating the
+        call does no harm.
+
+        Args:
+            name: the name of the schedule.
+            signal: the name of a `Signal` in its pipeline.
+            due: the day, which is `ctx.run.day` of its runs; or one due time.
+            message: a message for people.
+            by: who gives it.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            Misuse: no stage waits for this signal, or the schedule is not due then.
+        """
+        await days.signal(self._context, name, due, signal, message, by)
+
+    @recorded("schedule", "mark done", is_rare=True)
+    async def mark_done(
+        self, name: str, first: Day, last: Day | None = None, *, reason: str, by: str = ""
+    ) -> tuple[datetime, ...]:
+        """Let failed and missing due times count as done; what waits for them goes on.
+
+        Args:
+            name: the name of the schedule.
+            first: the first day or due time.
+            last: the last one, which is included; by default, the same.
+            reason: why, for people; it is stored in the history of runs.
+            by: who decides it; by default, the user of the cluster.
+
+        Returns:
+            The due times that it has marked. A call that fails may have marked some; repeat it.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            Refused: no due time of that period has failed or is missing.
+            Misuse: there is no reason, or the period has more than 10,000 due times.
+        """
+        marked = await days.mark_done(self._context, name, first, last or first, reason, by)
+        return tuple(each.due for each in marked)
+
+    @recorded("schedule", "stop runs", is_rare=True)
+    async def stop_runs(self, name: str, *, by: str = "") -> StoppedRuns:
+        """Cancel a schedule's unended runs and the jobs that they spawned; pause its backfill.
+
+        The schedule may have been removed. Whoever may edit it may do this; for a role that may not
+        write to queues, the steward does. It reads all unended jobs. Repeating it does no harm.
+
+        Raises:
+            UnknownSchedule: there never was a schedule of this name.
+            Unavailable: no steward has answered; some runs may go on.
+        """
+        if not ((await self._context.read(name))[0] or await self.history(name)):
+            raise UnknownSchedule(name)
+        stopped = await under_way.stop_runs(self._context, {name: ALL_RUNS}, by)
+        return stopped.get(name, StoppedRuns())
+
+    async def runs(self, name: str, limit: int = KEEP_RUNS) -> tuple[RunRecord, ...]:
+        """Return the last `limit` runs of a schedule with their states, in the order of starting.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+        """
+        check_whole("limit", limit, 1, 2**31)
+        schedule, firings = (await self.find(name)).schedule, await self._last_firings(name, limit)
+        return tuple(await read_runs(manual_runs.site_of(self._context), schedule, firings))
+
+    async def intervals(
+        self,
+        name: str,
+        first: Day | None = None,
+        last: Day | None = None,
+        *,
+        holes: bool = False,
+        outdated: bool = False,
+    ) -> tuple[IntervalRecord, ...]:
+        """Return a record for each interval of a schedule, whether it has had a run or not.
+
+        Args:
+            name: the name of the schedule.
+            first: the first day or due time; None for the beginning of its history.
+            last: the last one, which is included; None for now.
+            holes: only those that have no successful last run, and will not get one by themselves.
+            outdated: only those that have waited for a run which was repaired or redone after
+                that; with `holes`, both kinds.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            Misuse: the period has more than 10,000 due times.
+        """
+        known = await known_schedule(self._context, name)
+        found = await manual_runs.intervals(self._context, known, first, last)
+        if outdated:
+            found = await with_outdated(manual_runs.site_of(self._context), known.schedule, found)
+        is_all = not (holes or outdated)
+        return tuple(it for it in found if is_all or it.outdated_by or (holes and it.is_hole))
+
+    async def unended(self, name: str) -> tuple[RunRecord, ...]:
+        """Return the runs in the history of a schedule that wait or run, even if it was removed."""
+        schedule = (await self._context.read(name))[0] or last_schedule(await self.history(name))
+        zone = schedule.rule.zone if schedule else "UTC"
+        return tuple(await unended_runs(manual_runs.site_of(self._context), name, zone))
+
+    async def standing(self, name: str) -> StartedId | None:
+        """Return its unfinished job or pipeline; None if there is none or overlap is allowed."""
+        at = self._context.places
+        kv = only(await self._context.client.get(at.standing(name), prefix=True, limit=1))
+        return None if kv is None else active_job(at, name, kv)
+
+    async def firings(self, name: str) -> tuple[Fired, ...]:
+        """Return the last ten jobs a schedule enqueued, oldest first; see also `runs`."""
+        return await self._last_firings(check_name("schedule", name), FIRINGS_KEPT)
+
+    async def new_firings(self, name: str) -> AsyncGenerator[Fired, None]:
+        """Yield each job that a schedule enqueues from now on."""
+        check_name("schedule", name)
+        prefix = self._context.places.firings(name)
+        async with Mirror(self._context.client, prefix) as mirror:
+            while True:
+                for event in await mirror.change():
+                    fired = decode_fired(prefix, event.kv) if event.kind is EventKind.PUT else None
+                    if fired is not None:
+                        yield fired
+
+    @recorded("schedule", "run")
+    async def _run(self, name: str, context: EditContext, given: dict[str, Any]) -> StartedId:
+        return await manual_runs.run(context, name, **given)
+
+    async def _last_firings(self, name: str, limit: int) -> tuple[Fired, ...]:
+        kv = only(await self.client.get(self.places.state(name)))
+        state = None if kv is None else decode(kv.value, ScheduleState)
+        after = 0 if state is None else state.firings - limit
+        return tuple(await read_firings(self.client, self.places, name, after))[-limit:]
