@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections import Counter, defaultdict
+from collections.abc import Mapping
 
 from coord.errors import CoordError, Misuse
 from coord.protocol.model import Event, EventKind, KeyValue
@@ -22,7 +23,7 @@ from coord.workers.errors import (
 )
 from coord.workers.gates.conditions import AnyOf, Signal, Time
 from coord.workers.jobs.fields.names import PIPELINE_GROUPS
-from coord.workers.jobs.job import Backoff, JobId, decode_ending
+from coord.workers.jobs.job import Backoff, JobId, JobOutcome, decode_ending
 from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.keys import PipelinePlaces, group_of, stage_of
 from coord.workers.pipelines.run import (
@@ -44,6 +45,7 @@ SIGNAL = "go"
 SCHEDULE = "scheduled"
 _KEEP_MS = 3_600_000
 _REFUSALS = (NothingToRetry, PipelineEnded, PipelineRuns, UnknownPipeline)
+_Began = Mapping[tuple[JobId, str], int]
 
 
 def starting(play: Play) -> Program:
@@ -209,13 +211,17 @@ def check_pipelines(told: Told, play: Play) -> Counter[str]:
     return Counter({f"{play.name}: {what}": number for what, number in counts.items()})
 
 
-def read_pipelines(told: Told, places: Places, *, may_overlap: bool = False) -> "PipelineLog":
+def read_pipelines(
+    told: Told, places: Places, *, may_overlap: bool = False, began: _Began | None = None
+) -> "PipelineLog":
     """Return the pipelines in the log; those of a schedule must not overlap unless they may.
+
+    `began` has the revision at which each job last began on each worker, where that is known.
 
     Raises:
         Violation: a rule does not hold.
     """
-    log = PipelineLog(places, may_overlap=may_overlap)
+    log = PipelineLog(places, may_overlap=may_overlap, began=began)
     for event in in_order(told.events):
         if event.kv.key.startswith(places.space):
             log.take(event)
@@ -225,7 +231,7 @@ def read_pipelines(told: Told, places: Places, *, may_overlap: bool = False) -> 
 class PipelineLog:
     """The pipelines in the log."""
 
-    def __init__(self, places: Places, *, may_overlap: bool) -> None:
+    def __init__(self, places: Places, *, may_overlap: bool, began: _Began | None = None) -> None:
         self.started: dict[str, str] = {}
         self.ends: dict[str, RunState] = {}
         self.dues: dict[tuple[str, ...], str] = {}
@@ -239,7 +245,10 @@ class PipelineLog:
         self._specs: dict[str, Pipeline] = {}
         self._has_ended: dict[str, bool] = {}
         self._open: dict[str, set[str]] = defaultdict(set)
-        self._deleted_at: dict[bytes, set[int]] = defaultdict(set)
+        self._began = began or {}
+        self._created_at: dict[bytes, int] = {}
+        self._lives: dict[bytes, dict[int, int]] = defaultdict(dict)
+        """For each key, the revisions that deleted it, each with the one that had created it."""
 
     def take(self, event: Event) -> None:
         """Check one event.
@@ -251,8 +260,9 @@ class PipelineLog:
         if kv.key.startswith(self._space.groups + PIPELINE_GROUPS.encode()):
             self._take_job(event)
         if event.kind is not EventKind.PUT:
-            self._deleted_at[kv.key].add(kv.mod_revision)
+            self._lives[kv.key][kv.mod_revision] = self._created_at.pop(kv.key, 0)
             return
+        self._created_at.setdefault(kv.key, kv.mod_revision)
         last = kv.key.rpartition(b"/")[2].decode()
         if kv.key.startswith(places.specs):
             self._specs[last] = decode_pipeline(kv.value)
@@ -304,16 +314,23 @@ class PipelineLog:
             is_other_failure = when != "success" and stop.stage not in ("", stage)
             is_spared = is_other_failure or (when == "always" and stop.is_soft)
             if ending.token > revision and not is_spared:
-                if ending.started_unix_ms and not self._has_outlived_lease(kv, ending.worker):
+                if ending.started_unix_ms and not self._has_run_on(kv, ending, revision):
                     raise Violation(f"{kv.key!r} began after {stop} at revision {revision}")
                 self.dropped += 1
 
-    def _has_outlived_lease(self, ended: KeyValue, worker: str) -> bool:
-        """Tell whether a worker has lost a job with its lease; it claims one that runs on again."""
-        job = JobId.parse(ended.key.rpartition(b"/")[2].decode())
-        held = self._space.queue(job.queue).held + f"{worker}/{job.item}".encode()
-        entry = self._space.workers + worker.encode()
-        return bool(self._deleted_at[held] & self._deleted_at[entry])
+    def _has_run_on(self, ended: KeyValue, ending: JobOutcome, stop_revision: int) -> bool:
+        """Tell whether a last claim only continues one from before a stop, lost with its lease."""
+        job, worker = JobId.parse(ended.key.rpartition(b"/")[2].decode()), ending.worker
+        claims = self._lives[self._space.queue(job.queue).held + f"{worker}/{job.item}".encode()]
+        leases = self._lives[self._space.workers + worker.encode()]
+        first = ending.token
+        for lost, claimed in reversed(claims.items()):
+            if lost < first and first > stop_revision:
+                if lost not in leases:
+                    return False
+                first = claimed
+        renewed = min((it for it in claims.values() if it > stop_revision), default=ending.token)
+        return first <= stop_revision and self._began.get((job, worker), 0) < renewed
 
     def _take_job(self, event: Event) -> None:
         prefix = self._space.groups

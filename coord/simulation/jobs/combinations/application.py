@@ -16,6 +16,7 @@ from coord.simulation.jobs.combinations.record import Fate, Record, Request, Sta
 from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.workers.app.call import Call
 from coord.workers.app.context import Context, NoRetry, Retry, Snooze
+from coord.workers.app.hooks import Hooks
 from coord.workers.errors import DuplicateJob
 from coord.workers.facade.app import App
 from coord.workers.flows.async_flow import AsyncFlow
@@ -41,6 +42,18 @@ class _Item:
     item: object = None
 
 
+class _Beginnings(Hooks):
+    """Notes the time and the revision at which the last attempt of each job began."""
+
+    def __init__(self, record: Record) -> None:
+        self.of: dict[str, tuple[float, int]] = {}
+        self._record = record
+
+    def around_run(self, context: Context) -> contextlib.AbstractContextManager[None]:
+        self.of[context.id] = self._record.schedule.now_ms, self._record.revision
+        return contextlib.nullcontext()
+
+
 class Application:
     """An `App` with the functions of one release, and the calls of them.
 
@@ -51,7 +64,12 @@ class Application:
     def __init__(
         self, record: Record, process: LoopProcess, client: JobClient, *, is_old: bool = False
     ) -> None:
-        self.app = App(timer=LoopTimer(), connect=lambda: contextlib.nullcontext(client))
+        self._beginnings = _Beginnings(record)
+        self.app = App(
+            timer=LoopTimer(),
+            connect=lambda: contextlib.nullcontext(client),
+            hooks=[self._beginnings],
+        )
         self.busy_until_ms = 0.0
         self._record = record
         self._process = process
@@ -146,9 +164,11 @@ class Application:
         if self._process.ended:
             raise asyncio.CancelledError
         record, number, worker = self._record, len(self._record.starts), self._process.name
+        now = record.schedule.now_ms, record.revision
+        began = self._beginnings.of[ctx.id] if isinstance(ctx, AsyncFlow) else now
         start = Start(
             number, number if call is None else call, JobId.parse(ctx.id), label, worker,
-            ctx.attempt, record.schedule.now_ms, record.revision,
+            ctx.attempt, *now, *began,
         )  # fmt: skip
         record.starts.append(start)
         record.schedule.note(f"{worker} starts {ctx.id} ({label}), attempt {ctx.attempt}")

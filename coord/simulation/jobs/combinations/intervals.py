@@ -21,6 +21,7 @@ from coord.workers.gates.conditions import PipelineDone, RunDone
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.schedules.schedule import Every, Overlap, Schedule
+from coord.workers.schedules.starting.runs import RunRecord
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.times import iso
 
@@ -160,9 +161,14 @@ class Intervals:
         if failed:
             dues = await store.start_backfill("load", iso(failed[0].due_unix_ms), failed=True)
             self._record.counts["intervals: repaired"] += len(dues)
-        # After an early edit, the first report may have no load at all, and must then say so.
-        reports = {it.state for it in await store.runs("report") if "did not exist" not in it.error}
+        reports = {it.state for it in await store.runs("report") if not self._has_no_load(it)}
         return not failed and states <= {"done", "missing"} and reports <= {"done"}
+
+    def _has_no_load(self, report: RunRecord) -> bool:
+        """Tell whether a report rightly says that no load was due before it, after an edit."""
+        regular = (it for it in self._started.values() if it.cause in ("due", "buffered"))
+        is_before_all = all(report.due_unix_ms < it.due_unix_ms for it in regular)
+        return self._is_edited and is_before_all and "did not exist" in report.error
 
     def _check(self, began_unix_ms: int) -> None:
         runs = [self._started[number] for number in sorted(self._started)]

@@ -6,7 +6,6 @@ from itertools import pairwise
 
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.history import PLACES, Stay, Trail, run_ms
-from coord.simulation.jobs.combinations.links import DELAY_MS_MAX
 from coord.simulation.jobs.combinations.plan import TENANT
 from coord.simulation.jobs.combinations.record import Fate, Record, Request, Start, Way
 from coord.workers.jobs.calls.new_job import WhenTaken
@@ -207,10 +206,8 @@ def _check_start(record: Record, start: Start) -> None:
         each.job == start.job for each in record.starts[: start.number]
     )
     if is_first and request.expires_after_ms and not job.was_started:
-        # The attempt of a durable function may first read its journal or the format level.
-        reading_ms = 2 * DELAY_MS_MAX if request.function.is_durable else 0
-        latest_ms = run_ms(job.expires_unix_ms) + ROUNDING_MS + reading_ms
-        if start.at_ms > latest_ms + record.suspended_ms(start.worker, claim.at_ms, start.at_ms):
+        suspended_ms = record.suspended_ms(start.worker, claim.at_ms, start.began_ms)
+        if start.began_ms > run_ms(job.expires_unix_ms) + ROUNDING_MS + suspended_ms:
             raise Violation(f"{start} is after its expiry at {run_ms(job.expires_unix_ms)} ms")
 
 

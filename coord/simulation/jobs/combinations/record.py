@@ -91,6 +91,8 @@ class Start:
         number: counts the starts of the run; the function returns it.
         call: the number of the first start in the same call of the function.
         revision: the newest revision at that moment.
+        began_ms, began_revision: when its attempt began. A durable function starts later than that
+            if its journal or the format level is read first.
         spawned: the label of the job it has spawned; "" for none.
         awaits: the jobs that a durable function waits for; () for a signal, None for neither.
     """
@@ -103,6 +105,8 @@ class Start:
     attempt: int
     at_ms: float
     revision: int
+    began_ms: float
+    began_revision: int
     fate: Fate = Fate.UNKNOWN
     spawned: str = ""
     awaits: tuple[JobId, ...] | None = None

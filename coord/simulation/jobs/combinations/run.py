@@ -165,7 +165,8 @@ class _Run:
         jobs.check_told()
         for events in log.values():
             flows.feed(events)
-        read_pipelines(told, PLACES, may_overlap=record.plan.overlap is Overlap.ALLOW)
+        began = {(each.job, each.worker): each.began_revision for each in record.starts}
+        read_pipelines(told, PLACES, may_overlap=record.plan.overlap is Overlap.ALLOW, began=began)
         ScheduleLog(record, SCHEDULE).read()
         check_books(log, PLACES.space)
         record.counts.update(+jobs.counts)  # without the counters of other simulations

@@ -5,7 +5,7 @@ import pytest
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.pipelines import PipelineLog
-from coord.workers.jobs.job import Ending, encode_ending
+from coord.workers.jobs.job import Ending, JobId, encode_ending
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
@@ -41,3 +41,31 @@ def test_only_a_later_retry_lifts_the_stop_of_a_running_pipeline(retries: int) -
     read_log(retries_before_stop=retries, retries_after_stop=retries + 1)
     with pytest.raises(Violation, match="began after"):
         read_log(retries_before_stop=retries, retries_after_stop=retries)
+
+
+def read_outage(*, claimed: int, began: int) -> None:
+    """Read a log with a stop at 4, a claim that is lost with its lease at 6, and a new one at 7."""
+    notice, job = Stop("p", "a job is dead", "only").notice(PLACES, JOB), JobId.parse(JOB)
+    held = SPACE.queue(job.queue).held + f"w/{job.item}".encode()
+    ending = Ending(State.DONE, "f", token=7, worker="w", started_unix_ms=1)
+    changes = [
+        (1, PLACES.spec("p"), encode(Pipeline("p", (Stage("only", (JobTemplate("f"),)),)))),
+        (2, SPACE.workers + b"w", b"alive"),
+        (claimed, held, b"job"),
+        (4, notice.key, notice.value),
+        (6, held, b""),
+        (6, SPACE.workers + b"w", b""),
+        (7, held, b"job"),
+        (8, SPACE.groups + f"{group_of('p', 'only')}/ended/{JOB}".encode(), encode_ending(ending)),
+    ]
+    log = PipelineLog(SPACE, may_overlap=False, began={(job, "w"): began})
+    for revision, key, value in sorted(changes):
+        kind, cause = (EventKind.PUT, Cause.WRITTEN) if value else (EventKind.DELETE, Cause.DELETED)
+        log.take(Event(kind, cause, KeyValue(key, value, 1, revision, 1)))
+
+
+@pytest.mark.parametrize(("claimed", "began"), [(5, 5), (3, 7)])
+def test_a_lost_lease_excuses_only_a_job_that_was_running(claimed: int, began: int) -> None:
+    read_outage(claimed=3, began=3)
+    with pytest.raises(Violation, match="began after"):
+        read_outage(claimed=claimed, began=began)
