@@ -17,7 +17,7 @@ from coord.testing.local import settle
 from coord.workers.errors import NothingToUndo, ScheduleChanged
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.many.abandoned_actions import AbandonedActionChore
-from coord.workers.schedules.many.action_records import ALL_OR_NOTHING
+from coord.workers.schedules.many.action_records import ALIVE_MS, ALL_OR_NOTHING
 from coord.workers.schedules.schedule import Cron, Schedule, encode
 from coord.workers.schedules.starting.requested_stops import StopRequest
 from coord.workers.schedules.starting.unended import StoppedRuns
@@ -232,6 +232,16 @@ async def test_an_action_that_was_given_up_changes_nothing_more(world: ScheduleW
     with pytest.raises(Unavailable, match="given up"):
         await world.schedules.update_many(priced(MANY, 1), progress=stall)
     assert (await prices(world), await world.schedules.history(MANY[-1])) == ({}, ())
+
+
+@in_world
+async def test_an_action_that_makes_progress_outlives_its_lease(world: ScheduleWorld) -> None:
+    def take_long(done: int, total: int) -> None:
+        world.timer.advance(ALIVE_MS * 3 // 4)
+        world.cluster.advance(ALIVE_MS * 3 // 4)
+
+    result = await world.schedules.update_many(priced(MANY, 1), progress=take_long)
+    assert result.done == (*MANY,)
 
 
 async def run_steward(world: ScheduleWorld) -> None:
