@@ -14,6 +14,7 @@ from coord.simulation.jobs.combinations.plan import draw_plan
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.schedules.starting.runs import RunRecord
+from coord.workers.timetable.intervals import Cause
 
 
 def check_durable_start(*, began_ms: int, started_ms: int) -> None:
@@ -49,7 +50,7 @@ def test_a_report_may_miss_its_load_only_if_none_was_due_before_it() -> None:
     def report(due_unix_ms: int) -> RunRecord:
         error = "it has no run for then, when it did not exist"
         job = JobId("default", "500000000000002c70001")
-        return RunRecord(1, job, due_unix_ms, "UTC", "due", due_unix_ms, "failed", error=error)
+        return RunRecord(1, job, due_unix_ms, "UTC", Cause.DUE, due_unix_ms, "failed", error=error)
 
     assert story._has_no_load(report(999))
     assert not story._has_no_load(report(1_000))
