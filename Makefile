@@ -12,8 +12,10 @@ PARALLEL = -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
 # With AT, tests run on a clock that begins at that time.
 AT =
 CLOCK = $(if $(AT),.ci/at-time '$(AT)' )
-PYTEST = $(CLOCK)$(BIN)/python -m pytest $(PARALLEL)
-FULL_PYTEST = $(CLOCK)$(FULL_VENV)/bin/python -m pytest $(PARALLEL) --no-skips
+# With PASSED, a run leaves out the tests in that file, and adds those that pass.
+SHARED = $(if $(PASSED),--passed=$(PASSED))
+PYTEST = $(CLOCK)$(BIN)/python -m pytest $(PARALLEL) $(SHARED)
+FULL_PYTEST = $(CLOCK)$(FULL_VENV)/bin/python -m pytest $(PARALLEL) $(SHARED) --no-skips
 # The seed that shuffles the tests of `make test-all`; `default` draws one.
 ORDER = 1564669237
 TESTS =
@@ -138,6 +140,12 @@ figures: bytecode ## measure and rewrite the figures of the README and docs/refe
 
 test-all: full-environment ## run all tests, or TESTS, and fail on a skip; installs servers and a browser
 	$(FULL_PYTEST) --timeout 600 --durations 30 --randomly-seed $(ORDER) $(TESTS)
+
+test-campaigns: full-environment ## run the tests that CI leaves to the release check
+	$(FULL_PYTEST) --timeout 2400 --durations 30 -m campaign
+
+test-week: full-environment ## run the tests that use the real clock at 24 hours of a week; needs libfaketime
+	.ci/week $(FULL_PYTEST) --timeout 600
 
 coverage: bytecode ## print the branch coverage of `make test`, or of TESTS=tests/workers/flows
 	$(INSTALL) --group coverage

@@ -36,6 +36,7 @@ CLEAN_UP_S = 30
 # They would make a part check less, or ignore its failures.
 NARROWING = (
     "MAKEFLAGS", "GNUMAKEFLAGS", "PYTEST_ADDOPTS", "SEEDS", "SECONDS", "DRILLS", "TESTS", "OPTIONS",
+    "PASSED", "TIMES",
 )  # fmt: skip
 
 
@@ -93,6 +94,8 @@ PARTS = (
     *map(_simulation, ("sim-costs", "chaos", "chaos-jobs", "drill-jobs", "drill-costs")),
     *(_simulation(name, f"SEEDS={seeds}") for name, seeds in _SEEDS.items()),
     Part("ci", ".ci/run", takes_tests=True),
+    Part("campaigns", "make examples test-campaigns", unaffected_by=PROSE),
+    Part("week", "make test-week", ("cc",), "see Debian's gcc", unaffected_by=PROSE),
     Part(
         "test-chart",
         ".ci/programs && PYTEST_ADDOPTS=--no-skips make test-chart",

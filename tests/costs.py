@@ -54,7 +54,8 @@ class Recorder:
 
     def __init__(self, config):
         option = config.option
-        if option.quick or option.keyword or option.markexpr or "::" in "".join(config.args):
+        is_chosen = option.quick or option.passed or option.keyword or option.markexpr
+        if is_chosen or "::" in "".join(config.args):
             raise pytest.UsageError("--record-costs needs whole files")
         self._measured = defaultdict(float)
         self._seeds = {}

@@ -1,9 +1,13 @@
-"""Which tests are quick, the order of files, and the rule that a complete run skips nothing.
+"""Which tests are quick, which wait for a release, and the rule that a complete run skips nothing.
 
 With --quick, each test function has a budget of processor time, and runs as many of its cases as
 fit. One that a guarantee names has a much larger budget. What a function costs is in costs.json
 (see `costs.py`). One that is not listed there counts as free, so a new test is quick unless its
-markers say otherwise: `long` and `foreign` have no budget, and `integration` only for a guarantee.
+markers say otherwise: `campaign`, `long` and `foreign` have no budget, and `integration` only for a
+guarantee.
+
+CI leaves the tests that are marked `campaign` to the release check, so no guarantee may name one.
+With --passed, several runs share their tests: each leaves out what an earlier one has passed.
 """
 
 import re
@@ -18,13 +22,25 @@ HERE = Path(__file__).parent
 BUDGET_S = 0.15
 GUARANTEE_BUDGET_S = 3.0
 COSTLY_FILE_S = 15.0
+SAMPLE_EVERY = 10
 UNLISTED_SLOW_S = 3.0  # a guess for a test with one of these markers
-_SLOW = ("long", "foreign", "integration")
+_SLOW = ("campaign", "long", "foreign", "integration")
 # A skip for what no installation can give begins its reason so: root, Linux, IPv6.
 CANNOT = "this machine "
 
 _GUARANTEE = re.compile(r"\[`(test_\w+)`\]\(\.\./\.\./(tests/[\w/]+\.py)\)")
 _MARKED_FILE = re.compile(rb"^pytestmark = .*(mark\.(long|foreign|integration)|IN_BROWSER)", re.M)
+
+
+def sampled(cases, *marks):
+    """Return the cases of a campaign as parameters; CI runs the first, and every tenth after it."""
+    return [
+        pytest.param(
+            *(case if isinstance(case, tuple) else [case]),
+            marks=[*marks, pytest.mark.campaign] if at % SAMPLE_EVERY else marks,
+        )
+        for at, case in enumerate(cases)
+    ]
 
 
 class Tiers:
@@ -33,11 +49,13 @@ class Tiers:
     def __init__(self, costs, guarantees):
         self.costs = costs
         self.guarantees = guarantees
+        self.collected = []
+        """The ids of all tests, before any is left out."""
         self._guarantee_files = {HERE.parent / file for file, _ in guarantees}
 
     def budget_s(self, item):
         markers = {each.name for each in item.iter_markers()}
-        if markers & {"long", "foreign"}:
+        if markers & {"campaign", "long", "foreign"}:
             return 0
         if function_of(item.nodeid) in self.guarantees:
             return GUARANTEE_BUDGET_S
@@ -75,6 +93,10 @@ class Tiers:
 
     @pytest.hookimpl(tryfirst=True)  # before -k and -m take cases away
     def pytest_collection_modifyitems(self, config, items):
+        self.collected = [each.nodeid for each in items]
+        for item in items:
+            if function_of(item.nodeid) in self.guarantees and item.get_closest_marker("campaign"):
+                raise pytest.UsageError(f"a guarantee names {item.nodeid}, so it is no campaign")
         if config.option.quick:
             chosen = self.quick(items)
             config.hook.pytest_deselected(items=[each for each in items if each not in chosen])
@@ -83,7 +105,36 @@ class Tiers:
             items[:] = self.costly_first(items)
 
 
+class Passed:
+    """Leaves out the tests that a file lists, and adds those that pass."""
+
+    def __init__(self, file):
+        self._file = file
+        self._passed = set()
+        self._others = set()
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_collection_modifyitems(self, config, items):
+        known = set(self._file.read_text().splitlines() if self._file.exists() else ())
+        config.hook.pytest_deselected(items=[each for each in items if each.nodeid in known])
+        items[:] = [each for each in items if each.nodeid not in known]
+
+    def pytest_runtest_logreport(self, report):
+        if not report.passed:
+            self._others.add(report.nodeid)
+        elif report.when == "call":
+            self._passed.add(report.nodeid)
+
+    def pytest_sessionfinish(self, session):
+        if not hasattr(session.config, "workerinput"):
+            with self._file.open("a") as file:
+                file.writelines(f"{name}\n" for name in sorted(self._passed - self._others))
+
+
 def pytest_addoption(parser):
+    parser.addoption(
+        "--passed", type=Path, help="leave out the tests in this file, and add those that pass"
+    )
     parser.addoption("--quick", action="store_true", help="run only the tests of `make test`")
     parser.addoption(
         "--record-costs", action="store_true", help="update the costs and seeds of the files run"
@@ -96,7 +147,9 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     page = (HERE.parent / "docs/reference/guarantees.md").read_text()
     guarantees = {(file, name) for name, file in _GUARANTEE.findall(page)}
-    config.pluginmanager.register(Tiers(read_costs(), guarantees))
+    config.pluginmanager.register(Tiers(read_costs(), guarantees), "tiers")
+    if config.option.passed:
+        config.pluginmanager.register(Passed(config.option.passed))
     if config.option.record_costs:
         config.pluginmanager.register(Recorder(config))
 

@@ -13,6 +13,7 @@ from coord.testing.local_cluster import free_base_port
 from tests import databases
 from tests.benchmarks.running import PATIENCE_S, ROOT, outcome_of
 from tests.benchmarks.tiny_runs import NOT_RUN, RUNS, Run
+from tests.tiers import sampled
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
@@ -39,7 +40,7 @@ def command_of(run: Run, folder: Path) -> list[str]:
 
 
 @pytest.mark.timeout(PATIENCE_S + 20)
-@pytest.mark.parametrize("run", RUNS, ids=lambda run: run.module)
+@pytest.mark.parametrize("run", sampled(RUNS), ids=lambda run: run.module)
 def test_a_tiny_run_prints_its_figures(run: Run, tmp_path: Path) -> None:
     if missing := [need for need in run.needs if not is_installed(need)]:
         pytest.skip(f"needs {', '.join(missing)}")

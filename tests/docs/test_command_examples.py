@@ -291,6 +291,7 @@ def test_examples_run_on_the_embedded_store(lines, shell, tmp_path, monkeypatch)
     shell("put greeting hello", *lines)
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("lines", [claim("demo")])
 def test_the_demo_in_the_order_of_its_page(lines, shell):
     shell(lines[0])

@@ -122,8 +122,10 @@ def test_source_tools_and_unknown_files_affect_every_part():
     for path in ("coord/wal/log.py", "workers/a.md", "Makefile", "pyproject.toml", ".ci/x", "new"):
         assert len(affected(path)) == len(SCRIPT["PARTS"]), path
     always = {"install-wheel", "install-git", "ci"}
-    assert affected("docs/guide/jobs.md") == affected("tests/web/test_a.py") == always
-    assert affected("tests/conftest.py") == affected("docs/public.txt") == always | {"test-chart"}
+    assert affected("docs/guide/jobs.md") == always
+    of_tests = always | {"campaigns", "week"}
+    assert affected("tests/web/test_a.py") == of_tests
+    assert affected("tests/conftest.py") == affected("docs/public.txt") == of_tests | {"test-chart"}
 
 
 MODULES = {

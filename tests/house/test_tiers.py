@@ -81,6 +81,41 @@ def test_a_complete_run_begins_with_costly_files_and_can_record_costs(project):
     assert costs == {"tests/test_it.py": {"test_promise": pytest.approx(0.5, abs=0.21)}}
 
 
+CAMPAIGN = """
+import pytest
+from tests.tiers import sampled
+
+@pytest.mark.parametrize("seed", sampled(range(12)))
+def test_seeds(seed): ...
+def test_unlisted(): ...
+def test_needs_an_extra(request):
+    if request.config.option.quick:
+        pytest.skip("needs an extra")
+@pytest.mark.long
+def test_long(): ...
+"""
+
+
+@pytest.mark.integration
+def test_the_quick_tests_the_rest_of_ci_and_the_campaigns_run_each_test_once(project):
+    (project / "tests/test_new.py").write_text(CAMPAIGN)
+    shared = ("tests/test_new.py", "--passed=passed")
+    quick = passed(project, *shared, "--quick", "-n1")
+    assert sorted(quick) == ["test_seeds[0]", "test_seeds[10]", "test_unlisted"]
+    rest = passed(project, *shared, "-m", "not campaign")
+    assert sorted(rest) == ["test_long", "test_needs_an_extra"]
+    assert len(passed(project, "tests/test_new.py", "-m", "campaign")) == 10
+
+
+@pytest.mark.integration
+def test_the_test_of_a_guarantee_cannot_wait_for_a_release(project):
+    marked = SAMPLE.replace("def test_promise", "@pytest.mark.campaign\ndef test_promise")
+    (project / "tests/test_it.py").write_text(marked)
+    ran = run_pytest("-m", "not campaign", root=project)
+    assert ran.returncode
+    assert "a guarantee names tests/test_it.py::test_promise" in ran.stderr
+
+
 SEARCH = """
 from pathlib import Path
 from tests.seeds import find_seed
@@ -118,9 +153,8 @@ def defined_in(path: Path):
 def test_a_complete_run_collects_every_test(request):
     pytest.importorskip("wagtail", reason="needs the environment of `make test-all`")
     option = request.config.option
-    is_narrowed = option.file_or_dir or option.keyword or option.markexpr or option.lf
-    if option.no_skips and not is_narrowed:
-        names = [each.nodeid for each in request.session.items]
+    if option.no_skips and not (option.file_or_dir or option.lf):
+        names = request.config.pluginmanager.get_plugin("tiers").collected
     else:
         listed = run_pytest("--collect-only", "--no-skips")
         assert listed.returncode == 0, listed.stdout[-3000:]

@@ -16,6 +16,7 @@ from tests.coord.gateway.servers import running_gateway
 pytestmark = [pytest.mark.integration, pytest.mark.foreign]
 
 
+@pytest.mark.campaign
 def test_random_requests_are_answered_as_by_etcd(fresh_etcd: str, fresh_gateway: str) -> None:
     seed = random.SystemRandom().randrange(1 << 32)
     with Api(fresh_etcd) as etcd, Api(fresh_gateway) as coord:

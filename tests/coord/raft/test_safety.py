@@ -165,7 +165,7 @@ def test_storms_break_no_promise_and_are_survived() -> None:
     assert [what for what in rare if not seen[what]] == []
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 @pytest.mark.parametrize("seed", range(1000, 1400))
 def test_more_storms_break_no_promise_and_are_survived(seed: int) -> None:
     Storm(seed).run(4 * STEPS)

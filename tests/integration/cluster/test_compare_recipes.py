@@ -13,6 +13,7 @@ from tests.benchmarks.running import PATIENCE_S, outcome_of
 pytestmark = [pytest.mark.integration, pytest.mark.foreign, pytest.mark.long]
 
 
+@pytest.mark.campaign
 @pytest.mark.skipif(bool(missing()), reason=f"needs {missing()}")
 @pytest.mark.timeout(PATIENCE_S + 20)
 def test_short_runs_of_all_loads_meet_the_floors_and_nothing_fails(tmp_path: Path) -> None:

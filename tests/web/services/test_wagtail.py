@@ -44,6 +44,7 @@ def project(server, tmp_path_factory):
     return folder
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("atomic", ["", "atomic"])
 @pytest.mark.parametrize("mode", ["", "outbox", "on_commit"], ids=lambda mode: mode or "django")
 def test_search_finds_what_was_published_edited_and_copied(

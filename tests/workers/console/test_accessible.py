@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.tiers import sampled
 from tests.workers.console.chromium import Page
 from tests.workers.console.gallery import LOOKS, addresses, shop_in_browser, visit
 from tests.workers.console.served import IN_BROWSER
@@ -49,11 +50,12 @@ def faults(page: Page, axe: str, *, only_colours: bool = False) -> list[tuple[st
     return [(each["id"], each["help"], each["nodes"][0]["html"]) for each in found]
 
 
-def test_axe_finds_nothing_and_no_page_is_too_wide(axe: str) -> None:
+@pytest.mark.parametrize("looks", sampled([["phone-light"], LOOKS]), ids=["phone", "all"])
+def test_axe_finds_nothing_and_no_page_is_too_wide(axe: str, looks: list[str]) -> None:
     found = []
     with shop_in_browser() as (page, served):
         for name, address in addresses(served):
-            for look in visit(page, address, LOOKS):
+            for look in visit(page, address, looks):
                 seen = faults(page, axe, only_colours=look.endswith("dark"))
                 found += [f"{name} {look}: {fault}" for fault in seen]
                 if page.run(OVERFLOWS):

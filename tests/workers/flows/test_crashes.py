@@ -24,6 +24,7 @@ from coord.workers.testing.kit_functions import KitFunctions
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
+from tests.tiers import sampled
 from tests.workers.flows.both import Shop, do
 
 R = TypeVar("R")
@@ -399,7 +400,7 @@ async def tasks_killed_at_random(seed: int) -> None:
     assert len({name for name, _ in shop.effects}) == 13, (seed, Counter(shop.effects))
 
 
-_MANY_SEEDS = [pytest.param(range(n, 1_000, 20), marks=pytest.mark.long) for n in range(20)]
+_MANY_SEEDS = sampled([range(n, 1_000, 20) for n in range(20)], pytest.mark.long)
 
 
 @pytest.mark.parametrize("seeds", [range(5), *_MANY_SEEDS])
@@ -457,7 +458,7 @@ async def last_children_end_together() -> None:
         assert bytes((await world.store.wait(job_id)).result) == b"3"
 
 
-@pytest.mark.parametrize("times", [3, pytest.param(1_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("times", [3, pytest.param(1_000, marks=pytest.mark.campaign)])
 def test_a_parent_wakes_whose_last_children_end_in_one_transaction(times: int) -> None:
     for _ in range(times):
         asyncio.run(last_children_end_together())

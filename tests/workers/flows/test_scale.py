@@ -52,6 +52,7 @@ def test_children_run_once_and_their_parent_is_replayed_once(kit: Kit) -> None:
     assert (handle.wait().snoozes, keys(kit)) == (1, [])
 
 
+@pytest.mark.campaign
 def test_steps_are_replayed_and_leave_no_key(kit: Kit) -> None:
     handle = long.enqueue()
     kit.run()
@@ -59,6 +60,7 @@ def test_steps_are_replayed_and_leave_no_key(kit: Kit) -> None:
     assert (handle.result(), runs, keys(kit)) == (sum(range(MANY)), list(range(MANY)), [])
 
 
+@pytest.mark.campaign
 def test_sleepers_all_wake_and_leave_no_key(kit: Kit) -> None:
     app.enqueue_many([sleeper.call()] * MANY)
     kit.run()

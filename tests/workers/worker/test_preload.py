@@ -18,6 +18,7 @@ from tests import shifted_clock
 from tests.processes import is_gone
 
 pytestmark = [
+    pytest.mark.real_start,
     pytest.mark.integration,
     pytest.mark.usefixtures("app"),
     pytest.mark.skipif(

@@ -58,6 +58,7 @@ def test_entries_acknowledged_before_they_are_durable_are_noticed(
     _notices(_rough, 5, "match that is not durable")
 
 
+@pytest.mark.campaign
 @pytest.mark.timeout(1200)
 def test_a_disk_that_says_durable_before_it_is_is_noticed(
     monkeypatch: pytest.MonkeyPatch,

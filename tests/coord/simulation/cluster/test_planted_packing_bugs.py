@@ -54,7 +54,7 @@ def test_a_snapshot_that_forgets_packed_keys_is_noticed(monkeypatch: pytest.Monk
         _run_worlds()
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_packing_keys_of_the_history_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     test = PackingSettings.test
 

@@ -9,6 +9,7 @@ from coord.store.mvcc.keyspace import Keyspace
 from coord.store.operations.compares import holds
 from coord.store.selection import Selection
 from tests.seeds import find_seed
+from tests.tiers import sampled
 
 _undo_run = Keyspace._undo_run
 _add = Selection.add
@@ -74,7 +75,7 @@ PLANTED = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("fault", PLANTED)
+@pytest.mark.parametrize("fault", sampled(PLANTED))
 def test_a_planted_fault_is_found_by_a_seed_that_passes_without_it(monkeypatch, fault):
     kind, message, target, planted = PLANTED[fault]
     with monkeypatch.context() as patches:

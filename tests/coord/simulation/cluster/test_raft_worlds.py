@@ -2,9 +2,12 @@
 
 from collections import Counter
 
+import pytest
+
 from coord.simulation.cluster.raft_campaign import run_raft_seed
 
 
+@pytest.mark.campaign
 def test_thirty_rough_seeds_keep_every_rule_of_raft() -> None:
     outcomes = [run_raft_seed(seed, rough=True) for seed in range(30)]
     assert [outcome.failure for outcome in outcomes if outcome.failure] == []

@@ -23,6 +23,7 @@ from coord.workers.schedules.starting import deadlines
 from coord.workers.schedules.starting import plan as schedule_plan
 from coord.workers.worker.held_job import HeldJob
 from tests.seeds import find_seed
+from tests.tiers import sampled
 
 pytestmark = pytest.mark.long
 Plant = Callable[[pytest.MonkeyPatch], None]
@@ -154,7 +155,7 @@ MISTAKES = [
 
 
 @pytest.mark.parametrize(
-    ("plant", "needs", "said"), MISTAKES, ids=[each[0].__name__ for each in MISTAKES]
+    ("plant", "needs", "said"), sampled(MISTAKES), ids=[each[0].__name__ for each in MISTAKES]
 )
 def test_a_planted_mistake_is_found(
     monkeypatch: pytest.MonkeyPatch, plant: Plant, needs: set[str], said: str

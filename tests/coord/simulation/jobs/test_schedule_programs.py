@@ -37,7 +37,7 @@ def _finds(words: str) -> None:
     find_seed(_MORE_SEEDS, lambda seed: words in run_seed(seed, (SCHEDULES,)).failure)
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_it_finds_steps_that_do_not_look_whether_the_state_is_as_it_was(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -48,7 +48,7 @@ def test_it_finds_steps_that_do_not_look_whether_the_state_is_as_it_was(
     _finds("what was settled is so no more")
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_it_finds_edits_that_take_back_what_is_settled(monkeypatch: pytest.MonkeyPatch) -> None:
     def settled_by_the_editors_clock(
         old: Schedule | None, state: ScheduleState | None, new: Schedule | None, now_unix_ms: int

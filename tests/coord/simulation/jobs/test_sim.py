@@ -48,6 +48,7 @@ def test_a_few_seeds_keep_every_promise() -> None:
         assert totals[f"jobs: {what}"] > 0, what
 
 
+@pytest.mark.campaign
 def test_the_command_repeats_a_seed_to_the_letter() -> None:
     told = CliRunner().invoke(main, ["--seed", "10", "--part", "schedules", "--plan"])
     assert told.exit_code == 0, told.output
@@ -66,7 +67,7 @@ def _notices(said: str, name: str, seeds: int) -> int:
     return find_seed(range(seeds), lambda seed: said in run_seed(seed, [name]).failure)
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_a_worker_that_claims_from_a_shut_queue_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     honest = waiting_claims.claiming
 
@@ -112,14 +113,14 @@ def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch
     _notices("Violation: revision", "jobs", 13)
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_a_steward_that_does_not_count_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     for counting in ("promise", "occupy"):
         monkeypatch.setattr(Usage, counting, lambda *_: None)
     _notices("one too many under", "limited jobs", 8)
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_a_steward_before_its_time_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     honest = DueChore.__init__
 
@@ -130,7 +131,7 @@ def test_a_steward_before_its_time_is_noticed(monkeypatch: pytest.MonkeyPatch) -
     _notices("in line at", "jobs", 8)
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_a_steward_that_forgets_when_to_look_again_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -141,7 +142,7 @@ def test_a_steward_that_forgets_when_to_look_again_is_noticed(
     _notices("still wait", "limited jobs", 12)
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -183,7 +184,7 @@ async def _never(*_: object) -> None:
     """Wake nobody."""
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 @pytest.mark.timeout(2400)  # about one seed in thirty loses a claim just after an enqueue
 @pytest.mark.parametrize(
     ("owner", "name", "mistake", "said"),

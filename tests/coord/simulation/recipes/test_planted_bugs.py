@@ -72,11 +72,13 @@ def test_a_lock_that_does_not_wait_for_its_turn_is_noticed(
     _notices("lock: Tenure", "lock", 10)
 
 
+@pytest.mark.campaign
 def test_a_writer_beside_readers_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coord.recipes.rwlock, "wait_in_line", _at_once)
     _notices("rw: Tenure", "rw", 10)
 
 
+@pytest.mark.campaign
 def test_one_permit_too_many_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     class Generous(coord.recipes.semaphore.Semaphore):
         async def _take(self, *args: Any, **options: Any) -> Any:
@@ -100,6 +102,7 @@ async def _take_while_others_leave(actor: Actor, wanted: holders.Wanted, session
     return await wanted.wait(session, None)
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("part", ["lock", "rw"])
 def test_a_hold_taken_away_by_waits_given_up_before_is_noticed(
     part: str, monkeypatch: pytest.MonkeyPatch
@@ -116,6 +119,7 @@ def test_a_hold_taken_away_by_waits_given_up_before_is_noticed(
     _notices("but it ended at", part, 10)
 
 
+@pytest.mark.campaign
 def test_locks_taken_together_in_any_order_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     class Unordered(coord.recipes.multilock.MultiLock):
         def __init__(self, client: KeyStore, names: list[str], value: str) -> None:
@@ -137,6 +141,7 @@ def test_a_barrier_that_lets_in_before_all_are_there_is_noticed(
     _notices("but inside were", "meeting", 10)
 
 
+@pytest.mark.campaign
 def test_an_office_taken_away_by_a_campaign_given_up_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -149,7 +154,7 @@ def test_an_office_taken_away_by_a_campaign_given_up_is_noticed(
     _notices("but it ended at", "office", 30, without="stand")
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_a_wait_that_may_miss_what_it_waits_for_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -168,6 +173,7 @@ def test_writes_without_the_guard_are_noticed(monkeypatch: pytest.MonkeyPatch) -
     _notices("lock: ", "lock", 20)
 
 
+@pytest.mark.campaign
 def test_a_session_believed_in_too_long_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     renewed = coord.client.sans_io.leases.LeaseKeeper.renewed
 
@@ -178,12 +184,13 @@ def test_a_session_believed_in_too_long_is_noticed(monkeypatch: pytest.MonkeyPat
     _notices("session", "lock", 30)
 
 
+@pytest.mark.campaign
 def test_a_completion_by_a_former_holder_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Claimed, "guard", _nothing_to_compare)
     _notices("queue: ", "queue", 20)
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_a_put_repeated_in_doubt_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     put = Queue.put
 
@@ -198,7 +205,7 @@ def test_a_put_repeated_in_doubt_is_noticed(monkeypatch: pytest.MonkeyPatch) -> 
     _notices("queue: ", "queue", 30)
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_claims_nobody_knows_of_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def nothing(_: object) -> list[object]:
         return []
@@ -207,7 +214,7 @@ def test_claims_nobody_knows_of_are_noticed(monkeypatch: pytest.MonkeyPatch) -> 
     _notices("liveness", "queue", 75)  # one seed in four shows it
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_taking_from_a_queue_that_is_shut_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coord.recipes.gates.gate.SizeGate, "guard", _nothing_to_compare)
     _notices("gated queue: taken", "gated queue", 10)
@@ -233,12 +240,14 @@ def test_a_result_published_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) ->
     _notices("build: published more than once", "build", 10)
 
 
+@pytest.mark.campaign
 def test_two_leaders_at_once_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coord.recipes.election, "wait_in_line", _at_once)
     _notices("its turn", "build", 10)
     _notices("its turn", "office", 10)
 
 
+@pytest.mark.campaign
 def test_work_begun_before_it_is_free_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def give_up(self: coord.recipes.partitioner.Partitioner, items: list[str]) -> None:
         shares = [self._held[item][0] for item in items]
@@ -250,6 +259,7 @@ def test_work_begun_before_it_is_free_is_noticed(monkeypatch: pytest.MonkeyPatch
     _notices("parts: Tenure", "division", 20)
 
 
+@pytest.mark.campaign
 def test_a_copy_that_skips_changes_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -263,6 +273,7 @@ def test_passing_a_barrier_that_is_shut_is_noticed(monkeypatch: pytest.MonkeyPat
     _notices("while it was closed", "barrier", 5)
 
 
+@pytest.mark.campaign
 def test_a_list_of_instances_that_keeps_those_who_left_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -287,6 +298,7 @@ def test_turns_owed_to_those_who_stay_are_noticed(monkeypatch: pytest.MonkeyPatc
     _notices("balancer: ", "service", 5)
 
 
+@pytest.mark.campaign
 def test_a_monitor_that_takes_a_death_for_a_leave_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -309,6 +321,7 @@ def test_a_bad_setting_that_replaces_a_good_one_is_noticed(monkeypatch: pytest.M
     _notices("settings: ", "settings", 5)
 
 
+@pytest.mark.campaign
 def test_a_report_lost_behind_the_one_before_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def send(self: Reporter, session: Any) -> None:
         if steps := self._take(list(self._unsent), session.lease):

@@ -41,7 +41,7 @@ def test_a_seed_gives_the_same_run_each_time() -> None:
     assert run_seed(0).trace != first.trace
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 @pytest.mark.timeout(900)
 def test_two_processes_with_different_hash_seeds_see_the_same_runs() -> None:
     assert _traces(hash_seed=1) == _traces(hash_seed=2)

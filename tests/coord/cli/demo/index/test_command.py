@@ -14,6 +14,7 @@ import pytest
 from coord.cli.demo.index.director import CHANGES
 from coord.process.exits import wait_for_exit
 from tests.processes import command_lines
+from tests.tiers import sampled
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
@@ -39,7 +40,7 @@ def corpus(tmp_path: Path) -> Path:
     return folder
 
 
-@pytest.mark.parametrize("victim", ["builder", "helper"])
+@pytest.mark.parametrize("victim", sampled(["builder", "helper"]))
 def test_the_index_is_complete_though_the_leader_and_a_worker_were_killed(
     corpus: Path, tmp_path: Path, victim: str
 ) -> None:
@@ -60,6 +61,7 @@ def test_the_index_is_complete_though_the_leader_and_a_worker_were_killed(
     assert summary["builders"][-1] != summary["killed_worker"]
 
 
+@pytest.mark.campaign
 def test_poems_in_many_encodings_are_indexed_and_found(tmp_path: Path) -> None:
     poems, kept = str(tmp_path / "poems"), str(tmp_path / "kept")
     subprocess.run(command(poems, name="texts"), check=True, timeout=30, capture_output=True)
@@ -80,7 +82,7 @@ def test_poems_in_many_encodings_are_indexed_and_found(tmp_path: Path) -> None:
         assert found.stdout.decode() == f"{line}\n"
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
+@pytest.mark.parametrize("number", sampled([signal.SIGINT, signal.SIGTERM, signal.SIGKILL]))
 def test_no_process_is_left_when_it_is_stopped_half_way(
     corpus: Path, tmp_path: Path, number: signal.Signals
 ) -> None:
@@ -104,6 +106,7 @@ def test_no_process_is_left_when_it_is_stopped_half_way(
     assert processes_about(work) == []
 
 
+@pytest.mark.campaign
 def test_a_browser_can_look_on_until_somebody_presses_enter(corpus: Path) -> None:
     pytest.importorskip("uvicorn")
     options = ("--console", "--corpus", str(corpus), "--nodes", "1", "--workers", "1")

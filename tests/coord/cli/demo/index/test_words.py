@@ -44,7 +44,7 @@ def test_quotes_of_any_kind_hold_words_together() -> None:
     assert phrases_of('"" * -') == []
 
 
-@pytest.mark.long
+@pytest.mark.campaign
 def test_for_every_character_the_index_holds_the_words_that_are_counted() -> None:
     counted: Counter[str] = Counter()
     with closing(sqlite3.connect(":memory:")) as index:
