@@ -45,7 +45,7 @@ class ForkServer:
         """Return a class that takes the place of `subprocess.Popen`."""
         server = self
 
-        class Popen(subprocess.Popen):
+        class Popen(subprocess.Popen):  # type: ignore[type-arg]
             def _execute_child(self, args, executable, preexec, close, keep, cwd, env, *rest):
                 environment = dict(os.environ if env is None else env)
                 if not server.can_fork(args, environment):

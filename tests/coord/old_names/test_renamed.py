@@ -27,7 +27,7 @@ def test_every_old_name_leads_to_something_and_hides_nothing() -> None:
                 found = attrgetter(path)(module)
                 function = found.__init__ if inspect.isclass(found) else found
                 assert keyword in inspect.signature(function).parameters, (name, entry)
-                assert new in inspect.signature(function.__wrapped__).parameters, (name, entry)
+                assert new in inspect.signature(inspect.unwrap(function)).parameters, (name, entry)
             elif owner:
                 found = getattr(module, owner)
                 source = inspect.getsource(found)
