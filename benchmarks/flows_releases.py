@@ -21,7 +21,7 @@ import click
 
 ROOT = Path(__file__).resolve().parents[1]
 APP = Path(__file__).with_name("flows_releases_app.py")
-RELEASES = {"0.3.0": "064c418e", "0.4.0": "0f15a269", "0.5.0": "d7b390f9"}
+RELEASES = {"0.3.0": "064c418e", "0.4.0": "0f15a269", "0.5.0": "d7b390f9", "0.6.0": "f23bd380"}
 HERE = "this checkout"
 STEP_TIME = "a step: µs in the worker"
 PACKAGES = ("coord", "recipes", "transport", "workers")

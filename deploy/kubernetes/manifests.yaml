@@ -10,8 +10,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: coord-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: coord-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -41,8 +41,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: coord-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: coord-0.7.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -64,8 +64,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: coord-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: coord-0.7.0
 spec:
   selector:
     app.kubernetes.io/name: coord
@@ -87,8 +87,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: coord-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: coord-0.7.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -112,8 +112,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: coord-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: coord-0.7.0
 spec:
   selector:
     app.kubernetes.io/name: coord
@@ -133,8 +133,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: coord-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: coord-0.7.0
 spec:
   replicas: 1  # it keeps the sessions of people in memory
   selector:
@@ -161,7 +161,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: console
-          image: "coord:0.6.0"
+          image: "coord:0.7.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -205,8 +205,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: coord-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: coord-0.7.0
 spec:
   selector:
     matchLabels:
@@ -232,7 +232,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: steward
-          image: "coord:0.6.0"
+          image: "coord:0.7.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -284,10 +284,10 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: coord-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: coord-0.7.0
   annotations:
-    coord/pod-checksum: "d571e5d3b3dcc3ef294d3739816e71ec7098573078521cd8e07f23a4c4593636"
+    coord/pod-checksum: "46ed17da25f2ed387b2741fec811740dcc7efde58eca9026d2a6e0d3dfdd6e5a"
 spec:
   serviceName: coord-members
   replicas: 3
@@ -337,7 +337,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: member
-          image: "coord:0.6.0"
+          image: "coord:0.7.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:

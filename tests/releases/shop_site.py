@@ -12,8 +12,8 @@ from pathlib import Path
 from coord.testing.local_cluster import stop
 
 ROOT = Path(__file__).resolve().parents[2]
-PREVIOUS_COMMIT = "d7b390f9"
-PREVIOUS = ROOT / "tests/golden/releases/0.5.0"
+PREVIOUS_COMMIT = "f23bd380"
+PREVIOUS = ROOT / "tests/golden/releases/0.6.0"
 PATIENCE_S = 200
 
 
@@ -58,7 +58,8 @@ class ShopSite:
             stop(process)
 
     def worker(self, code: Path, name: str, *options: str):
-        words = ("worker", "start", "-A", "shop", "-Q", "default,batch,mail,load", "-c", "1")
+        queues = "default,batch,mail,load,shelves"
+        words = ("worker", "start", "-A", "shop", "-Q", queues, "-c", "1")
         return self.running(code, *words, "-n", name, "--ttl", "60", *options, user="worker")
 
     def effects(self) -> list[str]:

@@ -7,7 +7,6 @@ import sys
 import pytest
 
 import coord
-from coord.errors import Refused
 from coord.recipes import BlobStore, blocking
 from coord.testing.local_cluster import started_cluster, wait_for
 
@@ -48,5 +47,6 @@ def test_an_old_program_receives_a_rolled_back_folder_and_builds_on(previous_rel
             wait_for(lambda: view.wait().version == 4, 60, lambda: str(view.error))
             assert view.wait().value == bytes(2_000_000)
         assert (into / "file").read_bytes() == b"1" * 2_000_000
-        with pytest.raises(Refused, match="no previous version"):
-            build.roll_back()
+        build.roll_back()  # to the version that the old program has kept
+        build.wait(into=tmp_path / "again")
+        assert (tmp_path / "again/file").read_bytes() == b"1" * 2_000_000

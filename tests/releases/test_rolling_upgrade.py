@@ -17,6 +17,7 @@ from tests.releases.shop_site import PATIENCE_S, PREVIOUS, ROOT, ShopSite
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(900)]
 KEPT_LEVELS = {"member": ("--feature-level", "7"), "worker": ("--format-level", "2")}
+PLANTED = ('raise NameError("recipt")', 'raise ConnectionError("planted")', "raise NoRetry(")
 NAMES = ("n1", "n2", "n3")
 USERS = ("root", "viewer", "enqueuer", "signaller", "operator", "worker")
 
@@ -96,7 +97,7 @@ def test_nothing_is_lost_repeated_or_refused(fleet, site, previous_release):
         text = log.read_text()
         assert "pw-" not in text, text
         assert "permission denied" not in text, text
-        planted = text.count('raise NameError("recipt")') + text.count("raise NoRetry(")
+        planted = sum(map(text.count, PLANTED))
         assert text.count("Traceback") == planted, text
 
 

@@ -57,7 +57,6 @@ class ProblemStore:
         Raises:
             Misuse: a finding has no `problem`, the duration is not within a year, or the reason
                 has more than 500 characters. Nothing was done.
-            Refused: a worker of an earlier release is running. Nothing was done.
         """
         given_ms = None if duration is None else milliseconds("duration", duration)
         if given_ms is not None and not 0 < given_ms <= YEAR_MS:

@@ -9,7 +9,7 @@ process that was given up for dead changes nothing more. The steward settles a m
 
 import hashlib
 from collections.abc import AsyncIterator, Mapping, Sequence
-from typing import Literal, Self
+from typing import ClassVar, Literal, Self
 
 import msgspec
 from attrs import frozen
@@ -50,6 +50,7 @@ class ScheduleAction(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True)
             back; "" for none.
     """
 
+    since: ClassVar[int] = 2  # a released name
     what: str
     state: ActionState
     names: tuple[str, ...]

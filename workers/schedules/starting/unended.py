@@ -7,7 +7,7 @@ and runs that are older than the history.
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TypeAlias
+from typing import ClassVar, TypeAlias
 
 import msgspec
 
@@ -42,6 +42,7 @@ class StoppedRuns(msgspec.Struct, frozen=True):
             effect already.
     """
 
+    since: ClassVar[int] = 2  # a released name
     cancelled: int = 0
     ending: int = 0
 
