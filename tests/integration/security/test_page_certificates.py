@@ -1,10 +1,12 @@
 """A console or gateway that serves with a member's certificate is named, and no other."""
 
+import json
 import subprocess
 import sys
 from datetime import UTC, datetime
 from pathlib import Path
 
+import msgspec
 import pytest
 
 import coord
@@ -13,6 +15,9 @@ from coord.certificates import issuer
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.cli.security.page_certificate import is_a_members
 from coord.node.membership.exposed_pages import ExposedPages
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import Hello
+from coord.protocol.requests import StatusReply
 from coord.simulation.cluster.actors.users import apply_change, user_ops, users_on
 from coord.testing.local_cluster import started_cluster, wait_for
 from tests.workers.console.served import serving
@@ -57,3 +62,14 @@ def test_a_member_remembers_few_pages_and_only_while_they_run() -> None:
     assert len(pages.recent(0)) == 16
     pages.record("90", 60_000)
     assert pages.recent(100_000) == ("90",)
+
+
+def test_a_page_is_named_in_a_hello_and_in_a_status_as_it_was() -> None:
+    golden = json.loads((Path(__file__).parents[2] / "golden/exposed-pages-1.json").read_text())
+    hello, status = bytes.fromhex(golden["hello"]), bytes.fromhex(golden["status"])
+    sent, reply = Hello(1, 7, golden["page"]), msgspec.msgpack.decode(status, type=StatusReply)
+    assert client_frames.decode(hello) == sent
+    assert reply.exposed_pages == (golden["page"],)
+    for value, released in ((sent, hello), (reply, status)):
+        fields, before = map(msgspec.msgpack.decode, (msgspec.msgpack.encode(value), released))
+        assert fields[: len(before)] == before  # a later release may append fields

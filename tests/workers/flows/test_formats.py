@@ -9,7 +9,15 @@ import pydantic
 
 from coord.workers import App, Flow, Kit
 from coord.workers.flows.digests import digest_of
-from coord.workers.flows.records import Kind, Record, Status, decode_record, encode_record
+from coord.workers.flows.history import entry_of
+from coord.workers.flows.records import (
+    SUSPENDED,
+    Kind,
+    Record,
+    Status,
+    decode_record,
+    encode_record,
+)
 from coord.workers.flows.replay.loops import Progress
 from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import Attempt, Job, JobId, decode_job, encode_job
@@ -114,3 +122,14 @@ def test_what_a_loop_keeps_beside_its_position() -> None:
     stored = [bytes.fromhex(golden[f"level {level}"]) for level in (1, 2)]
     assert [msgspec.msgpack.decode(each, type=Progress) for each in stored] == [old, new]
     assert msgspec.msgpack.encode(new) == stored[1]
+
+
+def test_a_suspension_keeps_the_arguments_that_differ_from_the_record(releases: Releases) -> None:
+    golden = Path(__file__).parents[2] / "golden/suspension-arguments-1.json"
+    stored = decode_record(bytes.fromhex(json.loads(golden.read_text())["record"]))
+    assert stored is not None
+    assert entry_of("order", SUSPENDED, stored, None).arguments == {"cents": 7, "currency": "EUR"}
+    charge = "def charge(cents, currency): pass"
+    for cents in (5, 7):
+        releases.deploy(f"flow.step(charge, {cents}, 'EUR'); flow.wait('go')", charge)
+    assert releases.records[SUSPENDED].arguments == stored.arguments

@@ -1,8 +1,10 @@
 """One value names the addresses, the log-in and the authority, and its secret is never shown."""
 
+import json
 import ssl
 import sys
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import cast
 
 import click
@@ -149,3 +151,15 @@ def test_a_password_in_the_command_line_is_refused(monkeypatch):
     assert done.exit_code == 2
     assert "can read command lines" in done.output
     assert "hunter" not in done.output
+
+
+def test_a_released_url_and_file_are_read_and_written_as_they_were(tmp_path):
+    golden = json.loads((Path(__file__).parents[3] / "golden/connection-1.json").read_text())
+    parts = (HOSTS, "ann", SECRET, golden["authority"])
+    assert (url_text(*parts), file_text(*parts)) == (golden["url"], golden["file"])
+    (file := tmp_path / "ann.conn").write_text(golden["file"])
+    for value in (golden["url"], str(file)):
+        assert read_connection(value).addresses == HOSTS
+        assert log_in(value) == ("ann", SECRET)
+    assert read_connection(golden["url"]).access["cacert"] == golden["authority"]
+    assert read_connection(str(file)).access["cacert"] == str(file)
