@@ -503,6 +503,8 @@ class Mirror:
     @property
     def staleness(self) -> timedelta:
         """How long ago the cluster was last heard from; it also grows while `change` is far behind."""
+    def patient(self) -> Self:
+        """Let `async with` succeed while the cluster is away, and return this mirror."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
     def change(self) -> tuple[Event, ...]:
@@ -589,13 +591,15 @@ class Presence:
     def appearances(self) -> int: ...
     @property
     def error(self) -> CoordError | None:
-        """Why the key could not be written again yet, or None if it exists."""
+        """Why the key could not be written yet, or None if it exists."""
     @property
     def is_here(self) -> bool:
         """Whether the key exists, as far as this process knows."""
     @property
     def lease(self) -> int:
         """The lease of the key, or 0 while it does not exist."""
+    def patient(self) -> Self:
+        """Let `async with` succeed while the cluster is away, and return this presence."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
     def here(self) -> None:

@@ -12,9 +12,10 @@ Cost: one range read for each thousand keys, more for large values, then one wat
 key.
 """
 
+import asyncio
 import time
 from collections.abc import Mapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from datetime import timedelta
 from functools import partial
 from types import TracebackType
@@ -23,13 +24,14 @@ from typing import Self
 from coord.client import ops
 from coord.client.large_reads import in_pages, read_async
 from coord.client.ops import Text
-from coord.errors import CoordError, ErrorCode
+from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.protocol.requests import Range
 from coord.recipes.parts.interfaces import Following, KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.paging import ask
 
 PAGE_KEYS = 1000
+FIRST_READ_S = 2.0  # how long whatever can begin without the cluster waits for it
 
 
 class Mirror:
@@ -47,6 +49,7 @@ class Mirror:
         self._last_watch: Following | None = None
         self._hears_news = isinstance(client, Client)
         self._made_s = time.monotonic()
+        self._is_patient = False
         self.revision = 0
         """The revision of `keys`."""
 
@@ -65,8 +68,22 @@ class Mirror:
             return timedelta(seconds=time.monotonic() - self._made_s)
         return getattr(self._last_watch, "staleness", timedelta())
 
+    def patient(self) -> Self:
+        """Let `async with` succeed while the cluster is away, and return this mirror.
+
+        After at most two seconds, it is then entered without keys, at the revision 0. `change`
+        returns them as events.
+        """
+        self._is_patient = True
+        return self
+
     async def __aenter__(self) -> Self:
-        await self._read_anew()
+        if self._is_patient:
+            with suppress(TimeoutError, Unavailable):
+                async with asyncio.timeout(FIRST_READ_S):
+                    await self._read_anew()
+        else:
+            await self._read_anew()
         return self
 
     async def __aexit__(
@@ -86,7 +103,7 @@ class Mirror:
         Raises:
             Unavailable: no member can be watched. The next call tries again and skips nothing.
         """
-        assert self.revision, "enter the mirror first"
+        assert self.revision or self._is_patient, "enter the mirror first"
         while True:
             events = await self._next()
             if events:

@@ -21,9 +21,10 @@ from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.client.retrying import RETRY_S, is_closed, pause_before_retry
-from coord.errors import CoordError, ErrorCode, MaybeDone
+from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
 from coord.protocol.requests import RangeReply
 from coord.recipes.errors import SessionLost, session_ends, session_lost
+from coord.recipes.mirror import FIRST_READ_S
 from coord.recipes.parts.duty import Duty
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
 from coord.recipes.parts.liveness import liveness_session
@@ -35,8 +36,8 @@ log = logging.getLogger("coord")
 class Presence:
     """Use as `async with Presence(client, "members/me", "10.0.0.7:80") as presence`.
 
-    Entering returns once the key exists, or raises the error of the first attempt. After later
-    errors, it tries again and sets `error`.
+    Entering returns once the key exists, or raises the error of the first attempt; see `patient`.
+    After later errors, it tries again and sets `error`.
     """
 
     def __init__(
@@ -54,6 +55,7 @@ class Presence:
         self._value = ops.text_bytes(value)
         self._ttl_ms = ttl_ms
         self._exclusive = exclusive
+        self._is_patient = self._is_entering = False
         self._here = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._session: KeptLease | None = None
@@ -64,7 +66,7 @@ class Presence:
 
     @property
     def error(self) -> CoordError | None:
-        """Why the key could not be written again yet, or None if it exists."""
+        """Why the key could not be written yet, or None if it exists."""
         return self._duty.error
 
     @property
@@ -78,18 +80,36 @@ class Presence:
         """The lease of the key, or 0 while it does not exist."""
         return self._session.lease if self._session is not None and self.is_here else 0
 
+    def patient(self) -> Self:
+        """Let `async with` succeed while the cluster is away, and return this presence.
+
+        After at most two seconds, it is then entered with `error` set, and writes the key as soon
+        as it can. That includes an exclusive key which another owner still has, so await `here`
+        before any work that relies on the key.
+        """
+        self._is_patient = True
+        return self
+
     async def __aenter__(self) -> Self:
         self._task = asyncio.create_task(self._stay(), name=f"presence {self.key!r}")
+        self._is_entering = True
         here = asyncio.create_task(self._here.wait())
         try:
-            await asyncio.wait((self._task, here), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(
+                (self._task, here),
+                timeout=FIRST_READ_S if self._is_patient else None,
+                return_when=asyncio.FIRST_COMPLETED,
+            )
         except asyncio.CancelledError:
             await self._leave()
             raise
         finally:
+            self._is_entering = False
             here.cancel()
         if self._task.done():
             self._task.result()
+        elif self._is_patient and not self._here.is_set() and self.error is None:
+            self._duty.fails(Unavailable("no member has answered yet, or the key is taken"))
         return self
 
     async def __aexit__(
@@ -138,7 +158,7 @@ class Presence:
             await self._duty.repeat(self._under_a_session)
         except CoordError as error:
             self._duty.error = error
-            if not self.appearances:
+            if self._is_entering and not self.appearances:
                 raise
             if not is_closed(error):
                 log.warning("the key %r is not written again: %s", self.key, error)
@@ -156,7 +176,7 @@ class Presence:
     def _changed(self) -> None:
         if (error := self._duty.error) is None:
             return
-        if not self.appearances:
+        if not (self.appearances or self._is_patient):
             raise error  # to the program that enters
         if self._duty.failures == 1:
             log.warning("the key %r may be gone, and is written again: %s", self.key, error)

@@ -24,7 +24,7 @@ from coord.recipes import Instance, NotHolder, blocking
 ADDRESS = os.environ["ADDRESS"]
 
 # With --preload, this runs once, in gunicorn's master. The registration stays there, and the client
-# and the views start again in each worker.
+# and the views start again in each worker. With SETTINGS_CACHE, it also starts during an outage.
 client = coord.connect()
 config = blocking.Config(client, "config/points/", cache=os.environ.get("SETTINGS_CACHE"))
 per_order = config.setting("per_order", int, 1)
@@ -32,8 +32,8 @@ registry = blocking.Registry(client)
 opened = ExitStack()
 atexit.register(opened.close)
 opened.enter_context(config)
-peers = opened.enter_context(registry.follow("points"))
-opened.enter_context(registry.register("points", Instance(ADDRESS), ttl=5))
+peers = opened.enter_context(registry.follow("points").patient())
+opened.enter_context(registry.register("points", Instance(ADDRESS), ttl=5).patient())
 balancer = blocking.Balancer(peers)
 
 http = httpx.Client(timeout=20, trust_env=False)

@@ -312,7 +312,10 @@ def reporter(client: Client, name: str) -> Iterator[Use]:
 @covers("Presence Balancer")
 def service(client: Client, name: str) -> Iterator[Use]:
     registry, instance = blocking.Registry(client, f"{name}/"), recipes.Instance("host:1")
-    with registry.register("it", instance) as presence, registry.follow("it") as living:
+    with (
+        registry.register("it", instance).patient() as presence,
+        registry.follow("it").patient() as living,
+    ):
 
         def pick(_: int) -> None:
             eventually(lambda: presence.is_here and living.living and living.error is None)
@@ -324,7 +327,7 @@ def service(client: Client, name: str) -> Iterator[Use]:
 @use
 @covers("Mirror")
 def mirror(client: Client, name: str) -> Iterator[Use]:
-    with blocking.Mirror(client, f"{name}/") as copy:
+    with blocking.Mirror(client, f"{name}/").patient() as copy:
 
         def shows(n: int) -> bool:
             client.put(f"{name}/mark")
