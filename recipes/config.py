@@ -14,20 +14,17 @@ Cost: one read at the start and one watch. Reading a setting needs no request, w
 
 import asyncio
 import logging
-import os
 from collections.abc import Callable
 from contextlib import suppress
 from os import PathLike
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar
-from weakref import WeakSet
 
 from attrs import frozen
 
 from coord.client import ops
 from coord.client.concurrency.callbacks import check_callback
-from coord.client.concurrency.greenlets import compute_aside
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Unavailable, error_from
 from coord.process import forks as process
@@ -209,7 +206,6 @@ class Config(View):
             await super().__aexit__(None, None, None)
             raise
         self._is_entered = True
-        _open.add(self)
         return self
 
     async def __aexit__(
@@ -219,7 +215,6 @@ class Config(View):
         trace: TracebackType | None,
     ) -> None:
         self._is_entered = False
-        _open.discard(self)
         await super().__aexit__(kind, error, trace)
         if self._cache is not None and self._task_pid == process.pid:
             await self._cache.saved()
@@ -307,18 +302,3 @@ class Config(View):
         if self._cache is not None:
             process.keep_inherited(self._cache)
             self._cache = SettingCache(self._cache.path, self._prefix)
-
-
-_open: WeakSet[Config] = WeakSet()
-
-
-def _follow_in_child() -> None:
-    """A program with handlers may never read a setting, so its Config cannot wait for that."""
-    for config in list(_open):
-        is_blocking = getattr(config._client, "_find_portal", None) is not None
-        if is_blocking and (config._handlers or any(each._handlers for each in config._declared)):
-            compute_aside(config._notice_fork)
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_follow_in_child)

@@ -8,7 +8,7 @@ such as a hold or a leadership, gets a face too. `with` stands for `async with`,
 calling thread.
 
 What breaks it: callbacks run on the client's thread, so they must be short and must not call the
-client.
+client. They may read attributes.
 """
 
 import asyncio
@@ -24,7 +24,6 @@ from coord.client.blocking import Client, Session
 from coord.client.concurrency.callbacks import check_callback, is_async
 from coord.client.concurrency.portal import Portal
 from coord.errors import ErrorCode, Misuse
-from coord.process import forks as process
 from coord.recipes import stm
 from coord.recipes.parts.threads import calling_thread
 from coord.recipes.view import View
@@ -138,10 +137,10 @@ class BlockingProxy:
         return self if entered is self._target else wrap(self._portal, entered)
 
     def __exit__(self, *error: Any) -> None:
-        if isinstance(self._target, View) and self._target._task_pid != process.pid:
-            return  # a child that has not used it has nothing to close
-        if self._portal.alive:
-            self._portal.run(self._target.__aexit__(*error))
+        # In a child, closing a view is no use of it, which would make it a candidate.
+        portal = self._made_on.find_current() if isinstance(self._target, View) else self._portal
+        if portal.alive:
+            portal.run(self._target.__aexit__(*error))
 
     def __iter__(self) -> Iterator[Any]:
         return self
@@ -186,12 +185,16 @@ def _method(name: str, original: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _read(name: str, of: BlockingProxy) -> Any:
-    async def read() -> Any:
+    def read() -> Any:
         found = getattr(of._target, name)
         # The client's thread goes on changing the keys of a view while the caller iterates.
         return dict(found) if isinstance(of._target, View) and name == "keys" else found
 
-    return _face(of._portal, of._portal.run(read()))
+    async def read_there() -> Any:
+        return read()
+
+    portal = of._portal  # a callback, such as the condition of `until`, is already on its thread
+    return _face(portal, read() if portal.is_running_here else portal.run(read_there()))
 
 
 def _call(portal: Portal, target: Any, name: str, /, *args: Any, **kwargs: Any) -> Any:

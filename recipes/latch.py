@@ -132,11 +132,12 @@ class Latch(View):
                 task.result()
 
     def _forked(self) -> None:
-        """Become a candidate of its own; the parent keeps its place."""
+        """The parent keeps its place."""
         self._leadership = None
 
     async def _stand(self) -> None:
         """Take part under one session."""
+        await self._until_candidate()
         is_well = True
         with suppress(SessionLost):
             async with self._client.session(self._ttl_ms) as session:

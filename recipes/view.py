@@ -3,15 +3,22 @@
 The invariant: a view is current, or its `error` says why not and the log has said so. Nothing but
 the end of its client stops it: no outage, no value, no callback and no fork. Following the keys is
 its first duty; a kind of view may add others, which run on the same loop (`parts/duty.py`).
+
+In a forked child, every view of a blocking client follows again at once. It stands for election
+there only from its first use, because most children, such as those of a pool, must never lead. A
+fork of a build's computation is a part of it: its views wait for their first use, and never stand.
 """
 
 import asyncio
+import functools
 import logging
+import os
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from types import TracebackType
-from typing import Self
+from typing import TYPE_CHECKING, Self
+from weakref import WeakSet
 
 from coord.client import ops
 from coord.client.concurrency.callbacks import check_callback
@@ -21,13 +28,17 @@ from coord.client.retrying import is_closed
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.process import forks as process
 from coord.protocol.model import Event, KeyValue
+from coord.recipes.mirror import FIRST_READ_S as FIRST_READ_S
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.duty import Duty
 from coord.recipes.parts.handlers import Handlers
 from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.threads import is_computing
+
+if TYPE_CHECKING:
+    from coord.client.concurrency.portal import Portal
 
 STALE_S = 5.0  # members send news every second, and an election takes about two
-FIRST_READ_S = 2.0  # how long a view that has old contents waits for new ones
 _FORKED = "an asyncio view does not follow in a forked process; open a new one there"
 
 log = logging.getLogger("coord")
@@ -54,6 +65,8 @@ class View:
         self._has_warned = False
         self._task_pid = 0
         self._pid = 0  # of the process in which reads need no more care; 0 while it is not open
+        self._may_stand = True
+        self._is_in_computation = False
 
     @property
     def revision(self) -> int:
@@ -114,6 +127,7 @@ class View:
     ) -> None:
         task, self._task, self._pid = self._task, None, 0
         self._end = Unavailable(f"{self._label} is closed", ErrorCode.STOPPING)
+        _open.discard(self)
         if task is None or self._task_pid != process.pid:
             return
         task.cancel()
@@ -140,6 +154,10 @@ class View:
         self._duties[duty] = step
         return duty
 
+    async def _until_candidate(self) -> None:
+        """Wait until this view may stand for election in this process."""
+        await self.until(lambda: self._may_stand)
+
     async def _enter_unread(self, keys: Mapping[bytes, KeyValue], why: str) -> None:
         """Begin with these keys, and wait briefly for those of the store."""
         self._mirror._assume(keys)
@@ -159,7 +177,11 @@ class View:
         self._calls = Handlers()
         self._moved, self._tried = asyncio.Event(), asyncio.Event()
         self._task_pid = process.pid
-        self._pid = self._pid or process.pid
+        if not self._pid:  # it is entered, not restarted
+            self._pid, self._may_stand, self._is_in_computation = process.pid, True, False
+        if hasattr(self._store, "_find_portal"):
+            _watch_forks()
+            _open.add(self)
         self._task = asyncio.create_task(self._run(), name="live view")
         self._task.add_done_callback(self._ended)
 
@@ -250,26 +272,37 @@ class View:
     # --- forks ---
 
     def _notice_fork(self) -> None:
-        """Follow again if this is a forked child. Every read calls this first, on any thread."""
+        """Note the first use in a forked child. Every read calls this first, on any thread."""
         if self._pid in (process.pid, 0):
             return
-        find_portal = getattr(self._store, "_find_portal", None)
-        portal = None if find_portal is None else find_portal()
-        if portal is None or not portal.alive:
+        if (portal := self._find_portal()) is None:
             self._pid, self._end = process.pid, Misuse(_FORKED, ErrorCode.INVALID_OPTION)
             log.warning("%s may be out of date: %s", self._label, _FORKED)
         elif portal.is_running_here:  # in a callback, which cannot wait
-            self._restart()
+            self._begin_use()
         else:
-            portal.run(self._follow_again())
+            portal.run(self._first_use())
 
-    async def _follow_again(self) -> None:
-        self._restart()
+    def _find_portal(self) -> "Portal | None":
+        """Return the thread of a blocking client that is still open."""
+        find = getattr(self._store, "_find_portal", None)
+        portal: Portal | None = None if find is None else find()
+        return portal if portal is not None and portal.alive else None
+
+    async def _first_use(self) -> None:
+        self._begin_use()
         await self._first_read()
         self._pid = self._pid and process.pid
 
+    def _begin_use(self) -> None:
+        self._restart()
+        if not (self._may_stand or self._is_in_computation):
+            self._may_stand = True
+            self._wake()
+
     def _restart(self) -> None:
-        if self._task_pid != process.pid:
+        if self._pid and self._task_pid != process.pid:
+            self._may_stand = False
             process.keep_inherited(dict(vars(self)), dict(vars(self._mirror)))
             self._timer = None
             self._mirror._assume(self._mirror.keys)
@@ -279,3 +312,21 @@ class View:
     def _forked(self) -> None:
         """Take over in a child. The fork may have come in the middle of `_take`."""
         self._reset()
+
+
+_open: WeakSet[View] = WeakSet()
+
+
+@functools.cache
+def _watch_forks() -> None:
+    """Not at import: a child runs its hooks in order, and those of the transport must be first."""
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(after_in_child=_follow_in_child)
+
+
+def _follow_in_child() -> None:
+    for view in list(_open):
+        if is_computing.get():
+            view._is_in_computation = True
+        elif (portal := view._find_portal()) is not None:
+            portal.call_soon(view._restart)

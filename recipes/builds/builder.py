@@ -26,7 +26,7 @@ from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader, SessionLost
 from coord.recipes.parts.hold import task_lock
 from coord.recipes.parts.interfaces import KeptLease
-from coord.recipes.parts.threads import in_thread
+from coord.recipes.parts.threads import in_thread, is_computing
 from coord.recipes.parts.waits import through_outages, while_kept
 
 T = TypeVar("T")
@@ -139,6 +139,7 @@ class Builder:
     async def _content(self, leadership: Leadership, attempt: Attempt) -> Content:
         # Leaders that die one by one must not fill the store.
         await self._versions.tidy(leadership.token)
+        is_computing.set(True)  # for this task, which ends with the computation
         try:
             made = await self._call(attempt.compute, leadership)
             result = _checked_result(await made if inspect.isawaitable(made) else made)

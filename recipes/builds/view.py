@@ -114,6 +114,7 @@ class BuildView(View):
     # --- duties ---
 
     async def _build(self) -> None:
+        await self._until_candidate()
         await self._when(self._building, lambda: self._is_wanted, self._take_part)
 
     async def _receive(self) -> None:

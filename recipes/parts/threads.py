@@ -15,6 +15,9 @@ F = TypeVar("F", bound=Callable[..., Any])
 calling_thread = contextvars.ContextVar[threading.Thread | None]("calling_thread", default=None)
 """The thread that waits for the running call of a blocking recipe."""
 
+is_computing = contextvars.ContextVar("is_computing", default=False)
+"""Whether the caller is the computation of a build, or a process that one has forked."""
+
 
 def calls_in_thread(method: F) -> F:
     """Mark a method that calls the plain functions it is given with `in_thread`.

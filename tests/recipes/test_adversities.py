@@ -27,9 +27,9 @@ import pytest
 
 import coord
 from coord.client.blocking import Client, Session
-from coord.errors import MaybeDone, Misuse, Refused, Unavailable
+from coord.errors import Misuse, Refused
 from coord.recipes import Live, blocking
-from coord.testing.local_cluster import free_base_port, started_cluster
+from coord.testing.local_cluster import free_base_port, started_cluster, wait_for
 from tests.recipes.adversities import (
     COVERED,
     HOLDS,
@@ -206,6 +206,51 @@ def test_handlers_of_settings_run_in_a_child_that_reads_nothing(client: Client, 
     settings.setting("it", int, 0).on_change(told.append)
     with settings, child(lambda: eventually(lambda: told == [1])):
         settings.set("it", 1)
+
+
+@each_view
+def test_a_view_follows_in_a_child_before_its_first_use(
+    row: MakeView, client: Client, name: str
+) -> None:
+    watched = row(client, name)
+    with watched.view:
+        follows(watched, 1)
+        unused = watched.view._target
+
+        def work() -> None:
+            written = client.put(f"{name}/result/any").revision
+            eventually(lambda: unused._mirror.revision >= written)
+            # A pool's process must not lead. Only the latch of the parent is in line.
+            assert client.get(f"{name}/", prefix=True).count == 2 or row is not latch
+
+        with child(work):
+            pass
+
+
+def test_a_fork_of_a_computation_is_no_candidate(client: Client, name: str) -> None:
+    def work() -> None:
+        eventually(lambda: "no version" in str(view.error))
+        with pytest.raises(TimeoutError):
+            wait_for(lambda: client.get(f"{name}/line/", prefix=True).count > 1, 0.5, str)
+
+    def compute(_: object) -> str:
+        entered.wait(WAIT_S)
+        try:
+            with child(work):
+                return "alone"
+        except AssertionError:
+            return "with its child"
+
+    entered, view = threading.Event(), blocking.Build(client, f"{name}/").follow(compute)
+    with view:
+        entered.set()
+        assert view.wait().value == b"alone"
+
+
+def test_the_condition_of_until_may_read_a_blocking_view(client: Client, name: str) -> None:
+    with blocking.Build(client, f"{name}/").follow(lambda _: "built") as view:
+        view.until(lambda: view.current is not None)
+        assert view.current.value == b"built"
 
 
 def test_an_asyncio_view_tells_a_child_that_it_is_stale(endpoints: str, name: str) -> None:
@@ -490,9 +535,7 @@ def test_a_recipe_equals_the_store_after_a_restore_and_goes_on(row: str, story: 
 
 @each_use
 def test_a_recipe_outlasts_an_outage_and_a_start_during_it(row: str, story: Story) -> None:
-    error = story.start_in_outage[row].exception()
-    # Entering these two promises a read or a write, so they say that they have not started.
-    assert isinstance(error, Unavailable | MaybeDone) if row in {"mirror", "service"} else not error
+    story.start_in_outage[row].result()
     for outcomes in story.after_outage:
         outcomes[row].result()
 
