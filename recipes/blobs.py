@@ -105,16 +105,10 @@ class BlobStore:
         Raises:
             StorageUnavailable: it may be stored or not. An error of `chunks` is its cause.
         """
-        if self._creates:
-            self.set_up()
-            self._creates = False
-        with self._reaching():
-            if not (self._is_remote or self._objects.has(_THERE)):
-                set_up = f"if it is new, set it up once: touch {self.location(_THERE)}"
-                raise FileNotFoundError(f"it seems not to be mounted; {set_up}")
-            with self._objects.create(name) as file:
-                for chunk in chunks:
-                    file.write(chunk)
+        self._check_set_up()
+        with self._reaching(), self._objects.create(name) as file:
+            for chunk in chunks:
+                file.write(chunk)
 
     def read(self, blob: Blob) -> bytes:
         """Return a value.
@@ -194,6 +188,15 @@ class BlobStore:
                         self._objects.delete([name])
                         deleted += 1
         return deleted
+
+    def _check_set_up(self) -> None:
+        if self._creates:
+            self.set_up()
+            self._creates = False
+        with self._reaching():
+            if not (self._is_remote or self._objects.has(_THERE)):
+                set_up = f"if it is new, set it up once: touch {self.location(_THERE)}"
+                raise FileNotFoundError(f"it seems not to be mounted; {set_up}")
 
     def _abort_uploads(self, start: str, is_unwanted: Callable[[str], bool]) -> None:
         """End the unfinished uploads of killed writers, which S3 keeps but does not list."""

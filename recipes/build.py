@@ -9,7 +9,7 @@ What breaks it: a computation may be started more than once. The second usually 
 first has failed, but both can run at the same time if a leader was paused for longer than its time
 to live. Side effects must allow for this, or use `Leadership.guard()`.
 
-Cost: an election to take part, two watches while waiting, a read and two transactions to publish.
+Cost: an election to take part, two watches while waiting, a read and four transactions to build.
 A result above 1 MiB is written to a blob store once, and read from there by everybody.
 """
 
@@ -26,7 +26,7 @@ from coord.client.ops import Text
 from coord.client.retrying import until_answered
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.blobs import BlobStore
-from coord.recipes.builds.builder import Attempt, Builder
+from coord.recipes.builds.builder import Builder, Candidacy
 from coord.recipes.builds.builder import Compute as Compute
 from coord.recipes.builds.builder import Result as Result
 from coord.recipes.builds.builder import T as T  # released here
@@ -86,8 +86,9 @@ class Build:
         Args:
             compute: as for `take_part`. With it, the view takes part whenever no version is
                 published, the data of the newest are lost, or `rebuild` was called. After an error,
-                the next in line tries, and this view again after a growing pause.
-            name: shown to others as the one who computes.
+                the next in line tries, after a pause that grows for all. Once three builders have
+                died during it, no view tries until the next `rebuild`.
+            name: shown to others as the one who computes; by default, its host and process.
             into: see `wait`.
             load: see `wait`. If it fails, `current` stays; a view that has none yet takes the
                 previous version.
@@ -104,7 +105,8 @@ class Build:
         """Ask the views that have `compute` for a new version, without waiting for it.
 
         The wish stays in the store until a computation that began after it is published. One
-        computation fulfils all wishes before it.
+        computation fulfils all wishes before it. It ends the pause after a failure, and lets a
+        build that was given up begin again.
         """
         await self._client.put(self._versions.wanted_key)
 
@@ -199,6 +201,7 @@ class Build:
             SessionLost: the given session ended first.
             Misuse: the result has another type, or is too large for a build without `blobs`; or
                 the cluster has not reached the revision `after`. Nothing was published.
+            StorageUnavailable: the blob store is not set up, or cannot be used now.
             Exception: any error of `compute`; the next in line then tries.
         """
         ops.natural(after=after)
@@ -206,12 +209,12 @@ class Build:
         path, versions, outage = _target(into, load), self._versions, Duty(self._label).fails
 
         async def received(after: int) -> Built:
-            attempt = Attempt(compute, name, after)
+            candidacy = Candidacy(compute, name, after)
             if session is None:
-                found = await self._builder.obtain_patiently(attempt, outage)
+                found = await self._builder.obtain_patiently(candidacy, outage)
                 read = partial(until_answered, versions.newest, outage)
             else:
-                found = await self._builder.obtain(session, attempt)
+                found = await self._builder.obtain(session, candidacy)
                 read = partial(through_outages, session, versions.newest)
             return await versions.receive(found, path, load, read)
 

@@ -2,8 +2,9 @@
 
 import asyncio
 import inspect
+import socket
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from functools import partial
 from os import PathLike
 from pathlib import Path
@@ -15,36 +16,48 @@ from coord.client import ops
 from coord.client.client import Client
 from coord.client.concurrency.callbacks import is_async
 from coord.client.concurrency.shield import outlasting
-from coord.client.concurrency.tasks import first_result
+from coord.client.concurrency.tasks import first_of, first_result
 from coord.client.ops import Text
 from coord.client.retrying import OnError, until_answered
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
 from coord.process import forks as process
 from coord.protocol.limits import VALUE_BYTES_MAX
-from coord.recipes.builds.versions import Content, Publication, Versions
+from coord.recipes.builds.status import Attempt
+from coord.recipes.builds.versions import Content, Newest, Publication, Versions
 from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader, SessionLost
-from coord.recipes.parts.hold import task_lock
+from coord.recipes.parts.hold import LEAVE_TIMEOUT_S, task_lock
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.threads import in_thread, is_computing
 from coord.recipes.parts.waits import through_outages, while_kept
 
 T = TypeVar("T")
+_NAME_BYTES_MAX = 200
 Result = Text | PathLike[str]
 Compute = Callable[[Leadership], Result | Awaitable[Result]]
 
 
 @define
-class Attempt:
+class Candidacy:
     """The wish of one participant for a version published after the revision `after`."""
 
     compute: Compute
     name: Text
     after: int
+    is_of_view: bool = False
+    """A view keeps the pauses and the bound. A single call is itself a wish, and tries at once."""
     token: int = 0
     """That of its last leadership which has computed."""
     failure: BaseException | None = None
-    """What `compute` has raised."""
+    """What computing or storing the result has raised."""
+
+
+class NotDue(Exception):
+    """A view was elected, but at `revision` the wish was withdrawn or given up."""
+
+    def __init__(self, revision: int) -> None:
+        super().__init__(revision)
+        self.revision = revision
 
 
 class Builder:
@@ -61,14 +74,14 @@ class Builder:
         """The computations that go on in threads. Those of a parent never end in its fork."""
         return self._abandoned_in.setdefault(process.pid, set())
 
-    async def obtain(self, session: KeptLease, attempt: Attempt) -> Publication:
+    async def obtain(self, session: KeptLease, candidacy: Candidacy) -> Publication:
         """Return a version: computed here if the session is elected, else by another."""
-        found = await while_kept(session, self._race(session, attempt))
-        if attempt.token:
-            await self._versions.tidy(attempt.token)
+        found = await while_kept(session, self._race(session, candidacy))
+        if candidacy.token:
+            await self._versions.tidy(candidacy.token)
         return found
 
-    async def obtain_patiently(self, attempt: Attempt, on_error: OnError) -> Publication:
+    async def obtain_patiently(self, candidacy: Candidacy, on_error: OnError) -> Publication:
         """Like `obtain`, under patient sessions of its own: a new one for each that is lost."""
 
         async def under_a_session() -> Publication:
@@ -76,10 +89,10 @@ class Builder:
                 session = await until_answered(
                     lambda: stack.enter_async_context(self.patient_session()), on_error
                 )
-                return await self.obtain(session, attempt)
+                return await self.obtain(session, candidacy)
 
         def unless_of_compute(error: CoordError) -> None:
-            if error is attempt.failure:
+            if error is candidacy.failure:
                 raise error
             on_error(error)
 
@@ -89,13 +102,13 @@ class Builder:
         """Return a session under which a computation outlasts outages."""
         return cast("Client", self._client).session(patient=True)
 
-    async def _race(self, session: KeptLease, attempt: Attempt) -> Publication:
-        waiting = until_answered(partial(self._versions.published, attempt.after))
-        return await first_result(self._lead(session, attempt), waiting)
+    async def _race(self, session: KeptLease, candidacy: Candidacy) -> Publication:
+        waiting = until_answered(partial(self._versions.published, candidacy.after))
+        return await first_result(self._lead(session, candidacy), waiting)
 
-    async def _lead(self, session: KeptLease, attempt: Attempt) -> Publication:
+    async def _lead(self, session: KeptLease, candidacy: Candidacy) -> Publication:
         """Compute and publish when elected."""
-        standing = partial(self._election.hold, session, attempt.name)
+        standing = partial(self._election.hold, session, candidacy.name)
         while True:
             # Two computations of one program would probably write the same files.
             while self._abandoned:
@@ -105,7 +118,7 @@ class Builder:
             try:
                 async with task_lock(hold):  # all tasks of a session are elected together
                     if not self._abandoned:
-                        return await self._build(leadership, attempt)
+                        return await self._build(leadership, candidacy)
             except NotLeader:
                 continue
             finally:
@@ -113,42 +126,83 @@ class Builder:
                 # Not `resign`: another call of this session may lead now.
                 await hold.abandon()
 
-    async def _build(self, leadership: Leadership, attempt: Attempt) -> Publication:
-        session, versions, after = leadership._session, self._versions, attempt.after
+    async def _build(self, leadership: Leadership, candidacy: Candidacy) -> Publication:
+        session, versions, after = leadership._session, self._versions, candidacy.after
         # The previous leader may have published. This read is later than its end.
         newest = await through_outages(session, versions.newest)
+        if candidacy.is_of_view and newest.status.is_due and newest.status.pause_s:
+            await _while_leading(leadership, self._pause(newest))
+            newest = await through_outages(session, versions.newest)
         if (found := newest.after(after)) is not None:
             return found
+        if candidacy.is_of_view and not newest.status.is_due:
+            raise NotDue(newest.revision)
         if after > newest.revision:  # no version that is published now would be new enough
             detail = f"after {after} is in the future: the cluster is at revision {newest.revision}"
             raise Misuse(f"{detail}; pass that of `Build.revision()`", ErrorCode.INVALID_OPTION)
-        attempt.token = leadership.token
-        content = await _while_leading(leadership, self._content(leadership, attempt))
+        candidacy.token = leadership.token
+        attempt = newest.status.next_attempt(_shown(candidacy.name), versions.timer.now_unix_ms())
+        try:
+            if candidacy.is_of_view or newest.found:  # builds that run once would fill the list
+                await _answered(session, versions.enlist)
+            await _answered(session, partial(versions.begin, attempt, leadership))
+            return await self._publish(leadership, candidacy, newest)
+        except asyncio.CancelledError:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LEAVE_TIMEOUT_S):
+                    await self._end(leadership, attempt.ended(None))
+            raise
+        except Exception as error:
+            is_replaced = isinstance(error, NotLeader) and error is not candidacy.failure
+            await self._end(leadership, attempt.ended(None if is_replaced else error))
+            raise
+
+    async def _pause(self, newest: Newest) -> None:
+        """Wait as the leader, so that all wait once and take turns. A new wish ends it."""
+        wished = until_answered(partial(self._versions.wished, newest.revision))
+        await first_of(asyncio.sleep(newest.status.pause_s), wished)
+
+    async def _end(self, leadership: Leadership, attempt: Attempt) -> None:
+        if not (session := leadership._session).lost.is_set():
+            with suppress(CoordError):  # it counts as a crash then, once the session has ended
+                await _answered(session, partial(self._versions.end, attempt, leadership.token))
+
+    async def _publish(
+        self, leadership: Leadership, candidacy: Candidacy, newest: Newest
+    ) -> Publication:
+        session, versions, clock = leadership._session, self._versions, asyncio.get_running_loop()
+        began_s = clock.time()
+        content = await _while_leading(leadership, self._content(leadership, candidacy, newest))
+        took_ms = max(1, round(1000 * (clock.time() - began_s)))
         publishing = partial(
-            versions.replace, newest.found, content, leadership.guard(), wanted=newest.wanted
+            versions.replace, newest.found, content, took_ms, leadership.guard(), newest.status.wish
         )
         found = await _answered(session, publishing)
         # A later version than the next may follow a publication of this one, as the previous.
         next_version = 1 + (newest.found.version if newest.found else 0)
         if found is None or (found.content != content and found.version <= next_version):
             await versions.discard(content)
-        if found is None or found.revision <= after:
+        if found is None or found.revision <= candidacy.after:
             raise NotLeader
         return found
 
-    async def _content(self, leadership: Leadership, attempt: Attempt) -> Content:
+    async def _content(
+        self, leadership: Leadership, candidacy: Candidacy, newest: Newest
+    ) -> Content:
         # Leaders that die one by one must not fill the store.
         await self._versions.tidy(leadership.token)
         is_computing.set(True)  # for this task, which ends with the computation
         try:
-            made = await self._call(attempt.compute, leadership)
+            if newest.found is None or newest.found.content.reference:  # small ones need none
+                await self._versions.check_blobs()
+            made = await self._call(candidacy.compute, leadership)
             result = _checked_result(await made if inspect.isawaitable(made) else made)
+            if isinstance(result, bytes) and len(result) <= VALUE_BYTES_MAX:
+                return Content(result, b"", is_folder=False)
+            return await self._versions.store(result, leadership.token)
         except Exception as error:
-            attempt.failure = error
+            candidacy.failure = error
             raise
-        if isinstance(result, bytes) and len(result) <= VALUE_BYTES_MAX:
-            return Content(result, b"", is_folder=False)
-        return await self._versions.store(result, leadership.token)
 
     async def _call(self, compute: Compute, leadership: Leadership) -> Result | Awaitable[Result]:
         if is_async(compute):
@@ -185,6 +239,11 @@ async def _while_leading(leadership: Leadership, awaited: Coroutine[Any, Any, T]
         raise NotLeader
 
     return await first_result(awaited, refuse())
+
+
+def _shown(name: Text) -> str:
+    given = ops.text_bytes(name)[:_NAME_BYTES_MAX].decode(errors="replace")
+    return given or f"{socket.gethostname()}-{process.pid}"
 
 
 def _checked_result(made: object) -> bytes | Path:

@@ -60,6 +60,10 @@ class BuildResults:
         name = f"{self._stem}{token}-{secrets.token_hex(8)}"
         return self._blobs.put(name, _until(given_up, _chunks(result)))
 
+    def check(self) -> None:
+        """Raise StorageUnavailable if the blob store is not set up."""
+        self._store._check_set_up()
+
     def location(self, blob: Blob) -> bytes:
         """Return the path or URL of a blob."""
         return os.fsencode(self._store.location(blob.name))

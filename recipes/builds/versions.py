@@ -2,7 +2,7 @@
 
 A version is three keys of one transaction: `result`, and `blob` or `folder` if it is large or a
 folder. Before it is replaced, they are copied to `previous/VERSION/`, in a transaction of their own
-because two results do not fit into one request. The key `result/wanted` asks for a new version.
+because two results do not fit into one request. `status.py` has the keys below `result/`.
 """
 
 import asyncio
@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
+import msgspec
 from attrs import evolve, field, frozen
 
 from coord.client import ops
@@ -22,10 +23,23 @@ from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, RangeReply, Reply, TxnOp
 from coord.recipes.blobs import Blob, BlobStore
 from coord.recipes.builds.results import BuildResults, decode_blob, encode_blob
+from coord.recipes.builds.status import (
+    ATTEMPT,
+    BESIDE_RESULT,
+    LISTED,
+    PUBLISHED,
+    RUNNING,
+    WANTED,
+    Attempt,
+    Stamp,
+    Status,
+)
 from coord.recipes.builds.turns import Turn
-from coord.recipes.errors import Contended, StorageUnavailable, Undecodable
-from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
+from coord.recipes.election import Leadership
+from coord.recipes.errors import Contended, NotLeader, StorageUnavailable, Undecodable, session_ends
+from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.threads import in_thread
+from coord.recipes.parts.timer import Timer, WallTimer
 
 T = TypeVar("T")
 Load = Callable[[Path], Any]
@@ -93,10 +107,10 @@ class Publication:
 
 @frozen
 class Newest:
-    """One read: the newest version, the revision of the wish for another or 0, and its own."""
+    """One read: the newest version, how the next is going, and the revision of the read."""
 
     found: Publication | None
-    wanted: int
+    status: Status
     revision: int
 
     def after(self, revision: int) -> Publication | None:
@@ -114,20 +128,21 @@ class Versions:
         self.client = client
         self.prefix = prefix
         self.key = prefix + b"result"
-        self.wanted_key = self.key + b"/wanted"
+        self.wanted_key = prefix + WANTED
         self._previous = prefix + b"previous/"
         self._has_blobs = blobs is not None
         self._results = BuildResults(prefix, blobs)
+        self._has_warned = False
+        self.timer: Timer = WallTimer()
 
     # --- finding ---
 
     async def newest(self) -> Newest:
         """Read the newest version."""
-        reply = await self.client.txn(success=[*self._reads(), ops.get(self.wanted_key)])
-        *keys, wish = reply.replies
-        wanted = only(wish)
-        found = _publication(self.prefix, _kvs(keys))
-        return Newest(found, wanted.mod_revision if wanted else 0, reply.revision)
+        beside = (ops.get(self.prefix + name) for name in BESIDE_RESULT)
+        reply = await self.client.txn(success=[*self._reads(), *beside])
+        kvs = _kvs(reply.replies)
+        return Newest(_publication(self.prefix, kvs), Status.of(self.prefix, kvs), reply.revision)
 
     async def published(self, after: int) -> Publication:
         """Wait for a version that was published after a revision."""
@@ -136,14 +151,19 @@ class Versions:
             if (found := newest.after(after)) is not None:
                 return found
             with UntilCompacted():
-                revision = await self._next_put(max(newest.revision, after) + 1)
+                revision = await self._next_put(self.key, max(newest.revision, after) + 1)
                 # At that revision, because the keys may have been deleted since.
                 reply = await self.client.txn(success=self._reads(revision))
                 if (found := _publication(self.prefix, _kvs(reply.replies))) is not None:
                     return found
 
-    async def _next_put(self, start_revision: int) -> int:
-        async with self.client.watch(self.key, start_revision=start_revision) as watch:
+    async def wished(self, after: int) -> None:
+        """Wait for a wish after a revision, or until the history cannot tell any more."""
+        with UntilCompacted():
+            await self._next_put(self.wanted_key, after + 1)
+
+    async def _next_put(self, key: bytes, start_revision: int) -> int:
+        async with self.client.watch(key, start_revision=start_revision) as watch:
             while True:
                 for event in (await next_batch(watch)).events:
                     if event.kind is EventKind.PUT:
@@ -162,6 +182,40 @@ class Versions:
     def _slot(self, version: int) -> bytes:
         return b"%s%d/" % (self._previous, version)
 
+    # --- attempting ---
+
+    async def begin(self, attempt: Attempt, leadership: Leadership) -> None:
+        """Record an attempt, or raise NotLeader. It is safe to repeat."""
+        session, token = leadership._session, b"%d" % leadership.token
+        writes = [
+            ops.put(self.prefix + ATTEMPT, msgspec.json.encode(attempt)),
+            ops.put(self.prefix + RUNNING, token, lease=session.lease),
+        ]
+        with session_ends(session):
+            if not (await self.client.txn([leadership.guard()], writes)).succeeded:
+                raise NotLeader
+
+    async def end(self, attempt: Attempt, token: int) -> None:
+        """Record the end of the attempt of the leader with `token`, if it still runs."""
+        running = self.prefix + RUNNING
+        writes = [ops.put(self.prefix + ATTEMPT, msgspec.json.encode(attempt)), ops.delete(running)]
+        await self.client.txn([ops.value(running, "==", b"%d" % token)], writes)
+
+    async def enlist(self) -> None:
+        """Let the doctor find this build, if the user may write outside its prefix."""
+        key = LISTED + self.prefix
+        try:
+            await self.client.txn([ops.missing(key)], [ops.put(key)])
+        except Refused as error:
+            if not self._has_warned:
+                log.warning("coord doctor will not find this build without %r: %s", key, error)
+            self._has_warned = True
+
+    async def check_blobs(self) -> None:
+        """Raise StorageUnavailable if a large result could not be stored."""
+        if self._has_blobs:
+            await asyncio.to_thread(self._results.check)
+
     # --- publishing ---
 
     async def store(self, result: bytes | Path, token: int) -> Content:
@@ -173,28 +227,40 @@ class Versions:
         return Content(stored, b"", is_folder)
 
     async def replace(
-        self, old: Publication | None, new: Content, *guards: Compare, wanted: int = 0
+        self,
+        old: Publication | None,
+        new: Content,
+        took_ms: int,
+        guard: Compare | None = None,
+        wish: int = 0,
     ) -> Publication | None:
         """Publish a version unless another has followed `old`. It is safe to repeat.
 
         Args:
             old: the newest version, which is kept as the previous one.
             new: the next one.
-            guards: further conditions.
-            wanted: the revision of the wish that it fulfils. A later wish stays.
+            took_ms: the duration of the last computation.
+            guard: that of the leader whose attempt ends with it; None for a roll-back.
+            wish: the revision of the wish that it fulfils. A later wish stays.
 
         Returns:
             The newest version afterwards.
         """
-        compare = [*guards, ops.modified(self.key, "<", (old.revision if old else 0) + 1)]
+        compare = [ops.modified(self.key, "<", (old.revision if old else 0) + 1)]
+        stamp = Stamp(self.timer.now_unix_ms(), took_ms)
+        status: list[TxnOp] = [ops.put(self.prefix + PUBLISHED, msgspec.json.encode(stamp))]
+        if guard is not None:
+            compare.append(guard)
+            status += [ops.delete(self.prefix + name) for name in (ATTEMPT, RUNNING)]
         slot = self._slot(old.version if old else 0)
         if old is not None:
             await self.client.txn(compare, old.content.writes(slot))
         writes = [
             *new.writes(self.prefix),
+            *status,
             ops.delete(self._previous, range_end=slot),
             ops.delete(ops.prefix_end(slot), range_end=ops.prefix_end(self._previous)),
-            ops.txn([ops.modified(self.wanted_key, "==", wanted)], [ops.delete(self.wanted_key)]),
+            ops.txn([ops.modified(self.wanted_key, "==", wish)], [ops.delete(self.wanted_key)]),
         ]
         reply = await self.client.txn(compare, [*writes, *self._reads()], self._reads())
         return _publication(self.prefix, _kvs(reply.replies[-len(_NAMES) :]))
@@ -206,11 +272,12 @@ class Versions:
             raise Refused("this build has kept no previous version", ErrorCode.KEY_NOT_FOUND)
         if (blob := previous.content.blob) is not None:
             await _transfer(partial(self._results.verify, blob))
+        took_ms = (await self.newest()).status.stamp.took_ms
         try:
-            newest = await self.replace(found, previous.content)
+            newest = await self.replace(found, previous.content, took_ms)
         except MaybeDone as doubt:
             try:
-                newest = await self.replace(found, previous.content)
+                newest = await self.replace(found, previous.content, took_ms)
             except Unavailable:
                 raise doubt from None
         if newest is None or newest.content != previous.content:

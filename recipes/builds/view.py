@@ -1,7 +1,8 @@
 """Build view: has the newest version of an elected build at hand, and builds one when it is needed.
 
 Guarantee: `current` is the version in the store, or is about to be, or `error` says why not. That
-holds through outages, failed computations and restores, after which it may be an earlier version.
+holds through outages, restores (after which it may be an earlier version), and computations that
+fail, crash or hang anywhere: the store tells every view of those (`status.py`).
 Once set, it is only ever replaced by a version that was received and loaded.
 
 What breaks it: without a view that has `compute`, nobody builds.
@@ -12,27 +13,37 @@ Cost: one read and one watch, and for each version what `Build.take_part` or `Bu
 import asyncio
 import logging
 import math
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 from coord.client.ops import Text
-from coord.errors import CoordError, MaybeDone, NotDone, Refused, Unavailable
+from coord.errors import CoordError, MaybeDone, Misuse, NotDone, Refused, Unavailable
 from coord.protocol.model import Event
-from coord.recipes.builds.builder import Attempt, Builder, Compute
+from coord.recipes.builds.builder import Builder, Candidacy, Compute, NotDue
+from coord.recipes.builds.status import Status, pause_after
 from coord.recipes.builds.targets import has_content
 from coord.recipes.builds.turns import Turn
 from coord.recipes.builds.versions import Built, Load, VersionLost, Versions, loaded
 from coord.recipes.errors import StorageUnavailable
-from coord.recipes.parts.duty import Duty
 from coord.recipes.view import View
 
-FAILED_S = 1.0  # the pause after a failure, which doubles with each further one
-FAILED_S_MAX = 60.0
 # Followers with different blob stores find each other's versions lost, and would never rest.
 REPORT_LOST_S = 300.0
 
 log = logging.getLogger("coord")
+
+
+class _LoadFailed(Exception):
+    """Has the error of `load` as its cause, so that it is not taken for one of the cluster."""
+
+
+def _loading(load: Load, path: Path) -> Any:
+    try:
+        return load(path)
+    except Exception as error:
+        raise _LoadFailed from error
 
 
 class BuildView(View):
@@ -51,7 +62,8 @@ class BuildView(View):
         self._label = f"Build of {versions.prefix.decode(errors='replace')!r}"
         self._is_patient = True
         self._versions, self._builder = versions, builder
-        self._compute, self._name, self._path, self._load = compute, name, path, load
+        self._compute, self._name, self._path = compute, name, path
+        self._load = load and partial(_loading, load)
         self._current: Built | None = None
         self._reported: Built | None = None
         self._received = 0  # the revision of the version that this process has loaded
@@ -95,14 +107,17 @@ class BuildView(View):
         return 0 if kv is None else kv.mod_revision
 
     @property
-    def _is_wanted(self) -> bool:
-        is_asked_for = self._versions.wanted_key in self._mirror.keys
-        return self._following.error is None and (is_asked_for or not self._published)
+    def _status(self) -> Status:
+        return Status.of(self._versions.prefix, self._mirror.keys)
 
     def _why_stale(self) -> CoordError | None:
-        if (error := super()._why_stale()) is None and self._current and not self._published:
+        if (error := super()._why_stale()) is not None:
+            return error
+        if trouble := self._status.trouble(self._versions.timer.now_unix_ms()):
+            return Unavailable(f"computing a new version {trouble}")
+        if self._current and not self._published:
             return Unavailable("the store has no version any more")
-        return error
+        return None
 
     def _take(self, events: tuple[Event, ...]) -> None:
         if self._following.error is None:
@@ -114,52 +129,66 @@ class BuildView(View):
     # --- duties ---
 
     async def _build(self) -> None:
+        def is_due() -> bool:
+            return self._following.error is None and self._status.is_due
+
         await self._until_candidate()
-        await self._when(self._building, lambda: self._is_wanted, self._take_part)
+        if not is_due():
+            self._building.works()
+            await self.until(is_due)
+        revision = await self._take_part()
+        self._building.works()
+        await self.until(lambda: self._mirror.revision >= revision or not is_due())
+
+    async def _take_part(self) -> int:
+        """Stand for election once. Return the revision at which no version was due any more."""
+        assert self._compute is not None
+        candidacy = Candidacy(self._compute, self._name, self._published, is_of_view=True)
+        try:
+            async with self._builder.patient_session() as session:
+                return (await self._builder.obtain(session, candidacy)).revision
+        except NotDue as over:
+            return over.revision
+        except Exception as error:
+            if error is candidacy.failure:  # the store has it, and the next leader pauses
+                log.exception("%s failed computing a new version", self._label)
+                return 0
+            if isinstance(error, Misuse):  # as after a restore; it must not end the view
+                raise Unavailable(str(error)) from error
+            raise
 
     async def _receive(self) -> None:
         def is_behind() -> bool:
             return self._published not in (0, self._received)
 
-        await self._when(self._receiving, is_behind, self._fetch)
-
-    async def _when(
-        self, duty: Duty, is_due: Callable[[], bool], work: Callable[[], Awaitable[int]]
-    ) -> None:
-        """Do `work` once it is due, and wait until the mirror has the revision that it returns."""
-        if not is_due():
-            duty.works()
-            await self.until(is_due)
-        seen = self._mirror.revision
+        if not is_behind():
+            self._receiving.works()
+            await self.until(is_behind)
+        tried = self._published
         try:
-            revision = await work()
+            revision = await self._fetch()
         except Exception as error:
             if isinstance(error, NotDone | MaybeDone) and not isinstance(error, StorageUnavailable):
                 raise  # of the cluster, and repeated soon
-            await self._rest_after(duty, error, seen)
+            await self._rest_after(error, tried)
         else:
-            duty.works()
+            self._receiving.works()
             self._wake()
             await self.until(lambda: self._mirror.revision >= revision)
 
-    async def _rest_after(self, duty: Duty, error: Exception, seen: int) -> None:
-        """Note a failure, and wait for some time or for a change after the revision `seen`."""
+    async def _rest_after(self, error: Exception, tried: int) -> None:
+        """Note a failure to receive, and wait for some time or for another version than `tried`."""
         if not isinstance(error, CoordError):
-            step = "loading the newest" if duty is self._receiving else "computing a new"
-            log.error("%s failed %s version, and tries again", self._label, step, exc_info=error)
-            cause, error = error, Unavailable(f"{step} version has failed with {error!r}")
+            cause = error.__cause__ if isinstance(error, _LoadFailed) else error
+            text = "%s failed loading the newest version, and tries again"
+            log.error(text, self._label, exc_info=cause)
+            error = Unavailable(f"loading the newest version has failed with {cause!r}")
             error.__cause__ = cause
-        pause_s = min(FAILED_S * 2 ** min(duty.failures, 16), FAILED_S_MAX)
-        duty.fails(error)
+        pause_s = pause_after(self._receiving.failures)
+        self._receiving.fails(error)
         with suppress(TimeoutError):
             async with asyncio.timeout(pause_s):
-                await self.until(lambda: self._mirror.revision != seen)
-
-    async def _take_part(self) -> int:
-        assert self._compute is not None
-        attempt = Attempt(self._compute, self._name, self._published)
-        async with self._builder.patient_session() as session:
-            return (await self._builder.obtain(session, attempt)).revision
+                await self.until(lambda: self._published != tried)
 
     async def _fetch(self) -> int:
         versions = self._versions

@@ -190,7 +190,7 @@ async def test_the_keys_of_a_folder_stay(size: int, tmp_path: Path) -> None:
     site = Site(tmp_path)
     await site.publish(made(tmp_path / "new", {"a": bytes(size)}))
     keys = {kv.key: kv.value for kv in (await site.client.get("b/", prefix=True)).kvs}
-    assert keys.keys() == {b"b/result", b"b/folder"}
+    assert keys.keys() == {b"b/result", b"b/result/published", b"b/folder"}
     assert keys[b"b/folder"][:15] == (b"" if size == 10 else b'{"name":"build-')
 
 

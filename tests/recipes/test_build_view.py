@@ -13,8 +13,7 @@ import pytest
 from coord import ops
 from coord.errors import Misuse, Refused
 from coord.recipes import BlobStore, Build, Contended, Undecodable
-from coord.recipes.builds import targets
-from coord.recipes.builds import view as build_view
+from coord.recipes.builds import status, targets
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
 pytestmark = pytest.mark.timeout(60)
@@ -88,7 +87,7 @@ async def test_wishes_during_a_computation_get_one_more(tmp_path) -> None:
 async def test_a_failed_computation_or_load_is_told_and_the_old_version_stays(
     tmp_path, monkeypatch
 ) -> None:
-    monkeypatch.setattr(build_view, "FAILED_S", 0.001)
+    monkeypatch.setattr(status, "PAUSE_S", 0.001)
     site, failing = Site(tmp_path), set[str]()
 
     async def compute(leadership):
@@ -128,7 +127,7 @@ async def test_a_version_whose_data_are_gone_is_built_again(tmp_path) -> None:
 
 @in_loop
 async def test_a_follower_with_another_blob_store_asks_only_once(tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr(build_view, "FAILED_S", 0.001)
+    monkeypatch.setattr(status, "PAUSE_S", 0.001)
     site, other = Site(tmp_path, PADDING), tmp_path / "other"
     other.mkdir()
     (other / "coord-values").touch()
@@ -195,7 +194,9 @@ async def test_the_stored_form_of_a_previous_version_stays(tmp_path) -> None:
     await site.publish()
     await site.build.rebuild()
     kvs = (await site.client.get("b/", prefix=True)).kvs
-    assert {kv.key.decode(): kv.value.decode() for kv in kvs} == stored
+    found = {kv.key.decode(): kv.value.decode() for kv in kvs}
+    del found["b/result/published"]  # see test_build_status.py
+    assert found == stored
 
 
 @in_loop

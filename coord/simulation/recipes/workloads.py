@@ -14,6 +14,7 @@ from coord.simulation.recipes import (
     combined_gates,
     configs,
     double_barriers,
+    followed_builds,
     gates,
     groups,
     holders,
@@ -203,5 +204,10 @@ PARTS = (
         "progress",
         (("report", progress.report, 1, 1), ("look", progress.look, 0, 1)),
         progress.check_reports,
+    ),
+    Part(
+        "followed build",
+        (("follow", followed_builds.follow, 1, 2), ("wish", followed_builds.wish, 0, 1)),
+        followed_builds.check_followed,
     ),
 )

@@ -27,6 +27,7 @@ from coord.client import ops
 from coord.errors import HistoryCompacted, MaybeDone
 from coord.protocol.requests import Compare
 from coord.recipes.balancer import Balancer
+from coord.recipes.builds.status import Status
 from coord.recipes.builds.versions import Content, Versions
 from coord.recipes.monitor import ChangeKind, Monitor
 from coord.recipes.parts.hold import Hold, Holds
@@ -238,6 +239,23 @@ def test_a_result_published_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(coord.recipes.election, "wait_in_line", _at_once)
     monkeypatch.setattr("coord.simulation.recipes.builds.check_holders", _no_judgement)
     _notices("build: published more than once", "build", 10)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    ("name", "planted", "said"),
+    [
+        ("is_given_up", False, "too many crashes"),
+        ("pause_s", 0.0, "in its pause"),
+        ("trouble", lambda *_: "", "no error at"),
+    ],
+    ids=["bound", "pause", "error"],
+)
+def test_a_build_without_its_bound_pause_or_error_is_noticed(
+    monkeypatch: pytest.MonkeyPatch, name: str, planted: object, said: str
+) -> None:
+    monkeypatch.setattr(Status, name, planted)
+    _notices(said, "followed build", 20)
 
 
 @pytest.mark.campaign

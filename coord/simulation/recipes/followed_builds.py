@@ -1,0 +1,107 @@
+"""Views of one build whose computations fail and crash, and programs that wish for versions.
+
+The log must show, for each wish: no more crashes than the bound, and a growing pause after each
+failure. A view that has seen a failure has an error until a version is published.
+"""
+
+import asyncio
+import json
+import logging
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from unittest import mock
+
+from coord.errors import CoordError, Unavailable
+from coord.protocol.model import KeyValue
+from coord.recipes.build import Build
+from coord.recipes.builds import status
+from coord.recipes.election import Leadership
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.recipes.actor import Actor
+from coord.simulation.recipes.hold_checks import Told
+from coord.simulation.recipes.key_history import states
+
+PREFIX = b"followed/"
+_RESULT, _WANTED = PREFIX + b"result", PREFIX + b"result/wanted"
+_ATTEMPT, _RUNNING = PREFIX + b"result/attempt", PREFIX + b"result/running"
+_CRASHES_MAX = 3
+_LOOK_S = 0.4
+_PAUSE_S = 0.1
+_FIRST_PAUSE_MS = 800 * _PAUSE_S  # by a clock that may be fast
+_FAILURE = "its source is away"
+
+
+@contextmanager
+def quickened() -> Iterator[None]:
+    """Scale the pauses to a run of ten seconds, and do not log each failure that it is made of."""
+    with (
+        mock.patch.object(status, "PAUSE_S", _PAUSE_S),
+        mock.patch.object(logging.getLogger("coord"), "disabled", new=True),
+    ):
+        yield
+
+
+async def follow(actor: Actor) -> None:
+    """Follow the build and take part in it. Now and then, start again."""
+
+    async def compute(leadership: Leadership) -> str:
+        await actor.think(2.0)
+        way = actor.luck.random()
+        if way < 0.5:
+            await actor.client.revoke(leadership._session.lease)  # as after its death
+            await asyncio.Event().wait()
+        if way < 0.7:
+            raise Unavailable(_FAILURE)
+        return actor.name
+
+    while not actor.is_over():
+        async with Build(actor.client, PREFIX).follow(compute, actor.name) as view:
+            while not actor.is_over() and actor.luck.random() > 0.02:
+                await asyncio.sleep(actor.luck.uniform(0, _LOOK_S))
+                if view.error is None:
+                    actor.journal.builds_called_well.append(view.revision)
+
+
+async def wish(actor: Actor) -> None:
+    """Ask for a version now and then; seldom while one is asked for, which lifts the bound."""
+    while not actor.is_over():
+        await asyncio.sleep(actor.luck.uniform(0, _LOOK_S))
+        if not actor.oracle.keys(_WANTED) or actor.luck.random() < 0.02:
+            try:
+                await Build(actor.client, PREFIX).rebuild()
+            except CoordError as error:
+                actor.failed(error)
+
+
+def check_followed(told: Told) -> dict[str, int]:
+    """Check the attempts by the history of their keys, without the counts that they store."""
+    crashes, failures = Counter[int](), Counter[int]()
+    rests_until_ms: dict[int, float] = {}
+    failing: list[tuple[int, bool]] = [(0, False)]
+    before: dict[bytes, KeyValue] = {}
+    wish = 0  # of the running attempt
+    for revision, now in states(told.events, _RESULT)[1:]:
+        was, runs = before.get(_RUNNING), now.get(_RUNNING)
+        if now.get(_RESULT) != before.get(_RESULT):
+            failing.append((revision, False))
+        elif runs and (not was or was.value != runs.value):
+            wish = json.loads(now[_ATTEMPT].value).get("wish", 0)
+            if crashes[wish] >= _CRASHES_MAX:
+                raise Violation(f"followed build: began at {revision}, after too many crashes")
+            if told.seen_ms[revision] < rests_until_ms.get(wish, 0):
+                raise Violation(f"followed build: began at {revision}, in its pause")
+        elif was and not runs:
+            has_crashed = now[_ATTEMPT] == before[_ATTEMPT]
+            if has_crashed or _FAILURE.encode() in now[_ATTEMPT].value:
+                crashes[wish] += has_crashed
+                pause_ms = _FIRST_PAUSE_MS * min(2 ** failures[wish], 60)
+                rests_until_ms[wish] = told.seen_ms[revision] + pause_ms
+                failures[wish] += 1
+                failing.append((revision, True))
+        before = now
+    for revision in told.journal.builds_called_well:
+        since, is_failing = max(each for each in failing if each[0] <= revision)
+        if is_failing:
+            raise Violation(f"followed build: no error at {revision}, after a failure at {since}")
+    return {"attempts of views failed": failures.total(), "builders crashed": crashes.total()}

@@ -1,0 +1,199 @@
+"""How a build is going, as the store knows it. No I/O.
+
+The invariant: the pause between attempts, the bound on crashes and the error are functions of the
+keys that begin with `result`. So all views and the doctor agree on them, also after restarts.
+
+    result/wanted     the wish for a new version
+    result/attempt    the last attempt since a leader has published      value: Attempt
+    result/running    under the builder's lease, until its attempt ends  value: its token
+    result/published  written together with each version                 value: Stamp
+
+An attempt is written before its computation, so one that neither runs nor has ended is a crash.
+"""
+
+from collections.abc import Mapping
+from typing import Self, TypeVar
+
+import msgspec
+from attrs import field, frozen
+
+from coord.durations import span_text
+from coord.protocol.model import KeyValue
+from coord.recipes.parts.decoding import UNREADABLE
+
+T = TypeVar("T")
+LISTED = b"coord.builds/"
+"""With the prefix of a build, an empty key by which the doctor finds it."""
+RESULT, WANTED = b"result", b"result/wanted"
+ATTEMPT, RUNNING, PUBLISHED = b"result/attempt", b"result/running", b"result/published"
+BESIDE_RESULT = (WANTED, ATTEMPT, RUNNING, PUBLISHED)
+
+CRASHES_MAX = 3  # for one wish
+PAUSE_S = 1.0  # after a failure; it doubles with each further one
+PAUSE_S_MAX = 60.0
+SLOW_FACTOR = 3  # times the duration of the last computation
+SLOW_MS_MIN = 60_000
+SLOW_FIRST_MS = 3_600_000  # if no duration is known
+ERROR_CHARS_MAX = 1_000
+
+
+class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One computation.
+
+    Attributes:
+        number: 1 for the first attempt at its wish.
+        builder: the name of who computes.
+        started_unix_ms: when it began, by the builder's clock.
+        wish: the revision of the wish that it fulfils; 0 for none.
+        after: the revision of the version that it replaces; 0 for none.
+        crashes: how many earlier attempts at this wish have lost their builder.
+        error: why the last attempt that failed did so, which may be an earlier one.
+        has_ended: its builder has failed or stopped, and lived to say so.
+    """
+
+    number: int
+    builder: str
+    started_unix_ms: int
+    wish: int = 0
+    after: int = 0
+    crashes: int = 0
+    error: str = ""
+    has_ended: bool = False
+
+    def ended(self, failure: BaseException | None) -> "Attempt":
+        """Return this attempt after its end, without a failure if it was only stopped."""
+        error = self.error if failure is None else _error_text(failure)
+        return msgspec.structs.replace(self, error=error, has_ended=True)
+
+
+class Stamp(msgspec.Struct, frozen=True):
+    """When a version was published, and how long the last computation took; 0 if unknown."""
+
+    unix_ms: int = 0
+    took_ms: int = 0
+
+
+@frozen
+class Status:
+    """One build at one revision.
+
+    Attributes:
+        version: the number of the newest version; 0 for none.
+        revision: that of its publication.
+        stamp: its times.
+        wish: the revision of the wish for another; 0 for none.
+        attempt: the last attempt at a version that is still missing.
+        is_running: whether that goes on.
+    """
+
+    version: int = 0
+    revision: int = 0
+    stamp: Stamp = field(factory=Stamp)
+    wish: int = 0
+    attempt: Attempt | None = None
+    is_running: bool = False
+
+    @classmethod
+    def of(cls, prefix: bytes, kvs: Mapping[bytes, KeyValue]) -> Self:
+        """Return what keys say. Builders of 0.6.0 publish without updating the others."""
+        result, wanted, attempted, running, published = (
+            kvs.get(prefix + name) for name in (RESULT, *BESIDE_RESULT)
+        )
+        version, revision = (result.version, result.mod_revision) if result else (0, 0)
+        stamp = _decoded(published, Stamp) or Stamp()
+        if published and published.mod_revision != revision:
+            stamp = Stamp(0, stamp.took_ms)
+        attempt = _decoded(attempted, Attempt)
+        if attempt and attempt.wish:
+            is_open = wanted is not None and wanted.create_revision <= attempt.wish
+        else:
+            is_open = attempt is not None and attempt.after == revision
+        wish = wanted.mod_revision if wanted else 0
+        if not is_open:
+            return cls(version, revision, stamp, wish)
+        return cls(version, revision, stamp, wish, attempt, running is not None)
+
+    @property
+    def has_crashed(self) -> bool:
+        """Whether the builder of the last attempt has lost its lease during it."""
+        return self.attempt is not None and not (self.is_running or self.attempt.has_ended)
+
+    @property
+    def attempts(self) -> int:
+        """How often the present wish was attempted."""
+        return self.attempt.number if self.attempt and self.attempt.wish == self.wish else 0
+
+    @property
+    def crashes(self) -> int:
+        """How many of those attempts have lost their builder."""
+        return self.attempt.crashes + self.has_crashed if self.attempt and self.attempts else 0
+
+    @property
+    def is_given_up(self) -> bool:
+        """Whether views leave it until the next wish."""
+        return self.crashes >= CRASHES_MAX
+
+    @property
+    def is_due(self) -> bool:
+        """Whether views should build."""
+        return bool(self.wish or not self.version) and not self.is_given_up
+
+    @property
+    def error(self) -> str:
+        """Why the last attempt that failed did so; "" if none has. Its kind ends at a colon."""
+        if self.attempt is None:
+            return ""
+        lost = f"the loss of its builder: {self.attempt.builder}"
+        return lost if self.has_crashed else self.attempt.error
+
+    @property
+    def pause_s(self) -> float:
+        """How long the next leader waits before it computes."""
+        return pause_after(self.attempts - 1) if self.attempts and self.error else 0.0
+
+    def next_attempt(self, builder: str, now_unix_ms: int) -> Attempt:
+        """Return the attempt that a leader begins now."""
+        told = (self.wish, self.revision, self.crashes, self.error)
+        return Attempt(self.attempts + 1, builder, now_unix_ms, *told)
+
+    def running_ms(self, now_unix_ms: int) -> int:
+        """Return for how long the attempt has run; 0 if none runs."""
+        if self.attempt is None or not self.is_running:
+            return 0
+        return max(0, now_unix_ms - self.attempt.started_unix_ms)
+
+    def is_slow(self, now_unix_ms: int) -> bool:
+        """Tell whether a version is due, and its computation seems to hang."""
+        took_ms = self.stamp.took_ms
+        usual_ms = max(SLOW_MS_MIN, SLOW_FACTOR * took_ms) if took_ms else SLOW_FIRST_MS
+        return self.is_due and self.running_ms(now_unix_ms) > usual_ms
+
+    def trouble(self, now_unix_ms: int) -> str:
+        """Return why the newest version may be out of date; "" if all is well."""
+        if self.is_given_up:
+            return f"was given up after the loss of {self.crashes} builders; rebuild() tries again"
+        if self.attempt is not None and self.is_slow(now_unix_ms):
+            running = span_text(self.running_ms(now_unix_ms))
+            return f"seems to hang: {self.attempt.builder} has been at it for {running}"
+        return f"has failed with {self.error}" if self.error else ""
+
+
+def pause_after(failures: int) -> float:
+    """Return the seconds to wait after a failure that has followed so many others."""
+    return min(PAUSE_S * 2.0 ** min(failures, 16), PAUSE_S_MAX)
+
+
+def _error_text(failure: BaseException) -> str:
+    try:
+        said = str(failure)
+    except Exception:  # noqa: BLE001 - the attempt must end all the same
+        said = "its text cannot be shown"
+    text = f"{type(failure).__name__}: {said}".removesuffix(": ")[:ERROR_CHARS_MAX]
+    return text.encode(errors="backslashreplace").decode()
+
+
+def _decoded(kv: KeyValue | None, kind: type[T]) -> T | None:
+    try:
+        return None if kv is None else msgspec.json.decode(kv.value, type=kind)
+    except UNREADABLE:
+        return None  # the next leader replaces it

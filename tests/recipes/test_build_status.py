@@ -1,0 +1,212 @@
+"""The store knows how a build is going: one pause, one bound on crashes and one error for all."""
+
+import asyncio
+import json
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+
+from coord.errors import Refused, Unavailable
+from coord.recipes import BlobStore, Build, StorageUnavailable
+from coord.recipes.builds import builder, status
+from coord.recipes.builds.status import Status
+from coord.testing.local import LocalCluster, in_loop, settle
+from coord.workers.testing.hand_timer import HandTimer
+
+pytestmark = pytest.mark.timeout(60)
+GOLDEN = Path(__file__).parents[1] / "golden" / "build-status-1.json"
+
+
+class Site:
+    """A build with one version, whose next computations do as `how` says."""
+
+    def __init__(self) -> None:
+        self.cluster, self.timer = LocalCluster(), HandTimer()
+        self.client = self.cluster.client()
+        self.how, self.starts = "work", list[str]()
+
+    def build(self) -> Build:
+        made = Build(self.cluster.client(), "b/")
+        made._versions.timer = self.timer
+        return made
+
+    def follow(self, name: str):
+        async def compute(leadership) -> str:
+            self.starts.append(name)
+            if self.how == "fail":
+                raise Unavailable("no catalogue is listed")
+            if self.how == "crash":
+                await self.client.revoke(leadership._session.lease)
+                self.cluster.notice_lost_sessions()
+            if self.how != "work":
+                await asyncio.Event().wait()
+            return name
+
+        return self.build().follow(compute, name)
+
+    async def wish(self, how: str) -> None:
+        await self.build().take_part(None, lambda _: "old")
+        self.how = how
+        await self.build().rebuild()
+
+    async def status(self) -> Status:
+        return (await self.build()._versions.newest()).status
+
+
+@pytest.fixture
+def no_pause(monkeypatch) -> None:
+    monkeypatch.setattr(status, "PAUSE_S", 0.0)
+
+
+@in_loop
+async def test_all_views_share_one_pause_and_one_error_and_take_turns(monkeypatch) -> None:
+    site, pauses, let = Site(), asyncio.Queue[float](), asyncio.Semaphore(0)
+
+    async def pause(_, newest) -> None:
+        pauses.put_nowait(newest.status.pause_s)
+        await let.acquire()
+
+    monkeypatch.setattr(builder.Builder, "_pause", pause)
+    await site.wish("fail")
+    async with site.follow("a") as a, site.follow("b") as b, site.build().follow() as searcher:
+        for failures, pause_s in enumerate((1, 2, 4, 8, 16, 32, 60, 60), 1):
+            assert await pauses.get() == pause_s
+            await settle(50)
+            assert (len(site.starts), pauses.qsize()) == (failures, 0)
+            assert {str(each.error) for each in (a, b, searcher)} == {
+                "computing a new version has failed with Unavailable: no catalogue is listed"
+            }
+            site.how = "fail" if failures < 8 else "work"
+            let.release()
+        await searcher.until(lambda: searcher.error is None and searcher.current.version == 2)
+    assert "".join(site.starts[-4:]) in ("abab", "baba")
+
+
+@in_loop
+async def test_a_new_wish_ends_the_pause_and_a_withdrawn_one_the_error(monkeypatch) -> None:
+    monkeypatch.setattr(status, "PAUSE_S", 60.0)
+    site = Site()
+    await site.wish("fail")
+    async with site.follow("a") as view:
+        await view.until(lambda: "no catalogue" in str(view.error))
+        await settle(100)
+        await site.client.delete("b/result/wanted")
+        await view.until(lambda: view.error is None)
+        site.how = "work"
+        await site.build().rebuild()
+        await view.until(lambda: view.current.version == 2)
+    assert site.starts == ["a", "a"]
+
+
+@pytest.mark.usefixtures("no_pause")
+@in_loop
+async def test_after_three_crashes_only_a_new_wish_starts_another_computation() -> None:
+    site = Site()
+    first = await site.build().take_part(None, lambda _: "older")
+    await site.build().take_part(None, lambda _: "old", after=first.revision)
+    await site.wish("crash")
+    async with AsyncExitStack() as stack:
+        views = [await stack.enter_async_context(site.follow(name)) for name in "abcde"]
+        for view in views:
+            await view.until(lambda view=view: "was given up" in str(view.error))
+        await site.build().roll_back()
+        restarted = await stack.enter_async_context(site.follow("f"))
+        await settle(300)
+        assert (len(site.starts), "given up" in str(restarted.error)) == (3, True)
+        assert not (await site.client.get("b/line/", prefix=True)).count
+        site.how = "work"
+        await site.build().rebuild()
+        await restarted.until(lambda: restarted.error is None and restarted.current.version == 4)
+
+
+@in_loop
+async def test_a_builder_that_is_stopped_has_not_crashed() -> None:
+    site = Site()
+    await site.wish("hang")
+    for number in range(1, 6):
+        async with site.follow("a") as view:
+            await view.wait()
+            await settle(100)
+        found = await site.status()
+        assert (found.attempts, found.crashes, found.error, found.is_due) == (number, 0, "", True)
+
+
+@pytest.mark.usefixtures("no_pause")
+@in_loop
+async def test_a_single_call_is_not_bounded_and_its_failure_is_told() -> None:
+    site = Site()
+    await site.wish("crash")
+    async with site.follow("a") as view:
+        await view.until(lambda: "given up" in str(view.error))
+        built = await site.build().take_part(None, lambda _: "new", after=view.current.revision)
+        await view.until(lambda: view.error is None)
+        with pytest.raises(ZeroDivisionError):
+            await site.build().take_part(None, lambda _: str(1 / 0), after=built.revision)
+        await view.until(lambda: "ZeroDivisionError" in str(view.error))
+        await site.client.put("b/result", "of a builder that keeps no status")
+        await view.until(lambda: view.error is None)
+    assert (await site.status()).stamp.unix_ms == 0
+
+
+@in_loop
+async def test_a_computation_that_takes_much_longer_than_the_last_is_an_error() -> None:
+    site = Site()
+    await site.wish("hang")
+    async with site.follow("a"), site.build().follow() as searcher:
+        await searcher.wait()
+        await settle(100)
+        site.timer.advance(60_000)
+        assert searcher.error is None
+        site.timer.advance(1_000)
+        assert str(searcher.error).endswith("seems to hang: a has been at it for 1 min 1 s")
+
+
+@in_loop
+async def test_a_load_that_raises_an_error_of_coord_pauses_too(tmp_path) -> None:
+    def load(_) -> None:
+        loads.append(1)
+        raise Refused("no catalogue")
+
+    site, loads = Site(), list[int]()
+    await site.wish("work")
+    async with site.build().follow(into=tmp_path / "index", load=load) as view:
+        await view.until(lambda: "loading the newest version has failed" in str(view.error))
+        await site.build().rebuild()  # no reason to load the same version again
+        await settle(100)
+    assert len(loads) <= 2  # the second is of the copy on disk
+
+
+@in_loop
+async def test_a_blob_store_that_is_not_set_up_is_noticed_before_the_computation(tmp_path) -> None:
+    site = Site()
+    build = Build(site.client, "b/", blobs=BlobStore(tmp_path))
+    with pytest.raises(StorageUnavailable, match="set it up once"):
+        await build.take_part(None, lambda _: pytest.fail("it has computed"))
+    small = await site.build().take_part(None, lambda _: "small")
+    assert (await build.take_part(None, lambda _: "again", after=small.revision)).version == 2
+
+
+@pytest.mark.parametrize("said", ["\ud800", "x" * 2_000_000], ids=["no text", "long"])
+@in_loop
+async def test_any_error_and_any_damaged_record_can_be_stored_over(said: str) -> None:
+    async def compute(_) -> str:
+        raise ValueError(said)
+
+    site = Site()
+    await site.client.put("b/result/attempt", b"\xff")
+    with pytest.raises(ValueError, match=r"."):
+        await site.build().take_part(None, compute, b"\xff")
+    assert (await site.status()).error.startswith("ValueError: ")
+
+
+@in_loop
+async def test_the_stored_form_stays() -> None:
+    site, stored = Site(), json.loads(GOLDEN.read_text())
+    await site.wish("fail")
+    async with site.follow("a") as view:
+        await view.until(lambda: "no catalogue" in str(view.error))
+    kvs = (await site.client.get("", prefix=True)).kvs
+    found = {kv.key.decode(): kv.value.decode() for kv in kvs}
+    stamp = json.loads(found["b/result/published"]) | {"took_ms": 1}
+    assert found | {"b/result/published": json.dumps(stamp)} == stored
