@@ -9,6 +9,7 @@ from coord.workers.jobs.queries.queues import QueueView, waited_ms
 from coord.workers.jobs.quota import QuotaView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.overview.builds import BuildReport
 from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.findings import findings
 from coord.workers.overview.reader import count_startable, read_job_overview
@@ -33,6 +34,7 @@ class JobNumbers:
         demand: for each queue, the jobs that run or could start now.
         unrun: the jobs and schedules that no living worker can run.
         problems: the errors and warnings that nobody has acknowledged.
+        builds: the elected builds.
     """
 
     queues: tuple[QueueView, ...]
@@ -46,6 +48,7 @@ class JobNumbers:
     demand: Mapping[str, int] = field(factory=dict)
     unrun: tuple[Unrun, ...] = ()
     problems: tuple[Finding, ...] = ()
+    builds: tuple[BuildReport, ...] = ()
 
 
 async def count_jobs(store: JobStore) -> JobNumbers:
@@ -65,4 +68,5 @@ async def count_jobs(store: JobStore) -> JobNumbers:
         {one.name: one.counts[State.HELD] + await count_startable(store, one) for one in queues},
         overview.unrun,
         tuple(each for each in found if each.severity is not Severity.NOTE),
+        facts.builds,
     )

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from coord.monitoring.metrics import Kind, Metric
 from coord.workers.jobs.states import State
 from coord.workers.monitoring.job_counts import JobNumbers
+from coord.workers.overview.builds import BuildReport
 from coord.workers.overview.relays import RelayReport
 from coord.workers.overview.run_health import ScheduleHealth
 from coord.workers.overview.values import QUEUES_MAX
@@ -78,6 +79,15 @@ def _counted(read: Callable[[RelayReport], float]) -> Callable[[JobNumbers], dic
     """Leave out the outboxes that cannot be read, which would look empty."""
     return lambda numbers: {
         each.name: read(each) for each in numbers.relays if each.rows or not each.failure
+    }
+
+
+def _by_build(
+    read: Callable[[BuildReport], float | None],
+) -> Callable[[JobNumbers], dict[str, float]]:
+    """Leave out the builds for which `read` returns None."""
+    return lambda numbers: {
+        each.name: value for each in numbers.builds if (value := read(each)) is not None
     }
 
 
@@ -156,6 +166,14 @@ OF_ALL_JOBS: tuple[Metric[JobNumbers], ...] = (
            labels=("quota", "resource")),
     Metric("coord_quota_full", GAUGE, "Whether a quota has no room for a job of the mean size.",
            lambda it: {each.name: each.is_full for each in it.quotas}, labels=("quota",)),
+    Metric("coord_build_version", GAUGE, "The newest version of an elected build; 0 for none.",
+           _by_build(lambda it: it.status.version), labels=("build",)),
+    Metric("coord_build_published_timestamp_seconds", GAUGE, "When that version was published.",
+           _by_build(lambda it: it.status.stamp.unix_ms / 1000 or None), labels=("build",)),
+    Metric("coord_build_attempts", GAUGE, "Attempts at the next version, including a running one.",
+           _by_build(lambda it: it.status.attempts), labels=("build",)),
+    Metric("coord_build_progress_ratio", GAUGE, "The reported progress of a build, from 0 to 1.",
+           _by_build(lambda it: it.share_done), labels=("build",)),
     Metric("coord_workers", GAUGE, "Workers that are alive.", lambda it: it.workers),
     Metric("coord_schedules_late", GAUGE, "Schedules that are overdue by more than ten seconds.",
            lambda it: it.schedules_late),

@@ -5,5 +5,6 @@ facts, run_health, lost_dues  what is read in addition, to judge health
 findings, *_findings          the judgement; `coord.diagnostics` has that of members
 acknowledgements, problems    what people say of problems, and the store for that
 relays                        what the relays of outboxes report, and the findings about that
+builds                        the elected builds of the cluster, and the findings about them
 report                        the findings as text, as JSON and as an archive
 """

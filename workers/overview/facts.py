@@ -27,6 +27,7 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore, LimitView, count_limits, read_limits
 from coord.workers.overview.acknowledgements import Acknowledgement, read_acknowledgements
+from coord.workers.overview.builds import BuildReport, read_builds
 from coord.workers.overview.flow_findings import find_flow_findings
 from coord.workers.overview.protection_findings import find_protection_findings
 from coord.workers.overview.reader import read_members, read_overview
@@ -89,6 +90,7 @@ class Facts:
         protections: the roles that are outdated, and the protections that are off.
         holds: why no worker may enter the space.
         acknowledgements: the problems that people know.
+        builds: the elected builds.
     """
 
     unix_ms: int
@@ -109,6 +111,7 @@ class Facts:
     protections: tuple[Finding, ...] = ()
     holds: tuple[str, ...] = ()
     acknowledgements: Mapping[str, Acknowledgement] = field(factory=dict)
+    builds: tuple[BuildReport, ...] = ()
 
 
 async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
@@ -171,6 +174,7 @@ async def quick_facts(store: JobStore, overview: Overview) -> Facts:
         holds=await read_holds(store.client, store.places),
         runs=await read_run_health(store.site, overview.schedules),
         acknowledgements=await read_acknowledgements(store.site),
+        builds=await read_builds(store.client),
     )
 
 

@@ -19,6 +19,7 @@ from coord.workers.jobs.queries.queues import PAUSE, QueueView, waited_ms
 from coord.workers.jobs.quota import QUEUE_PREFIX
 from coord.workers.jobs.states import State
 from coord.workers.overview.acknowledgements import as_acknowledged
+from coord.workers.overview.builds import build_findings
 from coord.workers.overview.facts import Facts, QueueFacts, free_slots, why_in_short
 from coord.workers.overview.relays import relay_findings
 from coord.workers.overview.run_findings import run_findings
@@ -64,6 +65,7 @@ def findings(facts: Facts) -> list[Finding]:
         found += facts.flows
         found += facts.protections
         found += relay_findings(facts.relays, facts.unix_ms)
+        found += build_findings(facts.builds, facts.unix_ms)
     found = [as_acknowledged(each, facts.acknowledgements, facts.unix_ms) for each in found]
     order = list(Severity)
     return sorted(found, key=lambda finding: order.index(finding.severity))

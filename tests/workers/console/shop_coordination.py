@@ -4,8 +4,11 @@ from typing import cast
 
 import msgspec
 
+from coord.client import ops
 from coord.client.client import Client
+from coord.recipes.builds import status
 from coord.recipes.parts.line import lease_name
+from coord.recipes.progress import Progress
 from coord.recipes.registry import Instance
 from coord.workers.jobs.store import JobStore
 
@@ -44,3 +47,20 @@ async def fill_coordination(jobs: JobStore) -> None:
     for name, value in SETTINGS:
         await client.put(f"config/{name}", msgspec.json.encode(value))
     await client.delete("config/flags/new-search")
+    await _fill_build(jobs, leases["search-1"])
+
+
+async def _fill_build(jobs: JobStore, lease: int) -> None:
+    """Write a build whose second attempt is running."""
+    client, now_unix_ms, prefix = jobs.client, jobs.site.timer.now_unix_ms(), b"catalog/index/"
+    stamp = msgspec.json.encode(status.Stamp(now_unix_ms - 5_400_000, 252_000))
+    for _ in range(12):
+        published = ops.put(prefix + status.PUBLISHED, stamp)
+        await client.txn(success=[ops.put(prefix + status.RESULT), published])
+    wish = (await client.put(prefix + status.WANTED)).revision
+    error = "OperationalError: postgres://shop:hunter2@db.example/shop does not answer"
+    attempt = status.Attempt(2, "search-1", now_unix_ms - 95_000, wish, error=error)
+    progress = msgspec.json.encode(Progress(41_200, 108_000, "garden furniture", "search-1"))
+    await client.put(prefix + status.ATTEMPT, msgspec.json.encode(attempt))
+    await client.put(prefix + status.RUNNING, lease=lease)
+    await client.put(prefix + b"progress/products", progress, lease=lease)

@@ -109,6 +109,10 @@ def test_logs_have_colours_and_durations_their_seconds(served, page):
 def test_a_holder_is_followed_to_its_keys_and_a_key_through_its_changes(served, page):
     served.do(fill_coordination)
     page.open(f"{served.address}/locks")
+    page.wait_for(".build", "41,200 of 108,000 garden furniture")
+    assert texts(page, ".build dd")[:2] == ["failing", "12"]
+    (error,) = texts(page, ".build pre")
+    assert ("does not answer" in error, "hunter2" in error) == (True, False)
     page.type("[name=prefix]", "locks/invoice\n")
     page.wait_for(".lock:only-child li:first-child", "checkout-1")
     assert texts(page, ".lock .badge") == ["holder", "waiting", "waiting"]

@@ -99,7 +99,7 @@ async def lease(request: Request, id: str, after: After = "") -> dict[str, Any]:
 
 @operation("GET /locks", released=True, name="list_locks")
 async def locks(request: Request, prefix: str = "", after: After = "") -> dict[str, Any]:
-    """Return a page of the locks, semaphores and elections under `prefix`."""
+    """Return a page of the locks, semaphores, elections and elected builds under `prefix`."""
     return await list_locks(await _space(request), parse_key(prefix), parse_key(after))
 
 

@@ -5,4 +5,5 @@ display     keys and values as text, without secrets
 folders     keys listed like files
 changes     the versions of a key, and the last changes in a range
 locks       finds locks, semaphores and elections by the form of their keys
+builds      the elected builds among those keys
 """

@@ -10,9 +10,12 @@ from itertools import takewhile
 from typing import Any, Literal, NamedTuple
 
 from coord.protocol.model import KeyValue
+from coord.recipes.parts.timer import WallTimer
 from coord.recipes.rwlock import READ, WRITE
+from coord.workers.console.coordination.builds import build_of, builds_json
 from coord.workers.console.coordination.display import key_json, key_text
 from coord.workers.console.coordination.key_space import KeySpace, Span, prefix_span
+from coord.workers.overview.builds import read_build
 
 SCANNED_MAX = 10_000  # keys for one page, and for one lock
 LOCKS_MAX = 25
@@ -29,12 +32,13 @@ class Line(NamedTuple):
 
 
 async def list_locks(space: KeySpace, prefix: bytes, start: bytes) -> dict[str, Any]:
-    """Return the locks among the next keys from `start` on; the next page may repeat one."""
+    """Return the locks and builds among the keys from `start` on; the next page may repeat one."""
     low, high = prefix_span(prefix)
     kvs: list[KeyValue] = []
     for first, end in _outside_jobs(space):
         kvs += await space.read(max(first, low, start), min(end, high), SCANNED_MAX + 1 - len(kvs))
     lines: set[Line] = set()
+    prefixes: set[bytes] = set()
     after = kvs.pop().key if len(kvs) > SCANNED_MAX else b""
     for kv in kvs:
         if (line := _line_of(kv)) and line not in lines:
@@ -42,9 +46,16 @@ async def list_locks(space: KeySpace, prefix: bytes, start: bytes) -> dict[str, 
                 after = kv.key
                 break
             lines.add(line)
+        elif (build := build_of(kv)) is not None and build not in prefixes:
+            if len(prefixes) == LOCKS_MAX:
+                after = kv.key
+                break
+            prefixes.add(build)
+    builds = await asyncio.gather(*(read_build(space.client, each) for each in sorted(prefixes)))
     locks = await asyncio.gather(*(_read_line(space, line) for line in sorted(lines)))
     return {
         "locks": [lock for lock in locks if lock["held"] is None or lock["count"]],
+        "builds": builds_json(builds, WallTimer().now_unix_ms()),
         "is_partial": not space.rights.may_read(low, high),
         "after": key_text(after),
     }

@@ -1,14 +1,23 @@
-// Locks, semaphores and elections, with their holders and waiters.
+// Locks, semaphores and elections, with their holders and waiters, and elected builds.
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { badge, emptyText, pageHeader, pill } from "./components.js";
+import { badge, elapsedTime, emptyText, facts, pageHeader, pill, progressText, relativeTime } from "./components.js";
 import { folderLink, leaseLink, pager, partialNote, prefixForm, withQuery } from "./coordination.js";
-import { formatNumber } from "./format.js";
+import { formatNumber, formatShortDuration } from "./format.js";
 import { icon } from "./icons.js";
 
 const PAGE_LOCKS = 25;
 const KINDS = { exclusive: "lock or election", "read-write": "read-write lock", semaphore: "semaphore" };
+const BUILD_STATES = {
+  current: ["healthy", "up to date"],
+  building: ["running", "building"],
+  failing: ["warning", "failing"],
+  stalled: ["warning", "seems to hang"],
+  unbuilt: ["warning", "no builder runs"],
+  given_up: ["error", "given up"],
+};
+const TASKS_SHOWN = 5;
 
 export const hasSamples = true;
 export const title = () => "Locks and elections";
@@ -17,24 +26,26 @@ export const title = () => "Locks and elections";
 export async function load({ query }, show) {
   const read = (after) => get(withQuery("/api/v1/locks", { prefix: query.get("prefix"), after }));
   let found = await read(query.get("after"));
-  while (found.after && found.locks.length < PAGE_LOCKS && show({ ...found, isSearching: true, isSettled: true })) {
+  while (found.after && count(found) < PAGE_LOCKS && show({ ...found, isSearching: true, isSettled: true })) {
     const more = await read(found.after);
     const unique = new Map([...found.locks, ...more.locks].map((lock) => [identity(lock), lock]));
-    found = { ...more, locks: [...unique.values()], isSettled: true };
+    const builds = new Map([...found.builds, ...more.builds].map((build) => [build.prefix, build]));
+    found = { ...more, locks: [...unique.values()], builds: [...builds.values()], isSettled: true };
   }
   return found;
 }
 
+const count = ({ locks, builds }) => locks.length + builds.length;
 const identity = (lock) => `${lock.kind} ${lock.prefix}`;
 
 export const view = (data, route, { go, refresh }) => [
   pageHeader(title(), prefixForm(route, go, "Names that begin with…")),
   partialNote(data),
-  data.locks.length > 0 && h("div", { class: "cards" }, data.locks.map(card)),
+  count(data) > 0 && h("div", { class: "cards" }, data.builds.map(buildCard), data.locks.map(card)),
   data.isSearching
     ? emptyText("Searching…")
     : [
-        !data.locks.length && emptyText("Nobody holds a lock or leads an election."),
+        !count(data) && emptyText("Nobody holds a lock or leads an election."),
         data.isSettled &&
           h(
             "p",
@@ -45,6 +56,37 @@ export const view = (data, route, { go, refresh }) => [
         pager(route, data.after),
       ],
 ];
+
+function buildCard(build) {
+  const [tone, label] = BUILD_STATES[build.state];
+  const task = ([name, report]) => h("p", { "data-key": name }, h("small", null, name), progressText(report));
+  return h(
+    "section",
+    { class: "card build", "data-key": `build ${build.prefix}` },
+    h(
+      "h2",
+      null,
+      icon("locks"),
+      folderLink(build.prefix, build.prefix.replace(/(.)\/$/, "$1") || "(no prefix)"),
+      h("small", null, "build"),
+    ),
+    facts(
+      ["state", h("span", { class: "badge", "data-state": tone }, label)],
+      ["version", build.version ? formatNumber(build.version) : "none"],
+      ["published", relativeTime(build.published_unix_ms)],
+      ["last computation", build.took_ms > 0 && formatShortDuration(build.took_ms)],
+      [
+        build.is_running ? "running attempt" : "last attempt",
+        build.attempt > 0 && `${formatNumber(build.attempt)}, by ${build.builder}`,
+      ],
+      build.is_running ? ["computing", elapsedTime(build.started_unix_ms)] : ["begun", relativeTime(build.started_unix_ms)],
+    ),
+    Object.entries(build.progress).slice(0, TASKS_SHOWN).map(task),
+    build.error && h("div", { class: "failed" }, h("pre", { tabindex: 0 }, `It has failed with ${build.error}`)),
+    build.state === "given_up" &&
+      h("p", { class: "quiet" }, `It has lost ${build.crashes} builders, and waits for the next rebuild.`),
+  );
+}
 
 function card(lock) {
   const contender = (state) => (each) =>

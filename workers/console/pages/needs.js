@@ -167,6 +167,7 @@ function subject(need) {
     schedule: `/schedules/${name}`,
     gate: `/gates/${name}`,
     pipeline: `/pipelines/${name}`,
+    build: `/locks?prefix=${encodeURIComponent(name)}`,
     worker: "/workers",
     member: "/members",
   }[kind];

@@ -1,0 +1,120 @@
+"""The doctor and the metrics tell how elected builds are going."""
+
+import asyncio
+
+import pytest
+
+from coord.errors import ErrorCode, Refused
+from coord.recipes import Build, Reporter
+from coord.recipes.builds import status
+from coord.testing.local import LocalCluster, in_loop, settle
+from coord.workers.jobs.store import JobStore
+from coord.workers.monitoring.job_counts import count_jobs
+from coord.workers.monitoring.metrics import OF_ALL_JOBS
+from coord.workers.overview.builds import read_builds
+from coord.workers.overview.problems import ProblemStore
+from coord.workers.testing.hand_timer import HandTimer
+
+pytestmark = pytest.mark.timeout(60)
+
+
+class Site:
+    """A build whose first version is an hour old."""
+
+    async def start(self) -> "Site":
+        self.cluster, self.timer = LocalCluster(), HandTimer()
+        self.client = self.cluster.client()
+        self.jobs, self.build = JobStore(self.client, timer=self.timer), Build(self.client, "b/")
+        self.build._versions.timer = self.timer
+        async with self.build.follow(lambda _: "old") as view:
+            await view.wait()
+        self.timer.advance(3_600_000)
+        return self
+
+    async def said(self) -> list[tuple[str, str, str]]:
+        found = await ProblemStore(self.jobs).list()
+        return [(it.severity.value, it.problem, it.text) for it in found if it.about == "build b/"]
+
+    async def metrics(self) -> dict[str, float]:
+        numbers, start = await count_jobs(self.jobs), "coord_build_"
+        series = {it.name: it.read(numbers) for it in OF_ALL_JOBS if it.name.startswith(start)}
+        return {name.removeprefix(start): it["b/"] for name, it in series.items() if it}
+
+
+@in_loop
+async def test_a_build_is_quiet_until_nobody_builds_or_it_seems_to_hang() -> None:
+    site = await Site().start()
+    published_s = site.timer.now_unix_ms() / 1000 - 3_600
+
+    async def hang(_) -> str:
+        async with Reporter(site.client, None, "b/progress/") as reporter:
+            reporter.report("pages", 1, 4)
+            await asyncio.Event().wait()
+        return "never"
+
+    assert await site.said() == []
+    await site.build.rebuild()
+    unbuilt = "a version is wanted, and no builder runs; version 1 is 1 h old"
+    assert await site.said() == [("warning", "unbuilt", unbuilt)]
+    async with site.build.follow(hang, "n1"):
+        await settle(200)
+        assert await site.said() == []
+        assert await site.metrics() == {
+            "version": 1,
+            "published_timestamp_seconds": published_s,
+            "attempts": 1,
+            "progress_ratio": 0.25,
+        }
+        site.timer.advance(120_000)
+        ((_, problem, text),) = await site.said()
+        assert (problem, "n1 has computed for 2 min" in text) == ("stalled", True)
+
+
+@in_loop
+async def test_a_failure_is_named_without_its_text_and_can_be_acknowledged() -> None:
+    async def fail(_) -> str:
+        raise LookupError("customer 7")
+
+    site = await Site().start()
+    await site.build.rebuild()
+    async with site.build.follow(fail, "n1") as view:
+        await view.until(lambda: "customer 7" in str(view.error))
+        problems = ProblemStore(site.jobs)
+        (found,) = await problems.list()
+        assert found.text.startswith("has failed with LookupError")
+        assert ("customer" in found.text, found.detail) == (False, "LookupError: customer 7")
+        await problems.acknowledge([found])
+        assert [each[:2] for each in await site.said()] == [("note", "failing")]
+
+
+@in_loop
+async def test_a_build_that_was_given_up_is_an_error_with_its_remedy(monkeypatch) -> None:
+    async def crash(leadership) -> str:
+        await site.client.revoke(leadership._session.lease)
+        site.cluster.notice_lost_sessions()
+        await asyncio.Event().wait()
+        return "never"
+
+    monkeypatch.setattr(status, "PAUSE_S", 0.0)
+    site = await Site().start()
+    await site.build.rebuild()
+    async with site.build.follow(crash, "n1") as view:
+        await view.until(lambda: "given up" in str(view.error))
+    ((severity, problem, text),) = await site.said()
+    assert (severity, problem) == ("error", "given_up")
+    assert "coord put b/result/wanted ''" in text
+    await site.client.delete("b/", prefix=True)
+    assert (await site.said(), await site.metrics()) == ([], {})
+
+
+@pytest.mark.parametrize("denied", ["get", "txn"])
+@in_loop
+async def test_builds_that_may_not_be_read_are_passed_over(denied: str, monkeypatch) -> None:
+    async def deny(*_, **__) -> None:
+        raise Refused("permission denied", ErrorCode.PERMISSION_DENIED)
+
+    site = await Site().start()
+    assert len(await read_builds(site.client)) == 1
+    monkeypatch.setattr(site.client, "get", deny if denied == "get" else site.client.get)
+    monkeypatch.setattr(site.client, "txn", deny)
+    assert await read_builds(site.client) == ()

@@ -1,0 +1,43 @@
+"""Finds elected builds by their keys, and shows how they are going."""
+
+from collections.abc import Iterable
+from typing import Any
+
+from coord.protocol.model import KeyValue
+from coord.recipes.builds.status import ATTEMPT, PUBLISHED
+from coord.workers.console.coordination.display import key_text
+from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
+from coord.workers.overview.builds import BuildReport
+
+
+def build_of(kv: KeyValue) -> bytes | None:
+    """Return the prefix of the build whose status a key has, if any."""
+    name = next(filter(kv.key.endswith, (ATTEMPT, PUBLISHED)), None)
+    return None if name is None else kv.key.removesuffix(name)
+
+
+def builds_json(builds: Iterable[BuildReport | None], now_unix_ms: int) -> list[dict[str, Any]]:
+    """Return those builds that exist."""
+    return [_build_json(each, now_unix_ms) for each in builds if each is not None]
+
+
+def _build_json(build: BuildReport, now_unix_ms: int) -> dict[str, Any]:
+    status, attempt = build.status, build.status.attempt
+    return {
+        "prefix": key_text(build.prefix),
+        "state": build.state(now_unix_ms),
+        "version": status.version,
+        "published_unix_ms": status.stamp.unix_ms,
+        "took_ms": status.stamp.took_ms,
+        "attempt": attempt.number if attempt else 0,
+        "builder": attempt.builder if attempt else "",
+        "started_unix_ms": attempt.started_unix_ms if attempt else 0,
+        "is_running": status.is_running,
+        "crashes": status.crashes,
+        "candidates": build.candidates,
+        "error": hide_url_secrets(status.error),
+        "progress": {
+            task: dict(report) | {"message": hide_url_secrets(report.message)}
+            for task, report in build.progress.items()
+        },
+    }
