@@ -1,15 +1,17 @@
-"""A search service whose instances share one index, built by whichever of them is elected.
+"""A search service whose instances share one index, which indexer.py builds for all of them.
 
     export DOCUMENTS=../../docs BLOBS=/tmp/search/blobs
     mkdir -p $BLOBS && touch $BLOBS/coord-values
-    INDEX=/tmp/search/1.db uvicorn --port 8001 search:app &      # likewise 2 and 3
+    DRAFT=/tmp/search/builder.db python indexer.py &
+    INDEX=/tmp/search/1.db uvicorn --port 8001 search:app &
+    INDEX=/tmp/search/2.db gunicorn --preload -k asgi -w 2 -b 127.0.0.1:8002 search:app &
 
     curl '127.0.0.1:8001/search?words=lease+restore'
     curl -X POST 127.0.0.1:8001/rebuild && curl 127.0.0.1:8002/progress
-    curl -X POST 127.0.0.1:8003/roll-back
+    curl -X POST 127.0.0.1:8002/roll-back
 
-All instances see the folders DOCUMENTS and BLOBS; each has an INDEX of its own. It needs fastapi
-and uvicorn. The guide is docs/recipes/build.md.
+All see the folder BLOBS; each instance has an INDEX of its own. It needs fastapi, and uvicorn or
+gunicorn. The guide is docs/recipes/build.md.
 """
 
 import asyncio
@@ -17,42 +19,17 @@ import os
 import sqlite3
 import threading
 from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager, closing
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
-from fastapi import FastAPI, HTTPException, Request
+from fastapi import Depends, FastAPI, HTTPException, Request
 from fastapi.responses import JSONResponse
 
 import coord
 from coord.errors import CoordError, Refused
 from coord.recipes import BlobStore, blocking
 
-DOCUMENTS, INDEX = Path(os.environ["DOCUMENTS"]), Path(os.environ["INDEX"])
-PROGRESS = "search/progress/"
-
-client = coord.connect()
-
-
-def compute(leadership: blocking.Leadership) -> Path:
-    """Index all documents with SQLite's FTS5, and report how far that is."""
-    new = INDEX.with_suffix(".new")
-    new.unlink(missing_ok=True)
-    paths = sorted(DOCUMENTS.rglob("*.md"))
-    with (
-        blocking.Reporter(client, None, PROGRESS, by=INDEX.stem) as reporter,
-        closing(sqlite3.connect(new)) as database,
-    ):
-        database.execute("PRAGMA journal_mode=OFF")  # a half-built file is never used
-        database.execute("CREATE VIRTUAL TABLE documents USING fts5(name, text)")
-        for done, path in enumerate(paths):
-            if leadership.has_ended():
-                break  # another instance builds now, and this result is dropped
-            name = str(path.relative_to(DOCUMENTS))
-            reporter.report("index", done, len(paths), name)
-            text = path.read_text(encoding="utf-8", errors="replace")
-            database.execute("INSERT INTO documents VALUES (?, ?)", (name, text))
-        database.commit()
-    return new
+PREFIX = "search/index/"
 
 
 class Searcher:
@@ -72,24 +49,34 @@ class Searcher:
             return [name for (name,) in self._database.execute(query, (quoted.replace("\0", " "),))]
 
 
-# Neither view waits for the cluster, so an instance also starts during an outage.
-build = blocking.Build(client, "search/index/", blobs=BlobStore(os.environ["BLOBS"]))
+# Neither view waits for the cluster, so an instance also starts during an outage. With --preload,
+# this runs in gunicorn's master, and each worker goes on from what the master has at the fork.
+client = coord.connect()
+build = blocking.Build(client, PREFIX, blobs=BlobStore(os.environ["BLOBS"]))
 opened = ExitStack()
-index = opened.enter_context(build.follow(compute, INDEX.stem, into=INDEX, load=Searcher))
-board = opened.enter_context(blocking.Board(client, PROGRESS).patient())
+index = opened.enter_context(build.follow(into=os.environ["INDEX"], load=Searcher))
+board = opened.enter_context(blocking.Board(client, f"{PREFIX}progress/").patient())
 
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    """Give up a running build at a stop, so that another instance takes over at once."""
+    """Notice the first version in each worker, and close the views at a stop."""
+    app.state.first = asyncio.create_task(asyncio.to_thread(index.wait))
     yield
+    app.state.first.cancel()
     await asyncio.to_thread(opened.close)
 
 
 app = FastAPI(lifespan=lifespan)
 
 
-@app.get("/search")
+async def first_version() -> None:
+    """Wait a little for it: another worker may have had it sooner, and reported all as ready."""
+    if not app.state.first.done():
+        await asyncio.wait([app.state.first], timeout=20)
+
+
+@app.get("/search", dependencies=[Depends(first_version)])
 def search(words: str) -> dict[str, object]:
     """Search the current version."""
     if (current := index.current) is None:
@@ -102,12 +89,12 @@ def ready() -> JSONResponse:
     """Fail only without an index. `error` is for alerts: in an outage, all instances have one."""
     current, error = index.current, index.error
     state = {"version": current and current.version, "error": error and str(error)}
-    return JSONResponse(state, 200 if current else 503)
+    return JSONResponse(state | {"process": os.getpid()}, 200 if current else 503)
 
 
 @app.get("/progress")
 def progress() -> dict[str, object]:
-    """Show how far the running build is, on whichever instance it runs."""
+    """Show how far the running build is, on whichever builder it runs."""
     return {task: dict(state) for task, state in board.tasks.items()}
 
 
