@@ -87,6 +87,14 @@ def test_a_commit_searches_nothing_and_an_old_table_is_migrated_beside_a_writer(
 
 
 @on_postgres
+def test_a_commit_may_have_another_search_path_than_its_row(shop):
+    with psycopg.connect(shop.url) as connection:
+        shop.outbox.add(connection, keyed(shop, "of a tenant"))
+        connection.execute("SET search_path = pg_catalog")
+    assert shop.relay.run_once() == 1
+
+
+@on_postgres
 def test_reading_a_row_back_takes_no_predicate_lock(shop):
     engine = sqlalchemy.create_engine(shop.by("psycopg"), isolation_level="SERIALIZABLE")
     levels = []

@@ -31,7 +31,7 @@ ASIDE_S = 60.0  # then a row is tried again: a new release may know its job
 STUCK_S = 2.0  # rows wait so long behind one that another relay does not let go
 OTHER_SPACE = "it is for another space, whose relay has not taken it"
 _OUTDATED = (
-    "the trigger of %s is outdated: it can make serializable commits fail. As the table's owner, "
+    "the trigger of %s is outdated: it can make commits fail. As the table's owner, "
     "run `coord outbox create`, or `manage.py migrate` in Django; the application can go on "
     "meanwhile"
 )

@@ -29,7 +29,7 @@ _KEYS_AT = len(_SPACE) + _HASH_CHARS + 1
 _NAMES_SPACE = "SUBSTR(job, 3, 5) = 'space'"
 _IN_SPACE = f"(NOT {_NAMES_SPACE} OR SUBSTR(job, {len(_SPACE) + 1}, {_HASH_CHARS}) = ?)"
 _HAS_KEYS = f"SUBSTR({{}}job, {_KEYS_AT + 3}, 4) = 'keys'"
-_BY_ADDRESS = "STRPOS(prosrc, 'ctid') > 0"
+_IS_CURRENT = "STRPOS(prosrc, 'TG_RELID') > 0"
 _POSTGRES_NOW_US = "CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000000 AS BIGINT)"
 
 
@@ -72,7 +72,8 @@ class Table:
         It asks what exists, because even IF NOT EXISTS would wait for writers, and hold up others.
 
         The trigger must not search. Under SERIALIZABLE, both a scan and a look-up in an index
-        lock what other writers change. So it names the row by its address.
+        lock what other writers change. So it names the row by its address. It runs at the commit,
+        when the `search_path` may have changed, so it takes the table from its own call.
         """
         return f"""DO $outer$ BEGIN
             IF NOT EXISTS (
@@ -81,9 +82,11 @@ class Table:
             ) THEN
                 CREATE INDEX IF NOT EXISTS {index} ON {self.name} (created_us);
             END IF;
-            IF NOT EXISTS ({self._trigger} AND {_BY_ADDRESS}) THEN
+            IF NOT EXISTS ({self._trigger} AND {_IS_CURRENT}) THEN
                 CREATE OR REPLACE FUNCTION {self.name}_committed() RETURNS trigger AS $body$ BEGIN
-                    UPDATE {self.name} SET created_us = {_POSTGRES_NOW_US} WHERE ctid = NEW.ctid;
+                    EXECUTE 'UPDATE ' || CAST(CAST(TG_RELID AS regclass) AS text)
+                        || ' SET created_us = $1 WHERE ctid = $2'
+                        USING {_POSTGRES_NOW_US}, NEW.ctid;
                     RETURN NULL;
                 END $body$ LANGUAGE plpgsql SET enable_seqscan = off SET enable_tidscan = on;
             END IF;
@@ -104,7 +107,7 @@ class Table:
     @property
     def outdated_trigger(self) -> str:
         """On PostgreSQL, selects a row if `create` would replace the trigger's function."""
-        return f"{self._trigger} AND NOT {_BY_ADDRESS}"
+        return f"{self._trigger} AND NOT {_IS_CURRENT}"
 
     def for_sqlalchemy(self, metadata: Any) -> Any:
         """Return the same table as `create` makes, as a part of SQLAlchemy's metadata."""
