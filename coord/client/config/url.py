@@ -170,7 +170,7 @@ def _split(url: str, *, is_first: bool) -> tuple[str, SplitResult]:
 
 
 def _query_access(query: str) -> dict[str, Any]:
-    options = dict(parse_qsl(query))
+    options = dict(parse_qsl(query.replace("+", "%2B")))  # only forms write a space as +
     if unknown := options.keys() - {*_FILE_OPTIONS, "ca", "verify"}:
         raise _misuse(f"unknown option {min(unknown)!r} in a coord:// URL")
     access: dict[str, Any] = {name: options[name] for name in _FILE_OPTIONS if name in options}

@@ -86,6 +86,10 @@ def test_a_file_as_editors_save_it(tmp_path, encoding):
     assert read_connection(str(path)).access["cert"] == str(tmp_path / "own.crt")
 
 
+def test_a_plus_in_a_path_stays_one():
+    assert read_connection(f"{URL}?cert=/c++/my%20own.crt").access["cert"] == "/c++/my own.crt"
+
+
 @pytest.mark.parametrize(
     ("value", "cause"),
     [
