@@ -29,7 +29,7 @@ from coord.workers.schedules.schedule import Cron, Every, Once, Overlap, Rule, S
 from coord.workers.timetable.calendar import as_stored, check_calendar
 from coord.workers.timetable.intervals import KEPT_RUNS_MAX
 from coord.workers.timetable.relative_time import parse_relative
-from coord.workers.timetable.times import CRON_FIELDS, check_line, find_zone
+from coord.workers.timetable.times import CRON_FIELDS, check_line, find_zone, misplaced_seconds
 
 INTERVAL_MS_MIN = 100
 CATCH_UP_MS_MIN = 1_000  # every due time fires slightly late
@@ -200,14 +200,18 @@ def _within(field: str, number: int, lowest: int, highest: int) -> None:
 def as_meant(schedule: Schedule) -> Schedule:
     """Return a schedule with a time zone and holidays that are the same on every machine.
 
-    Steps longer than their field, and days that may be meant otherwise, are logged.
+    Steps longer than their field, and seconds or days that may be meant otherwise, are logged.
 
     Raises:
         Misuse: its zone is that of this machine, and has no known name.
     """
     rule = schedule.rule
     if isinstance(rule, Cron):
-        for fault in (*long_steps(rule.line), *misleading_days(rule)):
+        for fault in (
+            *long_steps(rule.line),
+            *misplaced_seconds(rule.line),
+            *misleading_days(rule),
+        ):
             log.warning("schedule %s: cron line %r: %s", schedule.name, rule.line, fault)
     calendar = None if rule.calendar is None else as_stored(rule.calendar)
     meant = msgspec.structs.replace(rule, zone=_named(rule.zone), calendar=calendar)

@@ -249,6 +249,20 @@ def line_in_words(line: str) -> str:
     return CronSim(debian_line(_NAMED.get(line, line)), wall_at(0, 0)).explain()
 
 
+def misplaced_seconds(line: str) -> list[str]:
+    """Return a message if a line may have been written with its seconds last, as for croniter."""
+    fields = line.split()
+    moved = " ".join(fields[-1:] + fields[:-1])
+    if len(fields) != 6 or fields[-1] in ("*", "?") or moved.split() == fields:
+        return []
+    if len(line) > LINE_CHARS_MAX or _wrong(line) or _wrong(moved):
+        return []
+    return [
+        f'its seconds are first, so it means "{line_in_words(line)}"; croniter reads them last. '
+        f'For "{line_in_words(moved)}", write {moved!r}'
+    ]
+
+
 def _unwrapped(part: str, field: str, lowest: int, highest: int) -> str:
     found = _RANGE.fullmatch(part.upper())
     if found is None:
