@@ -193,8 +193,7 @@ class Builder:
         await self._versions.tidy(leadership.token)
         is_computing.set(True)  # for this task, which ends with the computation
         try:
-            if newest.found is None or newest.found.content.reference:  # small ones need none
-                await self._versions.check_blobs()
+            await self._versions.check_blobs(newest)
             made = await self._call(candidacy.compute, leadership)
             result = _checked_result(await made if inspect.isawaitable(made) else made)
             if isinstance(result, bytes) and len(result) <= VALUE_BYTES_MAX:

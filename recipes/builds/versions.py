@@ -36,7 +36,14 @@ from coord.recipes.builds.status import (
 )
 from coord.recipes.builds.turns import Turn
 from coord.recipes.election import Leadership
-from coord.recipes.errors import Contended, NotLeader, StorageUnavailable, Undecodable, session_ends
+from coord.recipes.errors import (
+    Contended,
+    NotLeader,
+    StorageMisconfigured,
+    StorageUnavailable,
+    Undecodable,
+    session_ends,
+)
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.threads import in_thread
 from coord.recipes.parts.timer import Timer, WallTimer
@@ -45,6 +52,7 @@ T = TypeVar("T")
 Load = Callable[[Path], Any]
 _NAMES = (b"result", b"blob", b"folder")
 _SHOWN_BYTES = 200
+_STORAGE_ERRORS = (StorageUnavailable.__name__, StorageMisconfigured.__name__)
 _NOT_DELETED = "old results of a build were not deleted; its next leader tries again: %s"
 
 log = logging.getLogger("coord")
@@ -198,8 +206,10 @@ class Versions:
     async def end(self, attempt: Attempt, token: int) -> None:
         """Record the end of the attempt of the leader with `token`, if it still runs."""
         running = self.prefix + RUNNING
-        writes = [ops.put(self.prefix + ATTEMPT, msgspec.json.encode(attempt)), ops.delete(running)]
-        await self.client.txn([ops.value(running, "==", b"%d" % token)], writes)
+        ended = ops.put(self.prefix + ATTEMPT, msgspec.json.encode(attempt))
+        await self.client.txn(
+            [ops.value(running, "==", b"%d" % token)], [ended, ops.delete(running)]
+        )
 
     async def enlist(self) -> None:
         """Let the doctor find this build, if the user may write outside its prefix."""
@@ -211,10 +221,21 @@ class Versions:
                 log.warning("coord doctor will not find this build without %r: %s", key, error)
             self._has_warned = True
 
-    async def check_blobs(self) -> None:
-        """Raise StorageUnavailable if a large result could not be stored."""
-        if self._has_blobs:
-            await asyncio.to_thread(self._results.check)
+    async def check_blobs(self, newest: Newest) -> None:
+        """Tell before a computation if a large result could not be stored.
+
+        Raises:
+            StorageUnavailable: the last result was large. If that is unknown, it only warns.
+        """
+        found, has_failed = newest.found, newest.status.error.startswith(_STORAGE_ERRORS)
+        is_large = has_failed or bool(found and found.content.reference)
+        if self._has_blobs and (is_large or found is None):
+            try:
+                await asyncio.to_thread(self._results.check)
+            except StorageUnavailable as error:
+                if is_large:
+                    raise
+                log.warning("a result above 1 MiB will not be published: %s", error)
 
     # --- publishing ---
 

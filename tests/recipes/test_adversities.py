@@ -250,7 +250,7 @@ def test_a_fork_of_a_computation_is_no_candidate(client: Client, name: str) -> N
 def test_the_condition_of_until_may_read_a_blocking_view(client: Client, name: str) -> None:
     with blocking.Build(client, f"{name}/").follow(lambda _: "built") as view:
         view.until(lambda: view.current is not None)
-        assert view.current.value == b"built"
+        assert view.wait().value == b"built"
 
 
 def test_an_asyncio_view_tells_a_child_that_it_is_stale(endpoints: str, name: str) -> None:

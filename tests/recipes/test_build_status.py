@@ -79,7 +79,8 @@ async def test_all_views_share_one_pause_and_one_error_and_take_turns(monkeypatc
             }
             site.how = "fail" if failures < 8 else "work"
             let.release()
-        await searcher.until(lambda: searcher.error is None and searcher.current.version == 2)
+        await searcher.until(lambda: searcher.error is None)
+        await searcher.until(lambda: getattr(searcher.current, "version", 0) == 2)
     assert "".join(site.starts[-4:]) in ("abab", "baba")
 
 
@@ -178,13 +179,20 @@ async def test_a_load_that_raises_an_error_of_coord_pauses_too(tmp_path) -> None
 
 
 @in_loop
-async def test_a_blob_store_that_is_not_set_up_is_noticed_before_the_computation(tmp_path) -> None:
-    site = Site()
-    build = Build(site.client, "b/", blobs=BlobStore(tmp_path))
-    with pytest.raises(StorageUnavailable, match="set it up once"):
-        await build.take_part(None, lambda _: pytest.fail("it has computed"))
-    small = await site.build().take_part(None, lambda _: "small")
-    assert (await build.take_part(None, lambda _: "again", after=small.revision)).version == 2
+async def test_a_blob_store_that_is_not_set_up_is_noticed_before_the_computation(
+    tmp_path, caplog
+) -> None:
+    def large(_) -> bytes:
+        warned.append("set it up once" in caplog.text)
+        return bytes(2**21)
+
+    client, warned = LocalCluster().client(), list[bool]()
+    for _ in range(2):
+        with pytest.raises(StorageUnavailable, match="set it up once"):
+            await Build(client, "large/", blobs=BlobStore(tmp_path)).take_part(None, large)
+    assert warned == [True]
+    small = Build(client, "small/", blobs=BlobStore(tmp_path))
+    assert (await small.take_part(None, lambda _: "needs none")).version == 1
 
 
 @pytest.mark.parametrize("said", ["\ud800", "x" * 2_000_000], ids=["no text", "long"])

@@ -210,8 +210,6 @@ class Journal:
     passages: list[Passage] = attrs.field(factory=list)
     crossings: list[Crossing] = attrs.field(factory=list)
     receipts: list[Receipt] = attrs.field(factory=list)
-    builds_called_well: list[int] = attrs.field(factory=list)
-    """The revisions at which a view of the followed build had no error."""
     listings: list[Listing] = attrs.field(factory=list)
     lookups: list[Lookup] = attrs.field(factory=list)
     spreads: list[Spread] = attrs.field(factory=list)
@@ -230,3 +228,5 @@ class Journal:
     over_at: dict[bytes, int] = attrs.field(factory=dict)
     """For each queue, the revision at which it was empty and all producers had ended."""
     counts: Counter[str] = attrs.field(factory=Counter)
+    builds_called_well: list[int] = attrs.field(factory=list)
+    """The revisions at which a view of the followed build had no error."""

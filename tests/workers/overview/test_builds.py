@@ -1,6 +1,7 @@
 """The doctor and the metrics tell how elected builds are going."""
 
 import asyncio
+from typing import Any
 
 import pytest
 
@@ -37,7 +38,9 @@ class Site:
 
     async def metrics(self) -> dict[str, float]:
         numbers, start = await count_jobs(self.jobs), "coord_build_"
-        series = {it.name: it.read(numbers) for it in OF_ALL_JOBS if it.name.startswith(start)}
+        series: dict[str, Any] = {
+            it.name: it.read(numbers) for it in OF_ALL_JOBS if it.name.startswith(start)
+        }
         return {name.removeprefix(start): it["b/"] for name, it in series.items() if it}
 
 

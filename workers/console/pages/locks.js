@@ -79,7 +79,9 @@ function buildCard(build) {
         build.is_running ? "running attempt" : "last attempt",
         build.attempt > 0 && `${formatNumber(build.attempt)}, by ${build.builder}`,
       ],
-      build.is_running ? ["computing", elapsedTime(build.started_unix_ms)] : ["begun", relativeTime(build.started_unix_ms)],
+      build.is_running
+        ? ["computing", elapsedTime(build.started_unix_ms)]
+        : ["begun", relativeTime(build.started_unix_ms)],
     ),
     Object.entries(build.progress).slice(0, TASKS_SHOWN).map(task),
     build.error && h("div", { class: "failed" }, h("pre", { tabindex: 0 }, `It has failed with ${build.error}`)),
