@@ -198,6 +198,7 @@ def _typed(name: str, value: Any) -> Any:
     if isinstance(value, tzinfo) and name == "zone":
         return str(value)
     if type(value) in (int, float) and name in get_args(DeadlineKind):
+        relative_text(value)  # refuses 7.30
         return exact_text(milliseconds(name, value))
     if isinstance(value, time | timedelta) and _TYPES[name] is str:
         return relative_text(value)
