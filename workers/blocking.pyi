@@ -390,7 +390,7 @@ class PipelineStore:
     ) -> None:
         """Let a stage count as done although it has failed or not run; those after it go on."""
     def give_up(self, job: JobId | str, reason: str, *, by: str = ...) -> None:
-        """Let a pipeline do without a failed job, which then counts as skipped and is deleted."""
+        """Let a pipeline do without a failed job, which is deleted and has no result."""
     def remove(self, pipeline: str) -> None:
         """Delete an ended pipeline now, with all its results."""
     def results(self, pipeline: str, stage: str) -> Iterator[object]:
@@ -575,6 +575,7 @@ class ScheduleStore:
         removed: Collection[str] | None = ...,
         stage: str = ...,
         outdated: bool = ...,
+        warn: Callable[[str], object] | None = ...,
     ) -> tuple[datetime, ...]:
         """Return the due times that `start_backfill` would run, or refuse as it would."""
     def start_backfill(
@@ -627,8 +628,22 @@ class ScheduleStore:
         removed: Collection[str] | None = ...,
         idempotency_key: str | None = ...,
         stage: str = ...,
+        warn: Callable[[str], object] | None = ...,
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change."""
+    def plan_run(
+        self,
+        name: str,
+        *,
+        overlap: bool = ...,
+        due: Day | None = ...,
+        params: Mapping[str, object] | None = ...,
+        revision: int | None = ...,
+        again: bool = ...,
+        removed: Collection[str] | None = ...,
+        stage: str = ...,
+    ) -> tuple[str, ...]:
+        """Return lines that say what `run` would run and repeat, or refuse as it would."""
     def signal(self, name: str, signal: str, due: Day, message: str = ..., by: str = ...) -> None:
         """Give a signal to the runs of one day, whether they have started or not."""
     def mark_done(

@@ -115,11 +115,20 @@ class NoBackfill(Refused):
         self.name = name
 
 
+class Repetition(str):
+    """No error, but the warning that a request repeats due times which have succeeded."""
+
+    __slots__ = ()
+
+
 class NotEnded(DuplicateJob):
     """The previous job or pipeline of a schedule, `job_id`, has not ended; nothing was enqueued."""
 
-    def __init__(self, name: str, job_id: str) -> None:
+    def __init__(self, name: str, job_id: str, *, is_same_due: bool = False) -> None:
         super().__init__(cast(JobId, job_id))  # the id of a pipeline is a plain text
         kind = "job" if ":" in job_id else "pipeline"
         problem = f"schedule {name!r}: its previous {kind}, {job_id}, has not ended"
-        self.args = (f"{problem}; wait for it, or run beside it with --overlap (overlap=True)",)
+        other = "run beside it with --overlap (overlap=True)"
+        if is_same_due:
+            other = "cancel it. It is for this due time, and has nothing to repair"
+        self.args = (f"{problem}; wait for it, or {other}",)

@@ -26,7 +26,7 @@ NOT_STORED = (
     "pipelines.retry_plan", "gates.evaluation", "testing",
     "jobs.calls.new_job", "jobs.operations.enqueue",
     # Parts of records, which are only read.
-    "pipelines.retries", "gates.run_reads",
+    "pipelines.retries", "gates.run_reads", "pipelines.dependents", "schedules.changes.long_waits",
 )  # fmt: skip
 """Packages, modules and structs below `coord.workers`."""
 RECORDED_IN = {"app.publications": "jobs", "timetable.intervals": "jobs"}

@@ -9,7 +9,7 @@ from coord.workers.app.context import refuse_in_body
 READS = frozenset((
     "changes", "counts", "drift", "endings", "every", "explain", "failures", "find", "firings",
     "get", "get_backfill", "history", "ids", "list", "new_firings", "next", "plan_backfill",
-    "intervals", "plan_retry",
+    "intervals", "plan_retry", "plan_run",
     "queues", "results", "runs", "saved", "show", "spec", "standing", "status", "view", "wait",
 ))  # fmt: skip
 """The methods of stores that change nothing."""

@@ -9,6 +9,7 @@ from coord.workers.timetable.times import find_zone, first_shown
 DUES_MAX = 10_000  # a history has no more
 DAY_MS_MIN = 22 * 3_600_000  # a night is shorter when the clocks go forward
 DAY_MS_MAX = 26 * 3_600_000
+WEEK_MS_MIN = 6 * 24 * 3_600_000
 
 
 def awaited_dues(own: RunInfo, other: Timeline, *, is_own: bool) -> list[int]:
@@ -26,6 +27,8 @@ def awaited_dues(own: RunInfo, other: Timeline, *, is_own: bool) -> list[int]:
     # Only a change of the clocks gives an interval of one day two daily due times.
     if is_daily and (len(within) <= 1 or length_ms <= DAY_MS_MAX) and (due := _of_day(own, other)):
         return [due]
+    if DAY_MS_MAX < length_ms < WEEK_MS_MIN and (due := _of_day(own, other)) and due > end:
+        return [*within, due]  # as on the days that follow no weekend or holiday
     if within:
         return within
     return [] if (last := other.last_until(end)) is None else [last]

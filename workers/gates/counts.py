@@ -72,6 +72,15 @@ async def ended_since(
     return len(done), before_deaths
 
 
+async def successes_after(
+    client: KeyStore, places: Places, queue: str, revision: int
+) -> list[tuple[int, int]]:
+    """Return the revisions and times of the recent successes of a queue after a revision."""
+    pages = Pages(client, places.successes(queue), limit=PAGE_KEYS)
+    kvs = [kv async for page in pages for kv in page.kvs if kv.mod_revision > revision]
+    return [(kv.mod_revision, int(kv.value.split()[1])) for kv in kvs]
+
+
 async def has_succeeded(client: KeyStore, places: Places, job: JobId) -> bool:
     """Tell whether a job is among the recent successes of a queue that is counted."""
     prefix = places.successes(job.queue)

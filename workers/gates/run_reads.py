@@ -12,7 +12,7 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import SortOrder
+from coord.protocol.requests import SortOrder, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages, ask, read_keys
 from coord.workers.gates.awaited_dues import DAY_MS_MAX, DUES_MAX, awaited_dues
@@ -35,8 +35,11 @@ class _Stage(msgspec.Struct, frozen=True):
     since_unix_ms: int = 0
 
 
-class _Stages(msgspec.Struct, frozen=True):
-    stages: dict[str, _Stage]
+class _Stages(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The stages of a run; `newer` has them if it is stored in a wrapper."""
+
+    stages: dict[str, _Stage] = {}
+    newer: "_Stages | None" = None
 
 
 class _Schedule(msgspec.Struct, frozen=True):
@@ -186,11 +189,24 @@ class RunHistory:
     async def _pipelines(self, runs: Sequence[Fired]) -> list[_Stages | None]:
         prefixes = (self._places.live_pipelines, self._places.ended_pipelines)
         keys = [at + run.job_id.encode() for run in runs for at in prefixes]
-        kvs = await read_keys(self._client, keys)
-        both = zip(kvs[::2], kvs[1::2], strict=True)
-        return [
-            decode_as(kv.value, _Stages) if (kv := live or ended) else None for live, ended in both
+        notes = [_stages_key(self._places, self._schedule, run.number) for run in runs]
+        kvs = await read_keys(self._client, [*keys, *notes])
+        found = zip(kvs[: len(keys) : 2], kvs[1 : len(keys) : 2], kvs[len(keys) :], strict=True)
+        first = (next(filter(None, each), None) for each in found)
+        decoded = (decode_as(kv.value, _Stages) if kv else None for kv in first)
+        return [each and (each.newer or each) for each in decoded]
+
+    async def has_stage_run_since(self, run: Fired, stage: str, revision: int) -> bool:
+        """Tell whether a stage (any for "") has succeeded by itself for the due time of a run."""
+        due = run.firing.due_unix_ms
+        keys = [
+            self._places.run_outcome(self._schedule, each.number)
+            for each in await self._fired_since(due)
+            if each.firing.due_unix_ms == due and each.number > run.number
+            if each.firing.stage and stage in ("", each.firing.stage)
         ]
+        kvs = filter(None, await read_keys(self._client, keys))
+        return any(kv.mod_revision > revision and _outcome(kv).state == "done" for kv in kvs)
 
     async def within(self, own_unix_ms: int, within_ms: int) -> Fired | None:
         """Return the run that the own one would have waited for, had all runs succeeded.
@@ -225,6 +241,21 @@ class RunHistory:
         return _outcome(only(await self._client.get(key)))
 
 
+def noting_stages(places: Places, run: RunInfo, progress: bytes) -> TxnOp:
+    """Return the operation that keeps the states of the stages in the JSON of a pipeline's run.
+
+    They stay as long as the history has that run.
+    """
+    value = msgspec.json.encode(msgspec.json.decode(progress, type=_Stages))
+    is_forgotten = ops.missing(places.firing(run.schedule, run.number), prefix=True)
+    noted = ops.put(_stages_key(places, run.schedule, run.number), value)
+    return ops.txn([is_forgotten], (), [noted])
+
+
+def _stages_key(places: Places, schedule: str, number: int) -> bytes:
+    return places.run_outcome(schedule, number) + b"/stages"
+
+
 def _outcome(kv: KeyValue | None) -> RunOutcome:
     if kv is None:
         return RunOutcome("running")
@@ -244,10 +275,15 @@ def _start(run: Fired) -> int:
     return run.firing.previous_unix_ms or 0
 
 
-async def read_schedule_as(client: KeyStore, places: Places, name: str, kind: type[T]) -> T | None:
-    """Return those fields of a schedule that `kind` has; None if it is missing or unreadable."""
+async def read_schedule_as(
+    client: KeyStore, places: Places, name: str, kind: type[T], *, after_revision: int = 0
+) -> T | None:
+    """Return those fields of a schedule that `kind` has.
+
+    None if it is missing or unreadable, or was not written after a revision.
+    """
     kv = only(await client.get(_spec_key(places, name)))
-    return None if kv is None else decode_as(kv.value, kind)
+    return decode_as(kv.value, kind) if kv and kv.mod_revision > after_revision else None
 
 
 def _spec_key(places: Places, name: str) -> bytes:

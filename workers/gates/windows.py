@@ -9,18 +9,20 @@ so every ended job counts for one opening.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
 import msgspec
 from attrs import field, frozen
 
 from coord.client import ops
 from coord.protocol.limits import RANGE_LIMIT_MAX
+from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import ask
 from coord.workers.gates.conditions import Condition, Leaf, LeafState, NoneDead, QueueSize, leaves
 from coord.workers.gates.counts import counting, ended_since, read_totals
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
@@ -54,12 +56,32 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
         is_open: whether the stage has opened.
         done: by queue, the successes that it has counted.
         revisions: its dead jobs are those after the first of these, up to the second.
+        closes_unix_ms: until when later successes still belong to this due time; 0 if none do, or
+            if the mark has passed them.
+        is_overtaken: whether such successes have come after the stage had opened.
+        opened_revision: when it opened, if this record was written again since.
+        continued_revision: when a repair last ran failed jobs of the stage.
+        repaired_revision: when one last ran failed jobs of it or of a stage behind it.
     """
 
     unix_ms: int
     is_open: bool = False
     done: dict[str, int] = {}
     revisions: tuple[int, int] = (0, 0)
+    closes_unix_ms: Annotated[int, Since(3)] = 0
+    opened_revision: Annotated[int, Since(3)] = 0
+    is_overtaken: Annotated[bool, Since(3)] = False
+    continued_revision: Annotated[int, Since(3)] = 0
+    repaired_revision: Annotated[int, Since(3)] = 0
+
+    def has_missed(self, signal: KeyValue, opened_revision: int) -> bool:
+        """Tell whether a signal came too late for the stage, and no repair has answered it.
+
+        A missing or bad upload fails a job, and is then sent before that job runs again.
+        """
+        was_there = signal.create_revision <= opened_revision
+        answered = self.repaired_revision if was_there else self.continued_revision
+        return signal.mod_revision > max(opened_revision, answered)
 
 
 def opening_key(places: Places, schedule: str, due_unix_ms: int, stage: str = "") -> bytes:

@@ -35,6 +35,8 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
         idle = span_text(now_unix_ms - advanced_unix_ms(run))
         text = f"no stage of {run.title} has begun or ended for {idle}"
         text += f"; see coord pipeline show {pipeline}"
+        if run.schedule:
+            text += f"; after a release, coord pipeline retry {pipeline} updates its stages"
         yield warning(f"pipeline {pipeline}", text).named("stalled", advanced_unix_ms(run))
 
 

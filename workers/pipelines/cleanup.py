@@ -3,9 +3,12 @@
 One transaction deletes the pipeline itself, which is then unknown. The data of its jobs can be
 large, and is deleted in slices, because a large delete blocks all other requests. The entry that
 schedules the deletion is deleted last, so that a new steward continues where the last one stopped.
+The failed run of a schedule is kept day by day, for as long as it counts for its due time.
 """
 
 from collections.abc import Sequence
+
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.process.lazy_log import LazyLog
@@ -17,7 +20,7 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.condition_reads import run_prefix
-from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.job import DAY_MS, JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import Move, purge_dead
 from coord.workers.jobs.queries.lookup import range_replies
@@ -26,8 +29,8 @@ from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.journals import forget_stopped
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of
-from coord.workers.pipelines.run import decode_run
-from coord.workers.pipelines.run_steps import remembering_steps
+from coord.workers.pipelines.run import Run, decode_run, encode_run
+from coord.workers.pipelines.run_steps import is_awaiting_repair, remembering_steps
 from coord.workers.pipelines.spec import Stage
 from coord.workers.steward.chore import EarliestDueWatch, Tenure
 
@@ -73,6 +76,13 @@ async def _forget_one(tenure: Tenure, site: Site, places: PipelinePlaces, entry:
     run = None if ended is None else decode_run(ended.value)
     # A retry deletes the entry, so a pipeline that runs again is not deleted under its jobs.
     guards = [tenure.guard(), ops.modified(entry.key, "==", entry.mod_revision)]
+    if ended and run and await is_awaiting_repair(site, pipeline, run):
+        guards.append(ops.modified(ended.key, "==", ended.mod_revision))
+        kept = _keeping(places, pipeline, run, site.timer.now_unix_ms() + DAY_MS)
+        is_kept = (await tenure.client.txn(guards, [ops.delete(entry.key), *kept])).succeeded
+        if not is_kept and not (await tenure.client.txn([tenure.guard()])).succeeded:
+            raise NotLeader
+        return
     steps = removal(places, pipeline, run.once if run else "", run.info if run else None)
     if run is not None:
         steps += await tombstone(tenure.client, places, pipeline, run.name)
@@ -83,6 +93,15 @@ async def _forget_one(tenure: Tenure, site: Site, places: PipelinePlaces, entry:
     if not done and only(await tenure.client.get(entry.key)) is not None:
         raise NotLeader
     log.info("forgot a pipeline", pipeline=pipeline)
+
+
+def _keeping(places: PipelinePlaces, pipeline: str, run: Run, until_unix_ms: int) -> list[TxnOp]:
+    """Return the operations that keep an ended pipeline longer; a retry finds the entry by it."""
+    longer = replace(run, keep_ms=until_unix_ms - run.ended_unix_ms)
+    return [
+        ops.put(places.end(pipeline), encode_run(longer)),
+        ops.put(places.forget_at(until_unix_ms, pipeline)),
+    ]
 
 
 async def clear(

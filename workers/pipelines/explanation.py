@@ -153,7 +153,7 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
             yield f"  because {at.cause}"
         for text in at.opened_by if at.state is not StageState.WAITING else ():
             yield f"  it opened because {text}"
-        yield from (f"  {text}" for text in at.given_up)
+        yield from (f"  {text}" for text in at.lacks if text != at.cause)
         if at.when != "success":
             yield f"  it runs {_WHEN[at.when]}"
         for job, state in list(self.failed.items())[:FAILED_TOLD]:

@@ -50,7 +50,8 @@ async def retry_job(site: Site, found: JobStatus, noted: tuple[TxnOp, ...]) -> b
         because its pipeline cannot go on, and has made nothing without it.
 
     Raises:
-        Refused: its stage is done, and what has followed cannot be put right.
+        Refused: its stage is done, and what has followed cannot be put right; or its due time has
+            had another run.
         NotReplayable: its pipeline is stopping, and would cancel it.
     """
     assert found.job is not None
@@ -58,6 +59,8 @@ async def retry_job(site: Site, found: JobStatus, noted: tuple[TxnOp, ...]) -> b
     kv, run = await _run(site, pipeline)
     if kv is None or run is None or stage not in run.stages:
         return None
+    with if_permitted():
+        await check_not_replaced(site, pipeline, run)
     at = run.stages[stage]
     is_recent = site.timer.now_unix_ms() - at.since_unix_ms < JOINING_MS
     is_joining = run.retries and is_recent and at.state in (StageState.OPEN, StageState.RUNNING)
@@ -108,14 +111,11 @@ async def _prepared(
         async for other in failures(site.client, site.places, pipeline, stage):
             if other.job != job:
                 raise Refused(f"job {other.job} has failed too; {way_out}")
-    retry = await prepare_retry(site, pipeline, request, None)
-    with if_permitted():
-        await check_not_replaced(site, pipeline, retry.run)
-    return retry
+    return await prepare_retry(site, pipeline, request, None)
 
 
 async def give_up(site: Site, job_id: JobId, reason: str) -> None:
-    """Let a failed job count as skipped; see `PipelineStore.give_up`."""
+    """Let a pipeline do without a failed job; see `PipelineStore.give_up`."""
     pipeline, stage = await _skip(site, job_id, reason)
     for _ in range(TRIES_MAX):
         _, run = await _run(site, pipeline)
@@ -124,6 +124,8 @@ async def give_up(site: Site, job_id: JobId, reason: str) -> None:
         if await anext(failures(site.client, site.places, pipeline, stage), None):
             return
         try:
+            with if_permitted():
+                await check_not_replaced(site, pipeline, run)
             retry = await _prepared(site, pipeline, run, RetryRequest(stage, scope="stage"))
         except Refused as error:
             text = f"job {job_id} is given up, but its pipeline does not go on: {error}"

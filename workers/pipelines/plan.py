@@ -25,6 +25,7 @@ from coord.workers.gates.conditions import (
     Evaluation,
     Leaf,
     LeafState,
+    RunDone,
     Signal,
     SignalRecord,
     Size,
@@ -35,7 +36,6 @@ from coord.workers.gates.conditions import (
     leaves,
     next_time,
     signal_state,
-    store_leaves,
     time_state,
     timeout_ms,
 )
@@ -44,6 +44,7 @@ from coord.workers.pipelines.run import (
     RUN_ENDED,
     STAGE_ENDED,
     STAGE_ENDED_WELL,
+    WAITED,
     Run,
     RunState,
     StageRun,
@@ -345,15 +346,16 @@ def _settle(spec: Pipeline, run: Run, facts: Facts) -> Run:
 
 def _is_held_back(spec: Pipeline, stage: Stage, run: Run) -> bool:
     """Tell whether a stage before a waiting one has not ended; a repair may reopen any of them."""
-    if any(run.stages[name].state not in STAGE_ENDED for name in stage.awaits):
-        return True
+    for name in stage.awaits:  # a plain loop, as each step asks this of all waiting stages
+        if run.stages[name].state not in STAGE_ENDED:
+            return True
     earlier = spec.suppliers(stage) if run.retries else ()
     return any(run.stages[name].state not in STAGE_ENDED for name in earlier)
 
 
 def _is_unread(stage: Stage, run: Run, facts: Facts) -> bool:
     """Tell whether a stage must not open yet, because its opening has to be recorded."""
-    is_recorded = bool(run.schedule and store_leaves(stage.gate)) and _waits(run, stage)
+    is_recorded = bool(run.schedule) and needs_reading(stage, run) and _waits(run, stage)
     is_due = is_recorded and all(run.stages[it].state in _endings(stage) for it in stage.awaits)
     return is_due and stage.name not in facts.observed
 
@@ -386,10 +388,12 @@ def _stop_stage(at: StageRun, tally: Tally) -> StageRun:
 
 
 def _completed(at: StageRun, tally: Tally) -> StageRun:
-    if tally.skipped and len(tally.skipped) == len(tally.ended):
+    # A job that was given up is stored as skipped, but the stages behind it are to run.
+    if tally.skipped and len(tally.skipped) == len(tally.ended) and not at.given_up:
         cause = tally.skipped[min(tally.skipped)]
         return msgspec.structs.replace(at, state=StageState.SKIPPED, cause=cause)
-    return msgspec.structs.replace(at, state=StageState.DONE)
+    cause = _failures(tally) if tally.failed else ""
+    return msgspec.structs.replace(at, state=StageState.DONE, cause=cause)
 
 
 def _open_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
@@ -399,10 +403,11 @@ def _open_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
         return msgspec.structs.replace(at, state=StageState.SKIPPED)
     if any(facts.tally(name).open for name in awaited if awaited[name] is StageState.FAILED):
         return at
-    if not at.opened_unix_ms and (skipped := _skipping(stage, run)):
+    found, skipped = verdict(stage, run, facts), "" if at.opened_unix_ms else _skipping(stage, run)
+    if skipped and (found.holds or not _awaits_previous_run(stage, run, facts)):
         cause = f"stage {skipped} was skipped"
         return msgspec.structs.replace(at, state=StageState.SKIPPED, cause=cause)
-    if not (found := verdict(stage, run, facts)).holds:
+    if not found.holds:
         ending = _never_opens(stage, run, facts) or _timed_out(stage, run, facts, found)
         return (
             at if ending is None else msgspec.structs.replace(at, state=ending[0], cause=ending[1])
@@ -415,7 +420,16 @@ def _open_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
         state=StageState.OPEN,
         opened_unix_ms=facts.now_unix_ms,
         opened_by=evidence[-(EVIDENCE_MAX // len(run.stages)) :],
+        has_run_before=False,
     )
+
+
+def _awaits_previous_run(stage: Stage, run: Run, facts: Facts) -> bool:
+    """Tell whether the run before is awaited; a skip must not let the next run overtake that."""
+    own = (
+        it for it in leaves(stage.gate) if isinstance(it, RunDone) and it.schedule == run.schedule
+    )
+    return any(not _state(leaf, stage, run, facts).holds for leaf in own)
 
 
 def _skipping(stage: Stage, run: Run) -> str:
@@ -460,7 +474,7 @@ def _timed_out(
         return None
     waited = exact_text(timeout_ms(stage.gate_timeout))
     state = StageState.FAILED if stage.on_timeout == "fail" else StageState.SKIPPED
-    return state, f"it has waited {waited} in vain until {found.missing_text()}"
+    return state, f"{WAITED} {waited} in vain until {found.missing_text()}"
 
 
 def _run_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:

@@ -13,6 +13,7 @@ from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move
 from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, record_outcome
 from coord.workers.jobs.site import Site
+from coord.workers.pipelines.dependents import outdating
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.pipelines.run import StageState
@@ -23,9 +24,16 @@ log = logging.getLogger("coord.workers")
 
 
 async def carry_out(
-    site: Site, retry: PreparedRetry, *, overlap: bool, beside: Move = NO_MOVE
+    site: Site,
+    retry: PreparedRetry,
+    *,
+    overlap: bool,
+    beside: Move = NO_MOVE,
+    is_quiet: bool = False,
 ) -> bool:
     """Let a pipeline go on, together with another step; return False if either has changed.
+
+    It logs `warnings_of`, unless it `is_quiet`.
 
     Raises:
         NotEnded: without `overlap`, see `check_alone`.
@@ -40,14 +48,23 @@ async def carry_out(
             guards.append(ops.missing(standing, prefix=True))
     with if_permitted():
         await _warn_of_unique_keys(site, retry)
+    warnings = [] if is_quiet else await warnings_of(site, retry)
     if not (await send(site.client, site.places, guards, steps)).succeeded:
         if not overlap:
             await check_alone(site, retry)
         return False
-    for each in retry.plan:
-        if each.action in ("keep", "continue") and each.why:
-            log.warning("stage %s: %s", each.stage, each.why)
+    for text in warnings:
+        log.warning("%s", text)
     return True
+
+
+async def warnings_of(site: Site, retry: PreparedRetry) -> list[str]:
+    """Return what a retry repeats or leaves alone, and which schedules it outdates."""
+    info = retry.run.info
+    if info is None or not info.schedule:
+        return retry.warnings
+    changing = {it.stage for it in retry.plan if it.action != "keep"}
+    return retry.warnings + await outdating(site, info.schedule, [info.due_unix_ms], changing)
 
 
 async def check_alone(site: Site, retry: PreparedRetry) -> None:

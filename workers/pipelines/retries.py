@@ -1,7 +1,10 @@
 """Reads what a repair of a pipeline needs, and returns the transaction that carries it out."""
 
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
 import msgspec
-from attrs import evolve, frozen
+from attrs import evolve, field, frozen
 from msgspec.structs import replace
 
 from coord.client import ops
@@ -20,7 +23,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines import start
 from coord.workers.pipelines.checks import check
-from coord.workers.pipelines.corrections import corrected_stages, with_new_jobs, with_stage_of
+from coord.workers.pipelines.corrections import Correction, corrected, with_new_jobs, with_stage_of
 from coord.workers.pipelines.explanation import count_stage
 from coord.workers.pipelines.journals import has_journals, lost_journals
 from coord.workers.pipelines.keys import PipelinePlaces
@@ -30,6 +33,7 @@ from coord.workers.pipelines.option_changes import (
     declared_options,
 )
 from coord.workers.pipelines.retry_plan import (
+    ASKED,
     Leftovers,
     RetryRequest,
     StageRetry,
@@ -39,6 +43,7 @@ from coord.workers.pipelines.retry_plan import (
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     Run,
+    RunState,
     StageRun,
     StageState,
     decode_pipeline,
@@ -46,12 +51,17 @@ from coord.workers.pipelines.run import (
     encode,
     encode_run,
 )
+from coord.workers.pipelines.run_gates import noting_repair
 from coord.workers.pipelines.spec import Pipeline
+from coord.workers.timetable.intervals import read_fired
 
 
 @frozen
 class PreparedRetry:
-    """A run with its key, the run after a retry, and its definition, which may be corrected."""
+    """A run with its key, the run after a retry, and its definition, which may be corrected.
+
+    `done` has the numbers of the jobs that have succeeded, by stage. `notes` go with the retry.
+    """
 
     pipeline: str
     kv: KeyValue
@@ -60,6 +70,29 @@ class PreparedRetry:
     plan: tuple[StageRetry, ...]
     spec: Pipeline
     is_corrected: bool = False
+    done: Mapping[str, int] = field(factory=dict)
+    notes: Sequence[TxnOp] = ()
+
+    @property
+    def lines(self) -> list[str]:
+        """What it runs, for people; `warnings` has the reasons that matter."""
+        return [it.effect for it in self.plan if it.action != "keep"]
+
+    @property
+    def warnings(self) -> list[str]:
+        """What it repeats or leaves alone, although nobody has asked for that."""
+        return [
+            f"stage {it.stage}: {self._repeated(it)}{it.why}"
+            for it in self.plan
+            if it.why and it.why != ASKED
+            if it.action in ("keep", "continue") or self._repeated(it)
+        ]
+
+    def _repeated(self, step: StageRetry) -> str:
+        count = self.done.get(step.stage, 0) if step.action == "redo" else 0
+        if not count or self.spec.stage(step.stage).when in ("failure", "always"):
+            return ""
+        return f"it runs anew, and repeats {count} finished job{'s' * (count > 1)}, because "
 
     @property
     def is_live(self) -> bool:
@@ -93,7 +126,7 @@ class PreparedRetry:
             steps += [ops.delete(self.kv.key), ops.delete(forgetting)]
         if self.is_corrected:
             steps.append(ops.put(places.spec(pipeline), encode(self.spec)))
-        return Move(tuple(guards), tuple(steps))
+        return Move(tuple(guards), (*steps, *self.notes))
 
 
 async def prepare_retry(
@@ -107,31 +140,114 @@ async def prepare_retry(
 ) -> PreparedRetry:
     """Plan a retry, or refuse it as `PipelineStore.retry` describes; nothing changes.
 
-    `hooked` says whether `before_enqueue` has seen the jobs of `definition`.
+    Every way of continuing a run comes here. Without `definition`, the run of a schedule takes the
+    current one of that. `hooked` says whether `before_enqueue` has seen the jobs of `definition`.
     """
-    kv, run, old, revision = await _read(site, pipeline)
-    spec = old
+    kv, run, stored, revision = await _read(site, pipeline)
+    old, left = decode_pipeline(stored.value), await _leftovers(site, pipeline, run)
+    fit, current = Correction(old, run), await _current(site, run, stored.mod_revision)
+    is_given = definition is not None
     if definition is not None:
-        spec = await _as_started(site, definition, run)
+        check(definition)
+        await start.check_gates(site.client, site.places, definition)
+    elif current and (run.state is not RunState.DONE or request.again):
+        definition, hooked = current.pipeline and replace(current.pipeline, name=old.name), False
+    if definition is not None:
+        new = await _with_times(site, definition, run)
+        finished = await _finished(site, pipeline, run, left) if new != old else ()
+        fit = corrected(old, new, run, finished, _redone(request, is_given=is_given), codecs)
         if request.scope == "alone":
-            check(spec := with_stage_of(old, spec, request.stage))
-        request = evolve(request, corrected=corrected_stages(old, spec, run, codecs))
-    left = await _leftovers(site, pipeline, run)
-    redone = (it.stage for it in plan_retry(spec, run, request, left) if it.action == "redo")
+            stage = fit.names.get(request.stage, request.stage)
+            fit = Correction(with_stage_of(old, fit.spec, stage), run, names=fit.names)
+        request = _by_correction(request, fit, is_given=is_given, is_redefined=fit.spec != old)
+    spec, is_corrected = fit.spec, is_given or fit.spec != old
+    redone = (it.stage for it in plan_retry(spec, fit.run, request, left) if it.action == "redo")
     durable = [name for name in redone if await has_journals(site, pipeline, name)]
-    plan = plan_retry(spec, run, request, evolve(left, durable=durable))
+    plan = _with_remarks(plan_retry(spec, fit.run, request, evolve(left, durable=durable)), fit)
     now_unix_ms = site.timer.now_unix_ms()
-    after = retried(spec, run, plan, now_unix_ms, revision)
+    after = retried(spec, fit.run, plan, now_unix_ms, revision)
     if request.scope == "done":
         done = replace(after.stages[request.stage], state=StageState.DONE, cause=request.reason)
         after = after.with_stage(request.stage, replace(done, since_unix_ms=now_unix_ms))
-    if definition is not None:
+    if is_corrected:
         after = with_new_jobs(after, spec, hooked=hooked)
-    after = await _with_current_options(site, after, old, None if definition is None else spec)
-    return PreparedRetry(pipeline, kv, run, after, plan, spec, definition is not None)
+    if current and after.info:  # a stage that was added may need a parameter that came with it
+        after = replace(after, info=replace(after.info, params=current.params | after.info.params))
+    notes: list[TxnOp] = []
+    if await site.levels.is_reached(3):
+        after = _with_traces(after, plan, fit, left)
+        if run.schedule and run.info:
+            continued = [
+                it.stage for it in plan if it.action == "continue" and left.failures.get(it.stage)
+            ]
+            with if_permitted():
+                notes = await noting_repair(site.client, site.places, spec, run.info, continued)
+    options = spec if definition is not None else current.pipeline if current else None
+    after = await _with_current_options(site, after, old, options)
+    return PreparedRetry(pipeline, kv, run, after, plan, spec, is_corrected, left.done, notes)
 
 
-async def _read(site: Site, pipeline: str) -> tuple[KeyValue, Run, Pipeline, int]:
+def _redone(
+    request: RetryRequest, *, is_given: bool
+) -> Callable[[Pipeline, Mapping[str, str]], set[str]]:
+    """Return what tells the stages that take their new jobs even if they have finished work."""
+
+    def stages(spec: Pipeline, names: Mapping[str, str]) -> set[str]:
+        known, first = {it.name for it in spec.stages}, names.get(request.stage, request.stage)
+        if is_given:  # whoever hands in other jobs asks for them
+            return known
+        return spec.later_than(first) if request.again and first in known else set()
+
+    return stages
+
+
+def _by_correction(
+    request: RetryRequest, fit: Correction, *, is_given: bool, is_redefined: bool
+) -> RetryRequest:
+    """Return a request in the names that the run has for its stages."""
+    names, removed = fit.names, request.removed
+    return evolve(
+        request,
+        stage=names.get(request.stage, request.stage),
+        removed=removed and [names.get(each, each) for each in removed],
+        corrected=sorted(fit.spec.later_than(*fit.changed)) if is_given else fit.changed,
+        is_redefined=is_redefined,
+    )
+
+
+def _with_remarks(plan: tuple[StageRetry, ...], fit: Correction) -> tuple[StageRetry, ...]:
+    new_names = {former: name for name, former in fit.names.items()}
+
+    def remarked(step: StageRetry) -> StageRetry:
+        if step.stage not in fit.outworn or step.action == "redo":
+            return step
+        name = new_names.get(step.stage, step.stage)
+        what = f"it is taken for the new stage {name}" if name != step.stage else "it has changed"
+        why = f"{what}, but keeps the jobs that it has; --stage {name} --again runs the new ones"
+        return replace(step, why=why)
+
+    return tuple(map(remarked, plan))
+
+
+def _with_traces(run: Run, plan: tuple[StageRetry, ...], fit: Correction, left: Leftovers) -> Run:
+    """Return a retried run that remembers in what it may differ from a new one."""
+    stages = dict(run.stages)
+    for name, action in ((it.stage, it.action) for it in plan):
+        if action == "redo" and left.done.get(name):
+            had_run = fit.run.stages[name].state is not StageState.SKIPPED
+            stages[name] = replace(stages[name], has_run_before=had_run)
+        elif action != "redo" and name in fit.outworn:
+            stages[name] = replace(stages[name], is_outworn=True)
+    return replace(run, stages=stages)
+
+
+async def _finished(site: Site, pipeline: str, run: Run, left: Leftovers) -> set[str]:
+    """Return the stages in which a job has succeeded, or a durable function has recorded a step."""
+    opened = [name for name, at in run.stages.items() if at.opened_unix_ms]
+    return {it for it in opened if left.done.get(it) or await has_journals(site, pipeline, it)}
+
+
+async def _read(site: Site, pipeline: str) -> tuple[KeyValue, Run, KeyValue, int]:
     """Return the key, run and definition of a pipeline that is not cancelled, and the revision."""
     places = PipelinePlaces(site.places)
     keys = (places.run, places.end, places.spec, places.cancel, places.soft_cancel)
@@ -143,7 +259,7 @@ async def _read(site: Site, pipeline: str) -> tuple[KeyValue, Run, Pipeline, int
         raise UnknownPipeline(f"no pipeline {pipeline!r}")
     if live and any(cancels):
         raise PipelineRuns("the pipeline is being cancelled; it can be retried once it has ended")
-    return kv, run, decode_pipeline(stored.value), reply.revision
+    return kv, run, stored, reply.revision
 
 
 async def _leftovers(site: Site, pipeline: str, run: Run) -> Leftovers:
@@ -160,18 +276,26 @@ async def _leftovers(site: Site, pipeline: str, run: Run) -> Leftovers:
 
 class _Scheduled(msgspec.Struct, frozen=True):
     pipeline: Pipeline | None = None
+    params: dict[str, Any] = {}
+
+
+async def _current(site: Site, run: Run, revision: int) -> _Scheduled | None:
+    """Return the schedule of a run, if it was edited after the run got its definition."""
+    if run.schedule and not run.is_partial:
+        with if_permitted():
+            return await read_schedule_as(
+                site.client, site.places, run.schedule, _Scheduled, after_revision=revision
+            )
+    return None
 
 
 async def _with_current_options(site: Site, run: Run, old: Pipeline, new: Pipeline | None) -> Run:
-    """Return a run with the changes of options in `new`, or else in its schedule and releases."""
+    """Return a run with the changes of options in `new`, and in the releases."""
     declared = run.declared
     with if_permitted():
         records, _ = await read_all(site.client, last_functions_key(site.places), prefix=True)
         now = declared_options(records.values())
         declared = {name: now.get(name, options) for name, options in declared.items()}
-        if new is None and run.schedule:
-            found = await read_schedule_as(site.client, site.places, run.schedule, _Scheduled)
-            new = found.pipeline if found else None
     current = {each.name: each for each in new.stages} if new else {}
     stages = dict(run.stages)
     for stage in (each for each in old.stages if each.name in stages):
@@ -184,12 +308,16 @@ async def _with_current_options(site: Site, run: Run, old: Pipeline, new: Pipeli
     return replace(run, stages=stages, declared=declared)
 
 
-async def _as_started(site: Site, definition: Pipeline, run: Run) -> Pipeline:
+async def _with_times(site: Site, definition: Pipeline, run: Run) -> Pipeline:
     """Return a definition as it would have been stored for a run."""
-    check(definition)
-    await start.check_gates(site.client, site.places, definition)
-    if run.info is not None:
-        return start.fix_times(definition, run.info.due_unix_ms, run.info.zone)
-    if definition.has_run_times:
+    if not definition.has_run_times:
+        return definition
+    if (info := run.info) is None:
         raise Refused("the definition waits for a RunTime or RunDone, and this run has no due time")
-    return definition
+    due_unix_ms = info.due_unix_ms
+    if info.schedule and info.cause == "run":
+        with if_permitted():
+            firings = await read_fired(site.client, site.places, info.schedule, info.number - 1)
+            if firings and firings[0].number == info.number and firings[0].firing.is_for_now:
+                due_unix_ms = info.previous_unix_ms
+    return start.fix_times(definition, due_unix_ms, info.zone)

@@ -30,7 +30,15 @@ from coord.workers.pipelines.run import (
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.start import first_run
 
+ASKED = "it was asked for"
 _ENDED_BADLY = STAGE_ENDED - STAGE_ENDED_WELL
+_EFFECTS = {
+    "keep": "stays as it is",
+    "continue": "runs its failed and stopped jobs",
+    "extend": "gets jobs for the repaired items",
+    "start": "starts",
+    "redo": "runs anew, with all its jobs",
+}
 _REACTING = ("failure", "always")  # stages that are there for how others end
 
 
@@ -46,6 +54,11 @@ class StageRetry(msgspec.Struct, frozen=True):
     action: Literal["keep", "continue", "extend", "start", "redo"]
     why: str = ""
 
+    @property
+    def effect(self) -> str:
+        """The action as a sentence for people."""
+        return f"stage {self.stage} {_EFFECTS[self.action]}"
+
     def __str__(self) -> str:
         return f"{self.action:8} {self.stage}" + (f": {self.why}" if self.why else "")
 
@@ -56,6 +69,7 @@ class RetryRequest:
 
     Attributes:
         corrected: the stages whose jobs differ in the definition that the retry uses.
+        is_redefined: whether that definition differs from the stored one, in whatever way.
         scope: "all" selects the failed jobs of every stage, and "stage" only those of `stage`.
             "job" is like that, but the caller itself puts one of them back. "done" selects none,
             and lets `stage` count as done. "alone" runs `stage` anew, and nothing else.
@@ -68,6 +82,7 @@ class RetryRequest:
     corrected: Collection[str] = ()
     scope: Literal["all", "stage", "job", "done", "alone"] = "all"
     reason: str = ""
+    is_redefined: bool = False
 
 
 @frozen
@@ -115,12 +130,11 @@ def plan_retry(
         request = evolve(request, again=False)
     _check_request(spec, run, request)
     going_on, asked = _selected(spec, run, stages, request, left), _asked(spec, request)
-    changed = dict.fromkeys(sorted(asked), "it was asked for")
+    changed = dict.fromkeys(sorted(asked), ASKED)
     if request.scope != "alone":
-        followers = sorted(spec.later_than(*request.corrected))
-        changed = dict.fromkeys(followers, "it follows from a changed stage") | changed
         changed |= dict.fromkeys(request.corrected, "its definition has changed")
-    if not going_on and not changed and request.scope != "done":
+    is_adopting = request.is_redefined and run.state is not RunState.DONE
+    if not (going_on or changed or is_adopting or request.scope == "done"):
         raise _nothing_to_retry(run, request)
 
     def with_outdated(request: RetryRequest) -> _Changes:
@@ -167,7 +181,6 @@ def _selected(
         return set()
     found = {name for name, at in stages.items() if at.state in _ENDED_BADLY}
     if request.scope == "all" or run.fail_fast:  # a failure has stopped all of them
-        found |= stages.keys() - run.stages.keys()
         found |= {
             name
             for name, at in stages.items()
@@ -176,6 +189,7 @@ def _selected(
         }
     else:
         found &= spec.later_than(request.stage) - (run.causes.keys() - {request.stage})
+    found |= stages.keys() - run.stages.keys()
     if request.scope == "done":
         return found - {request.stage}
     return found | ({request.stage} if left.failures.get(request.stage) else set())
@@ -222,7 +236,7 @@ def retried(
             is_cleared = each.action == "redo" or at.state is StageState.CLEARING
             state = StageState.CLEARING if is_cleared else StageState.WAITING
             at = replace(at, state=state, cursor=Cursor(), released=0, reviving=False, passes=())
-            at = replace(at, opened_unix_ms=0, opened_by=(), given_up=())
+            at = replace(at, opened_unix_ms=0, opened_by=(), given_up=(), is_outworn=False)
         if each.action != "keep":
             at = replace(at, since_unix_ms=now_unix_ms, rounds=0, cause="", is_announced=False)
         stages[each.stage] = replace(at, when=new.when, last_round=new.last_round)

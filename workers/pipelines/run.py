@@ -7,18 +7,21 @@ msgpack. The first byte distinguishes the two, as for jobs.
 
 import re
 from enum import Enum
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
 from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo, RunOutcome
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, StageWhen
 
 Calls = tuple[JobTemplate, ...]
+WAITED = "it has waited"  # begins the cause of a stage whose gate has timed out
+LEFT_BEHIND = "it is skipped now, but what it made before the repair may still be there"
 
 
 class StageState(Enum):
@@ -32,6 +35,8 @@ class StageState(Enum):
     CANCELLED = "cancelled"  #: the pipeline was stopped, or a failure has held it back
     SKIPPED = "skipped"  #: it was not needed: see `Skip`, `Stage.skip_if` and `Stage.when`
     CLEARING = "clearing"  #: it is to run anew, and its earlier results are being deleted
+
+    __hash__ = object.__hash__  # Enum's own is slow, and each step looks up every stage's state
 
 
 class RunState(Enum):
@@ -81,7 +86,7 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         rounds: how often its policy has retried failed jobs.
         opened_unix_ms: when it opened; 0 if it has not.
         opened_by: the conditions that opened its gate, as text.
-        cause: why it failed, was held back, was skipped or was marked as done.
+        cause: why it failed, was held back, was skipped, or is done although something has failed.
         checked: whether the arguments of its jobs were checked against their functions; see `Job`.
         when, last_round: as in its `Stage`; for workers, which do not read the definition. Without
             `fail_fast`, no job stops others, so `last_round` is None.
@@ -91,6 +96,8 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         changes: the options that repairs have changed, oldest first.
         given_up: the last few jobs that people have given up, with their reasons.
         is_announced: whether an event has told of its failure.
+        is_outworn: whether it has kept jobs that the definition of a repair no longer had.
+        has_run_before: whether a repair has deleted results of it, and it has not opened since.
 
     A stage that is waiting although it has opened keeps its jobs: it goes on, without its gate,
     once a repair before it is done.
@@ -114,6 +121,20 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     changes: tuple[OptionChange, ...] = ()
     given_up: tuple[str, ...] = ()
     is_announced: bool = False
+    is_outworn: Annotated[bool, Since(3)] = False
+    has_run_before: Annotated[bool, Since(3)] = False
+
+    @property
+    def lacks(self) -> tuple[str, ...]:
+        """In what it differs from the stage of a good run, although it has not failed."""
+        is_skipped = self.state is StageState.SKIPPED
+        is_forced = self.state is StageState.DONE or (is_skipped and self.cause.startswith(WAITED))
+        others = (
+            self.cause if is_forced else "",
+            "it has run by an earlier definition" if self.is_outworn else "",
+            LEFT_BEHIND if is_skipped and self.has_run_before else "",
+        )
+        return (*self.given_up, *filter(None, others))
 
     @property
     def expected(self) -> int:
@@ -182,7 +203,13 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         """Its state, as the history of its schedule shows it."""
         if self.state is RunState.STOPPING:
             return RunOutcome("running")
-        return RunOutcome(self.state.value, self.ended_unix_ms, self.cause[:ERROR_CHARS_MAX])
+        text = "; ".join(self.lacks) if self.state is RunState.DONE else self.cause
+        return RunOutcome(self.state.value, self.ended_unix_ms, text[:ERROR_CHARS_MAX])
+
+    @property
+    def lacks(self) -> tuple[str, ...]:
+        """What it has done without, each with its stage."""
+        return tuple(f"stage {name}: {it}" for name, at in self.stages.items() for it in at.lacks)
 
     @property
     def causes(self) -> dict[str, str]:

@@ -1,14 +1,17 @@
 """Reads what the gates of some stages wait for outside of their pipeline, to decide or explain.
 
 In the run of a schedule, ended jobs count since the stage last stopped waiting in any run of that
-schedule; see `gates.windows`. Signals may have been given to its day.
+schedule; see `gates.windows`. If the stage has a `gate_timeout`, what succeeds until then still
+belongs to that run, so a surplus job cannot shift all later counts. Signals may have been given to
+its day.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 
 import msgspec
 from attrs import evolve, field, frozen
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.protocol.requests import RangeReply, TxnOp
@@ -26,8 +29,9 @@ from coord.workers.gates.conditions import (
     signal_names_of,
     signal_state,
     store_leaves,
+    timeout_ms,
 )
-from coord.workers.gates.counts import counting
+from coord.workers.gates.counts import counting, read_totals, successes_after
 from coord.workers.gates.run_reads import RuleVersions, RunHistory
 from coord.workers.gates.windows import (
     CountedLeaf,
@@ -42,6 +46,7 @@ from coord.workers.gates.windows import (
     success_queues,
 )
 from coord.workers.jobs.fields.unknown_fields import decode_as
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
@@ -50,6 +55,8 @@ from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.timetable.intervals import KEPT_MS, KEPT_RUNS_MAX
 from coord.workers.timetable.times import iso
 
+REPAIRS_NOTED = 4  # stages; the steward continues up to 32 runs in one transaction
+_ASKED = ("run", "backfill")
 _PASSED = "not counted again for a past due time"
 
 
@@ -112,6 +119,29 @@ def trimming(places: Places, run: RunInfo) -> TxnOp:
     return ops.delete(first, range_end=end)
 
 
+async def noting_repair(
+    client: KeyStore, places: Places, spec: Pipeline, run: RunInfo, continued: Collection[str]
+) -> list[TxnOp]:
+    """Return the operations that note a repair in the openings that signals have led to."""
+    before = (spec.stage(name) for name in sorted(spec.earlier_than(*continued)))
+    names = [stage.name for stage in before if signal_names_of(stage.gate)][:REPAIRS_NOTED]
+    keys = [opening_key(places, run.schedule, run.due_unix_ms, name) for name in names]
+    if not keys:
+        return []
+    reply, steps = await client.txn(success=list(map(ops.get, keys))), list[TxnOp]()
+    for name, kv in zip(names, map(only, reply.replies), strict=True):
+        if kv and (was := decode_as(kv.value, Opening)) and was.is_open:
+            noted = replace(
+                was,
+                opened_revision=was.opened_revision or kv.mod_revision,
+                continued_revision=reply.revision if name in continued else was.continued_revision,
+                repaired_revision=reply.revision,
+            )
+            unchanged = ops.modified(kv.key, "==", kv.mod_revision)
+            steps.append(ops.txn([unchanged], [_storing(kv.key, noted)]))
+    return steps
+
+
 def _mark_key(places: Places, schedule: str, stage: str) -> bytes:
     return places.openings(schedule) + b"mark/" + stage.encode()
 
@@ -124,6 +154,7 @@ class RunGates:
         self._places = places
         self._is_steward = is_steward
         self._rules = RuleVersions(client, places)
+        self._levels = FormatLevel(client, places)
 
     async def read(
         self, run: Run, stages: Sequence[Stage], now_unix_ms: int
@@ -137,7 +168,7 @@ class RunGates:
         self, run: Run, stages: Sequence[Stage], now_unix_ms: int
     ) -> dict[str, StageObservation]:
         info = run.info if run.schedule else None
-        marks = {stage.name: await self._mark(info, stage) for stage in stages if info}
+        marks = {stage.name: await self._mark(info, stage, now_unix_ms) for stage in stages if info}
         wanted = dict.fromkeys(leaf for stage in stages for leaf in store_leaves(stage.gate))
         names = [name for stage in stages for name in signal_names_of(stage.gate)]
         prefixes = signal_prefixes(self._places, info) if info and names else ()
@@ -166,13 +197,49 @@ class RunGates:
             for stage in stages
         }
 
-    async def _mark(self, info: RunInfo, stage: Stage) -> StoredMark | None:
+    async def _mark(self, info: RunInfo, stage: Stage, now_unix_ms: int) -> StoredMark | None:
         if not (counted := counted_leaves(stage.gate)):
             return None
         key, began = _mark_key(self._places, info.schedule, stage.name), partial(self._began, info)
-        return await read_mark(
-            self._client, self._places, key, counted, began, is_steward=self._is_steward
-        )
+        while True:
+            at = await read_mark(
+                self._client, self._places, key, counted, began, is_steward=self._is_steward
+            )
+            last_key = opening_key(self._places, info.schedule, at.mark.number, stage.name)
+            kv = only(await self._client.get(last_key))
+            last = decode_as(kv.value, Opening) if kv else None
+            if not (kv and last and 0 < last.closes_unix_ms <= now_unix_ms):
+                return at
+            mark, late = await self._past_stragglers(at.mark, last.closes_unix_ms)
+            if not self._is_steward:
+                return evolve(at, mark=mark)
+            opened = last.opened_revision or kv.mod_revision
+            last = replace(
+                last, closes_unix_ms=0, opened_revision=opened, is_overtaken=late > opened
+            )
+            guards = [at.unchanged, ops.modified(last_key, "==", kv.mod_revision)]
+            await self._client.txn(guards, [at.moved(mark), _storing(last_key, last)])
+
+    async def _past_stragglers(self, mark: Mark, closes_unix_ms: int) -> tuple[Mark, int]:
+        """Return a mark beyond the successes up to a time, and the revision of the last one."""
+        done, last = dict(mark.done), 0
+        totals = await read_totals(self._client, self._places, done, 0)
+        for queue in done:
+            since = await successes_after(self._client, self._places, queue, mark.revision)
+            late = [revision for revision, unix_ms in since if unix_ms <= closes_unix_ms]
+            # The repair of an earlier due time may have taken some.
+            untaken = totals[queue] - done[queue] - (len(since) - len(late))
+            done[queue] += max(min(len(late), untaken), 0)
+            last = max([last, *late])
+        return replace(mark, done=done), last
+
+    async def _closes_unix_ms(self, run: Run, info: RunInfo, stage: Stage) -> int:
+        """Return when the count of a run ends; the second half of an interval is the next one's."""
+        if not stage.gate_timeout or not await self._levels.is_reached(3):
+            return 0
+        since = max(run.stages[name].since_unix_ms for name in (stage.name, *stage.awaits))
+        halfway = info.due_unix_ms + (info.due_unix_ms - info.previous_unix_ms) // 2
+        return min(since + timeout_ms(stage.gate_timeout), halfway)
 
     async def _began(self, info: RunInfo) -> tuple[int, int]:
         """Return since when a stage without a mark counts, and from which due time on."""
@@ -183,6 +250,14 @@ class RunGates:
         before = decode_as(kv.value, RunOutcome) if kv else None
         since_unix_ms = before.ended_unix_ms if before else info.previous_unix_ms
         return max(since_unix_ms, created_unix_ms - 1), created_unix_ms
+
+    async def _under_former_name(self, run: Run, info: RunInfo) -> Opening | None:
+        """Return how a stage that the run does not have has waited for its due time, if one has."""
+        prefix = opening_key(self._places, info.schedule, info.due_unix_ms)
+        kvs = (await self._client.get(prefix, prefix=True)).kvs if not run.is_partial else ()
+        gone = (kv for kv in kvs if kv.key.removeprefix(prefix).decode() not in run.stages)
+        found = next(filter(None, (decode_as(kv.value, Opening) for kv in gone)), None)
+        return found and replace(found, closes_unix_ms=0)
 
     async def _in_run(
         self,
@@ -196,13 +271,20 @@ class RunGates:
         key = opening_key(self._places, info.schedule, info.due_unix_ms, stage.name)
         opened = Move((), (_storing(key, Opening(now_unix_ms, is_open=True)),))
         if at is None:
-            has_awaited = any(isinstance(leaf, RunDone) for leaf in leaves(stage.gate))
+            has_awaited = any(isinstance(leaf, RunDone | Signal) for leaf in leaves(stage.gate))
             return evolve(found, opening=opened) if has_awaited else found
         counted, mark = counted_leaves(stage.gate), at.mark
         kv = only(await self._client.get(key))
         earlier = decode_as(kv.value, Opening) if kv else None
-        is_past = info.due_unix_ms < mark.number
-        is_repair = run.retries or info.cause in ("run", "backfill")
+        is_past, is_repair = info.due_unix_ms < mark.number, run.retries or info.cause in _ASKED
+        if earlier is None and is_repair:
+            earlier = await self._under_former_name(run, info)
+        closes_unix_ms = earlier.closes_unix_ms if earlier else 0
+        if not (is_past or (earlier and earlier.is_open)):
+            closes_unix_ms = await self._closes_unix_ms(run, info, stage)
+        if closes_unix_ms > now_unix_ms or (earlier and earlier.closes_unix_ms):
+            opening = Opening(now_unix_ms, is_open=True, closes_unix_ms=closes_unix_ms)
+            opened = Move((), (_storing(key, opening),))
         if earlier.is_open if earlier else is_past and is_repair:
             states = dict(found.states)
             states.update((leaf, LeafState(1, 1, by=_PASSED)) for leaf in counted)

@@ -10,10 +10,9 @@ import msgspec
 
 from coord.errors import Refused
 from coord.protocol.requests import TxnOp
-from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
-from coord.workers.jobs.fleet.functions import decode_functions, last_functions_key
+from coord.workers.gates.run_reads import noting_stages
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.jobs.queries.lookup import find
@@ -21,8 +20,9 @@ from coord.workers.jobs.run_info import RunInfo, note_steps
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.journals import awaiting_retry, has_journals
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.run import Run, decode_run
-from coord.workers.timetable.intervals import Fired, read_fired
+from coord.workers.pipelines.run import Run, RunState, decode_run
+from coord.workers.timetable.intervals import KEPT_MS, NO_PIPELINE, Fired, last_runs, read_fired
+from coord.workers.timetable.times import iso
 
 
 async def noted_steps(site: Site, schedule: str, runs: Sequence[Fired]) -> dict[int, bool]:
@@ -50,17 +50,18 @@ async def found_steps(site: Site, started: str) -> bool | None:
 
 
 async def remembering_steps(site: Site, pipeline: str, run: Run) -> list[TxnOp]:
-    """Return the operations that note whether a pipeline has steps, before its jobs are deleted."""
+    """Return the operations that note what the history must know of a pipeline that is deleted."""
     if not run.schedule:
         return []
-    return note_steps(site.places, run.info, has_steps=await _has_steps(site, pipeline, run))
+    steps = note_steps(site.places, run.info, has_steps=await _has_steps(site, pipeline, run))
+    is_plain = run.state is RunState.DONE and not run.retries
+    if run.info is None or is_plain or not await site.levels.is_reached(3):
+        return steps
+    return [*steps, noting_stages(site.places, run.info, msgspec.json.encode(run))]
 
 
 async def check_not_replaced(site: Site, pipeline: str, run: Run) -> None:
-    """Refuse to retry a pipeline if a later run of its due time has recorded steps, or may yet.
-
-    One that has failed without any may yet: its due time stays a hole, and invites a repair.
-    """
+    """Refuse to retry a pipeline if it might repeat the work of another run of its due time."""
     if run.info is None or not run.schedule:
         return
     others = [
@@ -79,22 +80,24 @@ async def check_not_replaced(site: Site, pipeline: str, run: Run) -> None:
                 f"is safe, ask for it with --stage {next(iter(run.causes or run.stages))} --again "
                 "(again=True)"
             )
-    later = [each for each in later if each.firing.is_decisive]
-    if not later or not await _is_any_durable(site):
-        return
-    live = await read_keys(
-        site.client, [PipelinePlaces(site.places).run(it.job_id) for it in later]
-    )
-    if running := [each.job_id for each, kv in zip(later, live, strict=True) if kv]:
+    if later := [each for each in later if each.firing.is_decisive]:
+        last = later[-1].job_id
+        how = "marked as done" if last == NO_PIPELINE else f"run again as {last}"
         raise Refused(
-            f"{run.info} has another run, {running[0]}, which has not ended, and both might run "
-            "the same steps of durable functions. Wait for its end, or cancel it"
+            f"{run.info} was {how}, so this run no longer counts. Repair that day with "
+            f"`coord schedule run {run.schedule} --due {iso(run.info.due_unix_ms, run.info.zone)}`"
         )
-    raise Refused(
-        f"{run.info} has had another run since, {later[-1].job_id}, which alone counts for that "
-        "due time, and both might run the same steps of durable functions. Retry that run, or "
-        f"use `coord schedule run {run.schedule} --due`"
-    )
+
+
+async def is_awaiting_repair(site: Site, pipeline: str, run: Run) -> bool:
+    """Tell whether a pipeline that did not succeed still counts for a due time of a schedule."""
+    if run.state is RunState.DONE or run.info is None or not run.schedule:
+        return False
+    if site.timer.now_unix_ms() - run.ended_unix_ms >= KEPT_MS:
+        return False
+    firings = await read_fired(site.client, site.places, run.schedule, run.info.number - 1)
+    last = last_runs(firings).get(run.info.due_unix_ms)
+    return last is not None and last.job_id == pipeline
 
 
 async def _noted_since(site: Site, run: RunInfo, others: Sequence[Fired]) -> list[Fired]:
@@ -111,12 +114,6 @@ async def _noted_since(site: Site, run: RunInfo, others: Sequence[Fired]) -> lis
         for each, note in zip(earlier, notes, strict=True)
         if start and note and note.create_revision > start.create_revision
     ]
-
-
-async def _is_any_durable(site: Site) -> bool:
-    records, _ = await read_all(site.client, last_functions_key(site.places), prefix=True)
-    releases = (decode_functions(kv.value) for kv in records.values())
-    return any(each is None or each.has_durable() for each in releases)
 
 
 async def _has_steps(site: Site, pipeline: str, run: Run) -> bool:

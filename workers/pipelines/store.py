@@ -316,7 +316,8 @@ class PipelineStore:
     ) -> None:
         """Run the failed jobs of a pipeline again, and whatever has taken their data.
 
-        They get the current options of their functions. Other branches may still be running.
+        They get the current options of their functions. Other branches may still be running. The
+        run of a schedule takes its current definition, also if it only waits; finished work stays.
 
         Args:
             pipeline: the id of the pipeline.
@@ -335,7 +336,7 @@ class PipelineStore:
                 anew, with all that follows them.
 
         Raises:
-            PipelineRuns: it is stopping, or is running without a failure.
+            PipelineRuns: it is stopping, or is running without a failure or a new definition.
             NotEnded: another run of its schedule, which forbids overlap, has not ended.
             NothingToRetry: all jobs in question have succeeded.
             Refused: the result could be wrong; the message names the stage and the way out.
@@ -375,9 +376,10 @@ class PipelineStore:
 
     @recorded("job", "give up", is_rare=True)
     async def give_up(self, job: JobId | str, reason: str, *, by: str = "") -> None:
-        """Let a pipeline do without a failed job, which then counts as skipped and is deleted.
+        """Let a pipeline do without a failed job, which is deleted and has no result.
 
-        If it was the last failed job of a failed stage, the pipeline goes on.
+        If it was the last failed job of a failed stage, the stages behind that run. `Run.lacks`
+        names the job.
 
         Args:
             job: the id of the job, which may have been deleted before.

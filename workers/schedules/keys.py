@@ -18,6 +18,7 @@ receipt/@schedule/NAME/request.ID   a run for the steward to start       value: 
 receipt/@schedule/NAME/stop.ID      runs for the steward to cancel       value: StopRequest
 group/@run/NAME/N            how the run with this number has ended      value: RunOutcome
 group/@run/NAME/N/steps      whether it has recorded durable steps       value: true or false
+group/@run/NAME/N/stages     how its stages ended, once a failed or repaired pipeline is deleted
 unique/schedule.NAME/ID      its job that has not ended, unless it allows overlap
 
 SEQ and ID are assigned by the store; ID is that of a job or of a pipeline. State and history remain

@@ -25,7 +25,7 @@ _SATURDAY = 5
 
 
 class Gap(Rewritten, msgspec.Struct, frozen=True):
-    """A period without due times, with both its ends: a skip, or a pause until a time."""
+    """A period in which nothing starts, with both its ends: a skip, or a pause until a time."""
 
     kind: Literal["skip", "pause"]
     first_unix_ms: int

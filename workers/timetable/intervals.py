@@ -48,7 +48,8 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         params: those of its request; None without one, if the schedule has none, or from 0.4.0.
         continues: the failed pipeline that its run continues, instead of starting a new one.
         removed: for that retry, the stages whose output clean-ups have deleted; None if not said.
-        replaces: a failed pipeline without recorded steps, which a retry may yet give some.
+        replaces: the failed job that its run replaces, unless a retry takes that up first; from
+            0.6.0, also a pipeline.
         without_steps: whether the pipeline that it continues had no recorded steps.
         stage: the only stage that runs; "" for all. Unless it `continues` the last run of its due
             time, it says nothing about that due time.

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.timetable.intervals import Fired
 from coord.workers.timetable.rules import Rule
-from coord.workers.timetable.times import dues, interval_start, previous_due
+from coord.workers.timetable.times import dues, interval_start, is_in_pause, previous_due, unpaused
 
 
 class RuleVersion(NamedTuple):
@@ -29,7 +29,9 @@ class Timeline:
         self, rule: Rule, history: Sequence[RuleVersion], firings: Sequence[Fired]
     ) -> None:
         """Take the current rule of a schedule, and its edits and firings, both oldest first."""
-        self._rules = [*_former_rules(history, firings), (rule, UNIX_MS_MAX)]
+        whole = [each._replace(rule=unpaused(each.rule)) for each in history]
+        self._rules = [*_former_rules(whole, firings), (unpaused(rule), UNIX_MS_MAX)]
+        self._paused = {it for it in (rule, *(each.rule for each in history)) if unpaused(it) != it}
         self._recorded = {
             each.firing.due_unix_ms: each.firing.previous_unix_ms
             for each in firings
@@ -38,7 +40,9 @@ class Timeline:
 
     def interval_starts(self, after_unix_ms: int, until_unix_ms: int, limit: int) -> dict[int, int]:
         """Return the first due times of a period, in order, each with the start of its interval."""
-        starts = dict(islice(self._by_rules(after_unix_ms, until_unix_ms), limit)) | self._recorded
+        by_rules = self._by_rules(after_unix_ms, until_unix_ms)
+        own = (each for each in by_rules if not self._is_covered(each[0]))
+        starts = dict(islice(own, limit)) | self._recorded
         within = sorted(due for due in starts if after_unix_ms < due <= until_unix_ms)
         return {due: starts[due] for due in within[:limit]}
 
@@ -55,6 +59,12 @@ class Timeline:
                 found.append(due)
             since = max(since, replaced)
         return max(found, default=None)
+
+    def _is_covered(self, due_unix_ms: int) -> bool:
+        """Tell whether the run after a pause has taken a due time along, as those of 0.6.0 did."""
+        if not any(is_in_pause(rule, due_unix_ms) for rule in self._paused):
+            return False
+        return any(start < due_unix_ms < due for due, start in self._recorded.items())
 
     def _by_rules(self, after_unix_ms: int, until_unix_ms: int) -> Iterator[tuple[int, int]]:
         previous, since = None, -1

@@ -23,9 +23,11 @@ from typing import Protocol
 from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
+from msgspec.structs import replace
 
 from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.fields.zones import newest_zone
+from coord.workers.timetable.calendar import Calendar
 from coord.workers.timetable.rules import Cron, Every, Once, Rule
 
 LINE_CHARS_MAX = 200
@@ -123,8 +125,25 @@ def previous_due(rule: Rule, before_unix_ms: int) -> int | None:
     return found
 
 
+def unpaused(rule: Rule) -> Rule:
+    """Return a rule with the due times that its pauses keep from starting; these are holes."""
+    if rule.calendar is None or all(gap.kind != "pause" for gap in rule.calendar.gaps):
+        return rule
+    calendar = replace(
+        rule.calendar, gaps=tuple(it for it in rule.calendar.gaps if it.kind != "pause")
+    )
+    return replace(rule, calendar=None if calendar == Calendar() else calendar)
+
+
+def is_in_pause(rule: Rule, unix_ms: int) -> bool:
+    """Tell whether a time falls into a pause until a time."""
+    gaps = rule.calendar.gaps if rule.calendar else ()
+    return any(gap.kind == "pause" and gap.covers(unix_ms) for gap in gaps)
+
+
 def interval_start(rule: Rule, due_unix_ms: int) -> int:
-    """Return the previous due time; for the first of a rule, one interval before it."""
+    """Return the previous due time, paused or not; for the first, one interval before it."""
+    rule = unpaused(rule)
     # Most intervals are as long as the next, which cached due times confirm without a search.
     guess = max(2 * due_unix_ms - (next_due(rule, due_unix_ms) or due_unix_ms), 0)
     if next_due(rule, guess) == due_unix_ms and next_due(rule, 2 * guess - due_unix_ms) == guess:

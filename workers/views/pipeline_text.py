@@ -27,7 +27,7 @@ def run_row(pipeline: str, run: Run, waits_for: str = "") -> tuple[object, ...]:
 
 def run_json(pipeline: str, run: Run) -> dict[str, Any]:
     """Return the progress of a pipeline for JSON."""
-    return {"id": pipeline, **as_json(run), "title": run.title}
+    return {"id": pipeline, **as_json(run), "title": run.title, "lacks": run.lacks}
 
 
 def explanation_json(found: PipelineExplanation) -> dict[str, Any]:

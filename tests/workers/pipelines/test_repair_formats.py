@@ -1,4 +1,4 @@
-"""What repairs and waits store at format level 2 is read and written as it was."""
+"""What repairs and waits store at format levels 2 and 3 is read and written as it was."""
 
 import json
 from pathlib import Path
@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from coord.workers.gates.gate import GateState
+from coord.workers.gates.run_reads import _Stage, _Stages
 from coord.workers.gates.windows import Mark, Opening
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job import JobOutcome
@@ -61,3 +62,18 @@ def test_a_repaired_run_keeps_the_fields_of_a_newer_release() -> None:
     run = decode_run(stored)
     assert run is not None
     assert json.loads(encode_run(run)) == json.loads(stored)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        StageRun(StageState.SKIPPED, is_outworn=True, has_run_before=True),
+        Opening(5, True, {}, (1, 2), 9, 7, True, 8, 10),
+        _Stages({"load": _Stage("done", 5)}),
+    ],
+    ids=lambda value: type(value).__name__,
+)
+def test_values_of_level_3_are_read_and_written_as_they_were(value) -> None:
+    stored = json.loads(GOLDEN.with_name("repairs-level-3.json").read_text())[type(value).__name__]
+    assert decode_as(json.dumps(stored).encode(), type(value)) == value
+    assert json.loads(msgspec.json.encode(value)) == stored

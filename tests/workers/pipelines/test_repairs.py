@@ -319,8 +319,8 @@ def test_a_retry_does_not_guess_what_a_clean_up_has_removed(kit: Kit) -> None:
 def test_a_retry_can_use_a_corrected_definition(kit: Kit) -> None:
     first = making("first", "x")
     made = night(kit, first, making("load", "typo"), REPORT, fails="typo")
-    with pytest.raises(Refused, match="lacks the stage first"):
-        kit.pipelines.retry(made, definition=Pipeline("night", (making("load", "ab"), REPORT)))
+    with pytest.raises(Refused, match="it is named day"):
+        kit.pipelines.retry(made, definition=Pipeline("day", (making("load", "ab"), REPORT)))
     stages = first, making("load", "ab", "c"), REPORT, making("new", "n")
     retry(kit, made, definition=Pipeline("night", stages))
     assert (results(kit, made, "report"), effects.count("x"), effects.count("n")) == ([3], 1, 1)

@@ -115,6 +115,7 @@ def test_a_night_that_has_waited_in_vain_keeps_its_count_for_its_repair(kit) -> 
     app.schedules.run("load", due="2026-01-01")
     kit.run()
     assert of("load") == ["02 03"]
+    kit.advance(minutes=40)  # the count of the second night ends
     uploading(kit, 3)  # one is for the repair, and two are for the next night
     kit.advance(days=1)
     assert of("load") == ["02 03", "01 03", "03 03"]

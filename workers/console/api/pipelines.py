@@ -95,12 +95,16 @@ class CancelPipeline(Body, frozen=True):
 
 
 class RetryPipeline(Body, frozen=True):
-    """The first stage to retry. `again` repeats successful jobs; `overlap` ignores other runs."""
+    """The first stage to retry. `again` repeats successful jobs; `overlap` ignores other runs.
+
+    With `dry_run`, it is only planned.
+    """
 
     stage: str = ""
     again: bool = False
     overlap: bool = False
     removed: tuple[str, ...] | None = None
+    dry_run: bool = False
 
 
 class Decision(Body, frozen=True):
@@ -120,6 +124,12 @@ class ChangedPipeline(msgspec.Struct):
     """The change of the pipeline with this id is stored."""
 
     id: str
+
+
+class RetriedPipeline(ChangedPipeline, omit_defaults=True):
+    """The retry is stored; or after a `dry_run`, `plan` says what it would run and repeat."""
+
+    plan: tuple[str, ...] = ()
 
 
 CancelBody, RetryBody = CancelPipeline, RetryPipeline
@@ -244,16 +254,22 @@ async def signal(request: Request, id: Id, body: SignalBody, idempotency_key: st
 @operation("POST /pipelines/{id}/retry", released=True, name="retry_pipeline")
 async def retry(
     request: Request, id: Id, body: RetryPipeline, idempotency_key: IdempotencyKey = ""
-) -> ChangedPipeline:
+) -> RetriedPipeline:
     """Run the failed jobs of a pipeline again, and whatever has taken their data."""
-
-    async def retry(store: PipelineStore) -> None:
-        await store.retry(
-            id, body.stage, again=body.again, overlap=body.overlap, removed=body.removed
-        )
-
-    await _change(request, body, idempotency_key, console_of(request).pipelines.places.live, retry)
-    return ChangedPipeline(id)
+    asked, pipelines = msgspec.structs.asdict(body), console_of(request).pipelines
+    if asked.pop("dry_run"):
+        steps = [
+            it for it in await pipelines.plan_retry(id, **asked) if it.action != "keep" or it.why
+        ]
+        return RetriedPipeline(id, tuple(it.effect + (it.why and f": {it.why}") for it in steps))
+    await _change(
+        request,
+        body,
+        idempotency_key,
+        pipelines.places.live,
+        lambda store: store.retry(id, **asked),
+    )
+    return RetriedPipeline(id)
 
 
 @operation("POST /pipelines/{id}/stages/{stage}/mark-done")
@@ -266,7 +282,7 @@ async def mark_stage_done(request: Request, id: Id, stage: str, body: Decision) 
 
 @operation("POST /jobs/{id}/give-up", answer={"id": str})
 async def give_up_job(request: Request, id: str, body: Decision) -> JsonObject:
-    """Let a pipeline do without a failed job, which then counts as skipped."""
+    """Let a pipeline do without a failed job; the stages behind it run."""
     console = console_of(request)
     await console.pipelines.give_up(id, body.reason, by=console.user)
     return {"id": id}

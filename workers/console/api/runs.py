@@ -20,7 +20,6 @@ from coord.workers.console.operation import (
 from coord.workers.console.responses import rounding_warnings
 from coord.workers.console.run_grid import read_grid
 from coord.workers.interfaces import JobClient
-from coord.workers.schedules.changes.manual_runs import starting_anew
 from coord.workers.schedules.starting.stored_form import decode_backfill
 from coord.workers.timetable.days import date_of, days_from
 from coord.workers.views.redaction import redacted
@@ -37,7 +36,7 @@ class Period(Body, frozen=True):
     """The due times from the day or time `first` up to and including `last`, or else now.
 
     `failed` selects those whose last run did not succeed, and `missing` those that had none.
-    `again` starts each anew even if that repeats steps of durable functions. `removed` is for the
+    `again` starts each anew, and repeats its finished jobs and its steps. `removed` is for the
     failed pipelines that are continued instead, as in their retry. `outdated` selects those that
     have used a run which was repaired later, and `stage` runs only that stage.
     """
@@ -83,10 +82,14 @@ class BackfillBody(NewBackfill, frozen=True):
 
 
 class BackfillPlan(msgspec.Struct):
-    """Some due times, such as those that a backfill would run, also as a text for people."""
+    """Some due times, such as those that a backfill would run, also as a text for people.
+
+    `warnings` say what that would repeat, leave out or outdate.
+    """
 
     dues: tuple[datetime, ...]
     text: str
+    warnings: list[str] = []
 
 
 class StartedBackfill(msgspec.Struct):
@@ -164,8 +167,9 @@ async def mark_days_done(request: Request, name: Name, body: DoneDays) -> Backfi
 async def plan_backfill(request: Request, name: Name, body: Period) -> BackfillPlan:
     """Return the due times of a backfill without starting it."""
     period = {each: getattr(body, each) for each in Period.__struct_fields__}
-    dues = await schedules_with_app(request).plan_backfill(name, **period)
-    return BackfillPlan(dues, ", ".join(due_lines(dues)))
+    warnings: list[str] = []
+    dues = await schedules_with_app(request).plan_backfill(name, **period, warn=warnings.append)
+    return BackfillPlan(dues, ", ".join(due_lines(dues)), warnings)
 
 
 @operation("POST /schedules/{name}/backfill")
@@ -177,13 +181,9 @@ async def start_backfill(
     if not idempotency_key:
         return StartedBackfill(len(await _start(request, name, body, warnings)), warnings)
     store = console_of(request).schedules
-    listed = await store.get(name) if body.failed else None
     receipts = receipts_of(request, idempotency_key, body, store.places.receipts_of(name))
-    start = partial(_start, request, name, body, [])
+    start = partial(_start, request, name, body, warnings)
     receipt = await receipts.once(store.places.backfill(name), start, _total)
-    # A repetition starts nothing, so this warning must follow from the request.
-    if receipt and listed and listed.schedule.pipeline is not None:
-        warnings.append(starting_anew(again=body.again))
     return StartedBackfill(int(receipt.value) if receipt else 0, warnings)
 
 
@@ -192,7 +192,8 @@ async def start_or_plan(request: Request, name: Name, body: BackfillBody) -> Jso
     """Start or plan a backfill; return its due times."""
     warnings = rounding_warnings(request)
     if body.dry_run:
-        dues = (await plan_backfill.handler(request, name, body)).dues
+        plan = await plan_backfill.handler(request, name, body)
+        dues, warnings = plan.dues, warnings + plan.warnings
     else:
         dues = await _start(request, name, body, warnings)
     shown = {"dues": [due.isoformat() for due in dues], "text": ", ".join(due_lines(dues))}

@@ -196,8 +196,8 @@ class UndoEdit(ReasonAndRevision, frozen=True):
 class NewRun(Body, frozen=True):
     """A run for now, or for the past day or time `due`. `overlap` ignores the previous run.
 
-    `again` starts `due` anew even if that repeats steps of durable functions. `removed` is for a
-    failed pipeline that is continued instead, as in its retry.
+    `again` starts `due` anew, and repeats its finished jobs and steps. `removed` is for a failed
+    pipeline that is continued instead, as in its retry. With `dry_run`, it is only planned.
     """
 
     overlap: bool = False
@@ -206,6 +206,7 @@ class NewRun(Body, frozen=True):
     revision: int | None = None
     again: bool = False
     removed: list[str] | None = None
+    dry_run: bool = False
 
 
 class Edited(msgspec.Struct):
@@ -222,12 +223,16 @@ class Stopped(Edited):
     unended: list[str]
 
 
-class StartedRun(msgspec.Struct):
-    """The id of the job or pipeline that the schedule has started."""
+class StartedRun(msgspec.Struct, omit_defaults=True):
+    """The id of the job or pipeline that the schedule has started.
+
+    After a `dry_run`, the id is empty, and `plan` says what would run and what would be repeated.
+    """
 
     name: str
     id: str
     warnings: list[str]
+    plan: tuple[str, ...] = ()
 
 
 class TryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -487,10 +492,13 @@ async def run_schedule(
     request: Request, name: Name, body: NewRun, idempotency_key: IdempotencyKey = ""
 ) -> StartedRun:
     """Start the job or pipeline of a schedule now, even if it is paused."""
-    started = await schedules_with_app(request).run(
-        name, **msgspec.structs.asdict(body), idempotency_key=idempotency_key or None
-    )
-    return StartedRun(name, str(started), rounding_warnings(request))
+    store, warnings = schedules_with_app(request), rounding_warnings(request)
+    asked = msgspec.structs.asdict(body)
+    if asked.pop("dry_run"):
+        return StartedRun(name, "", warnings, await store.plan_run(name, **asked))
+    key = idempotency_key or None
+    started = await store.run(name, **asked, idempotency_key=key, warn=warnings.append)
+    return StartedRun(name, str(started), warnings)
 
 
 @operation("GET /signature", released=True, answer=_SIGNATURE)

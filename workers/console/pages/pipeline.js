@@ -6,7 +6,7 @@ import { displayJson } from "./json.js";
 import { conditions } from "./gates.js";
 import { absoluteTime, actionButton, badge, beforeAndAfter, facts, link, pageHeader, section } from "./components.js";
 import { formatShortDuration, plural } from "./format.js";
-import { argumentRows, giveUpButton, reasonField } from "./questions.js";
+import { argumentRows, giveUpButton, reasonField, repairPlan } from "./questions.js";
 import { resetGraph, stageGraph } from "./stage_graph.js";
 import { jobRow } from "./stage_job.js";
 import { detail, timeAxis } from "./time_axis.js";
@@ -74,11 +74,14 @@ export function view(data, _route, { refresh, draw }) {
             {},
             {
               question: `Continue ${data.title}?`,
-              details: stageChange(
-                data.stages.filter((each) => ["failed", "cancelled"].includes(each.state)),
-                "continues",
-                RETRIED,
-              ),
+              details: async () => [
+                stageChange(
+                  data.stages.filter((each) => ["failed", "cancelled"].includes(each.state)),
+                  "continues",
+                  RETRIED,
+                ),
+                await repairPlan(`${at}/retry`, {}),
+              ],
               style: "strong",
               ...reloads,
             },
@@ -124,6 +127,7 @@ export function view(data, _route, { refresh, draw }) {
       ["ID", h("code", null, data.id)],
     ),
     failure(data) ?? (data.cause ? h("p", { class: "bad" }, data.cause) : null),
+    data.lacks.map((text) => h("p", { class: "bad" }, text)),
     stageGraph(
       data.stages.map((stage) => ({ ...stage, ...summary(data, stage), isSelected: stage === data.selected })),
       draw,
@@ -248,13 +252,11 @@ function spansOf(data, stage) {
 }
 
 function details(data, stage, refresh) {
-  const retry = (label, body, question, details) =>
-    actionButton(
-      label,
-      `/api/v1/pipelines/${data.id}/retry`,
-      { stage: stage.name, ...body },
-      { question, details, onDone: refresh, subject: data.title },
-    );
+  const retry = (label, more, question, change) => {
+    const [path, body] = [`/api/v1/pipelines/${data.id}/retry`, { stage: stage.name, ...more }];
+    const details = async () => [change, await repairPlan(path, body)];
+    return actionButton(label, path, body, { question, details, onDone: refresh, subject: data.title });
+  };
   const when = { failure: "only after a failure", always: "also after a failure or a cancel" };
   const failed = Object.entries(stage.failed).slice(0, FAILED_SHOWN);
   const before = neededBy(data, stage).map((each, at) => [at > 0 && ", ", link(pathTo(data, each), each.name)]);

@@ -1,5 +1,6 @@
 // What the questions about jobs say, wherever they are asked.
 
+import { post, withoutEffect } from "./api.js";
 import { labelOf, valueText } from "./argument_fields.js";
 import { actionButton, beforeAndAfter } from "./components.js";
 import { h } from "./dom.js";
@@ -33,6 +34,17 @@ const DECISIONS = {
   again: ["Run the step again", "runs again", "The step may already have had its effect, which is then repeated."],
   drop: ["Drop the signal", "waits for the next signal", "The signal that could not be used is lost."],
 };
+
+/** What a repair would run and repeat, or why it would be refused as it is. */
+export async function repairPlan(path, body) {
+  try {
+    const { plan = [] } = await post(path, { ...body, dry_run: true }).catch(withoutEffect);
+    const item = (line) => h("li", null, line);
+    return h("ul", { class: "listed" }, plan.map(item));
+  } catch (error) {
+    return h("p", { class: "bad" }, error.message);
+  }
+}
 
 /** The arguments of a job as rows of a question. */
 export const argumentRows = (args) =>
@@ -99,9 +111,9 @@ export const giveUpButton = (id, name, rows, onDone) =>
       question: `Let the pipeline do without ${name}?`,
       details: [
         beforeAndAfter(
-          [[name, "failed", "skipped"], ...rows],
+          [[name, "failed", "given up"], ...rows],
           "The job is deleted and never runs. If no other job of its stage has failed, the later stages run without it.",
-          "If its stage then has no result at all, that stage and those after it are skipped.",
+          "The run then says that it has lacked this job.",
         ),
         reasonField(),
       ],

@@ -194,7 +194,7 @@ function backfillForm(path, revision, today, choose, refresh) {
     const period = { first, last: last || null, ...kinds, again: steps === "repeat" };
     const body = { ...period, max_running: max_running ? Number(max_running) : null };
     try {
-      const { dues, text } = await post(`${path}/plan`, period).catch(withoutEffect);
+      const { dues, text, warnings: foreseen } = await post(`${path}/plan`, period).catch(withoutEffect);
       if (!dues.length) notify("This period has no such due time.", "bad");
       else if (
         await askToConfirm(
@@ -203,7 +203,8 @@ function backfillForm(path, revision, today, choose, refresh) {
           beforeAndAfter(
             [[dueList(text), only === "all" ? "in any state" : only, "run now"]],
             only === "all" && "What has been sent for one of them is sent a second time.",
-            period.again && "Steps of durable functions are repeated.",
+            period.again && "Finished jobs and the steps of durable functions are repeated.",
+            ...foreseen,
           ),
         )
       ) {
@@ -221,7 +222,7 @@ function backfillForm(path, revision, today, choose, refresh) {
     if (!form.reportValidity()) return;
     const { first, last } = formValues(form);
     try {
-      const holes = { first, last: last || null, failed: true, missing: true };
+      const holes = { first, last: last || null, failed: true, missing: true, again: true }; // also what cannot continue
       const { dues, text } = await post(`${path}/plan`, holes).catch(withoutEffect);
       if (!dues.length) return notify("Nothing has failed or is missing in this period.", "bad");
       const answers = await askToConfirm(

@@ -3,6 +3,7 @@
 import { h } from "./dom.js";
 import { actionButton, badge, beforeAndAfter, emptyText, link, section, table } from "./components.js";
 import { formatShortDuration } from "./format.js";
+import { repairPlan } from "./questions.js";
 
 const RUNS_SHOWN = 7;
 const CAUSES = { due: "", run: "run by hand", backfill: "backfill", buffered: "after the previous run" };
@@ -25,23 +26,24 @@ export function runList(schedule, runs, refresh) {
 const isAdHoc = (run) => run.cause === "run" && run.due_unix_ms === run.fired_unix_ms;
 
 function againButton(schedule, run, refresh) {
-  const details = () => [
+  const [path, body] = [`/api/v1/schedules/${schedule.name}/run`, { due: run.due, revision: schedule.revision }];
+  const details = async () => [
     beforeAndAfter(
       [[`Run of ${run.due_text}`, run.state, "starts now"]],
       run.state === "done"
         ? "It has succeeded already, so what it has sent is sent a second time."
         : "A failed pipeline or durable function continues. Any other job runs from its start, with the present settings.",
     ),
+    await repairPlan(path, body),
     h(
       "label",
       { class: "choice" },
       h("input", { type: "checkbox", name: "again" }),
-      "Start anew, even if that repeats steps of durable functions under new keys",
+      "Start anew: repeat all finished jobs, and the steps of durable functions under new keys",
     ),
   ];
-  const body = { due: run.due, revision: schedule.revision };
   const question = `Run ${run.due_text} again?`;
-  return actionButton("Run again", `/api/v1/schedules/${schedule.name}/run`, body, {
+  return actionButton("Run again", path, body, {
     question,
     details,
     onDone: refresh,

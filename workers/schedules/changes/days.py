@@ -28,7 +28,7 @@ from coord.workers.schedules.starting.firing import ScheduleSnapshot, unchanged
 from coord.workers.schedules.starting.intervals import IntervalRecord
 from coord.workers.schedules.starting.stored_form import encode_state
 from coord.workers.timetable.intervals import KEPT_MS, NO_PIPELINE, Cause, Interval
-from coord.workers.timetable.times import dues, iso, next_due
+from coord.workers.timetable.times import dues, iso, next_due, unpaused
 
 MARKED_AT_ONCE = 200  # each takes four operations
 
@@ -39,10 +39,14 @@ async def signal(
     """Give a signal to the runs of a day or due time; see `ScheduleStore.signal`."""
     known, now_unix_ms = await known_schedule(context, name), context.timer.now_unix_ms()
     schedule, space = known.schedule, context.places.space
-    names, rule = schedule.pipeline.signal_names if schedule.pipeline else [], schedule.rule
+    names = schedule.pipeline.signal_names if schedule.pipeline else []
+    rule = unpaused(schedule.rule)
     if given not in names:
         there = ", ".join(names) or "none"
-        raise _invalid(f"no stage of {name} waits for the signal {given!r}; there are: {there}")
+        raise _invalid(
+            f"no stage of {name} waits for the signal {given!r}; there are: {there}. A run that "
+            f"waits by an earlier definition takes this one with `coord schedule run {name} --due`"
+        )
     first, last = span(due, rule.zone)
     is_due = any(islice(dues(rule, max(first - 1, 0), last), 1))
     if not is_due and (first > now_unix_ms or not await intervals(context, known, due, due)):

@@ -39,6 +39,7 @@ from coord.workers.schedules.changes.history import (
     restored,
     rests_on_an_action,
 )
+from coord.workers.schedules.changes.long_waits import long_waits
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.gaps import adding, gaps_of, with_gaps
@@ -172,6 +173,8 @@ class EditContext:
     async def warnings(self, old: Schedule | None, new: Schedule) -> list[str]:
         """Return what an edit would do against the likely intention of its author."""
         late = [_COUNTED_LATE] if await self._is_counted_late(old, new) else []
+        if old is None or (old.rule, old.pipeline) != (new.rule, new.pipeline):
+            late += await long_waits(self.client, self.places.space, new, self.timer.now_unix_ms())
         if old is None:
             return late
         repeat = await self.repeat(old, new)

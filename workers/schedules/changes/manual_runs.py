@@ -5,7 +5,7 @@ A backfill is one key, which the steward advances in the transaction that starts
 
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence, Sized
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from datetime import date, datetime
 from functools import partial
 from itertools import islice
@@ -13,6 +13,7 @@ from typing import Any, TypeAlias, cast
 
 import msgspec
 from attrs import evolve, field, frozen
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused, Unavailable
@@ -25,6 +26,8 @@ from coord.workers.codecs.params import readable_params, stored_params
 from coord.workers.errors import (
     NoBackfill,
     NotEnded,
+    NothingToRetry,
+    PipelineRuns,
     ScheduleChanged,
     StillFilling,
     UnknownSchedule,
@@ -37,10 +40,11 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.jobs.site import TRIES_MAX, Site
-from coord.workers.pipelines.retries import prepare_retry
+from coord.workers.pipelines.repair import carry_out, warnings_of
+from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
 from coord.workers.pipelines.store import PipelineStore, stage_names
-from coord.workers.schedules.changes.edits import EditContext
+from coord.workers.schedules.changes.edits import EditContext, tell
 from coord.workers.schedules.changes.history import Version, read_history
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
@@ -68,7 +72,14 @@ from coord.workers.schedules.starting.intervals import (
 )
 from coord.workers.schedules.starting.outdated import with_outdated
 from coord.workers.schedules.starting.owed import requested
-from coord.workers.schedules.starting.repairs import Repairs, Rerun, continuing
+from coord.workers.schedules.starting.repairs import (
+    UNDER_WAY,
+    Repairs,
+    Rerun,
+    continuing,
+    superseding,
+    under_way_text,
+)
 from coord.workers.schedules.starting.requested_runs import request_run
 from coord.workers.schedules.starting.runs import read_firings, read_runs
 from coord.workers.schedules.starting.stored_form import encode_backfill
@@ -82,6 +93,7 @@ from coord.workers.timetable.times import (
     next_due,
     parse_time,
     previous_due,
+    unpaused,
 )
 
 Day: TypeAlias = date | datetime | str
@@ -156,84 +168,134 @@ async def intervals(
 # --- one run --------------------------------------------------------------------------------------
 
 
+@frozen
+class RunOptions:
+    """A request for one run; see `ScheduleStore.run`."""
+
+    overlap: bool = False
+    due: Day | None = None
+    params: Mapping[str, object] | None = None
+    revision: int | None = None
+    again: bool = False
+    removed: Collection[str] | None = None
+    stage: str = ""
+
+
+@frozen
+class _Decided:
+    """What a request does: it starts `fire`, which may be a `retry`; without, it only retries."""
+
+    known: ScheduleSnapshot
+    fire: Interval | None
+    retry: PreparedRetry | None
+    overlap: bool
+    warnings: Sequence[str] = ()
+
+
+async def plan_run(context: EditContext, name: str, options: RunOptions) -> list[str]:
+    """Return what `run` would do, and then its warnings; see `ScheduleStore.plan_run`."""
+    decided = await _decide(context, name, options)
+    if decided.fire is not None:
+        _check_free(decided.known, overlap=decided.overlap)
+    if (retry := decided.retry) is not None:
+        how = "goes on by the current definition" if retry.is_corrected else "goes on"
+        return [f"run {retry.pipeline} {how}", *retry.lines, *decided.warnings]
+    if decided.fire and decided.fire.continues:
+        return [f"run {decided.fire.continues} goes on", *decided.warnings]
+    what = f"stage {options.stage}" if options.stage else "all its jobs"
+    return [f"a new run starts, with {what}", *decided.warnings]
+
+
 async def run(
-    context: EditContext,
-    name: str,
-    *,
-    overlap: bool,
-    due: Day | None = None,
-    params: Mapping[str, object] | None = None,
-    revision: int | None = None,
-    again: bool = False,
-    removed: Collection[str] | None = None,
-    stage: str = "",
+    context: EditContext, name: str, warn: Callable[[str], object] | None = None, **given: Any
 ) -> StartedId:
-    """Start one run of a schedule; see `ScheduleStore.run`."""
-    prefix = context.places.standing(name)
-    if stage and due is None:
-        raise _invalid("a run of one stage needs the due time that it is for")
+    """Start one run of a schedule; `given` are `RunOptions`. See `ScheduleStore.run`."""
+    options, site = RunOptions(**given), site_of(context)
     for _ in range(TRIES_MAX):
-        known, now = await known_schedule(context, name, revision), context.timer.now_unix_ms()
-        schedule, site = known.schedule, site_of(context)
-        given, fire = _overrides(schedule, params or {}, context.codecs), Interval(now, Cause.RUN)
-        if due is not None:
-            firings = await read_firings(context.client, context.places, name)
-            times = await _only_interval(context, schedule, firings, due, now)
-            last = await _record_of(context, known, firings, *times)
-            rerun = Rerun(given, again, stage_names(removed), stage=stage)
-            if await _repair_running(site, schedule, last, rerun):
-                return str(last.id)
-            if last.id == known.standing:  # better advice than that to repeat its steps
-                _check_free(known, overlap=overlap)
-            overlap = overlap or (bool(known.standing) and _waits_for_itself(schedule))
-            repairs = Repairs(site, known, firings, context.codecs, rerun)
-            fire = await repairs.next_run(last, Cause.RUN)
-        fire = msgspec.structs.replace(fire, params=(fire.params or {}) | given)
-        retry = await continuing(site, schedule, fire) if fire.continues else None
-        move = run_now(context.places, known, now, overlap=overlap, fire=fire, retry=retry)
-        previous = ops.get(prefix, prefix=True, limit=1)
-        guards = [*move.compare, *([no_new_backfill(context.places, known)] if due else ())]
-        try:
-            reply = await context.client.txn(guards, move.ops, [previous])
-        except Refused as error:
-            has_steps = fire.continues and not fire.without_steps
-            if error.code is not ErrorCode.PERMISSION_DENIED or fire.stage or has_steps:
-                raise
-            _check_free(known, overlap=overlap)
-            if (started := await request_run(site, known, fire, overlap=overlap)) is None:
-                continue
+        decided = await _decide(context, name, options)
+        if decided.fire is not None:
+            started = await _start(context, decided, decided.fire)
+        else:
+            assert decided.retry is not None
+            is_done = await carry_out(site, decided.retry, overlap=True, is_quiet=True)
+            started = decided.retry.pipeline if is_done else None
+        if started is not None:
+            tell(name, decided.warnings, warn)
             return started
-        answer = reply.replies[0]
-        if isinstance(answer, PutReply):
-            if due is None:
-                await _warn_if_no_repair(context, known, now)
-            made = fire.continues or answer.key.rpartition(b"/")[2].decode()
-            return JobId(known.schedule.queue, made) if known.schedule.pipeline is None else made
-        assert isinstance(answer, RangeReply)
-        standing = only(answer)
-        job_id = None if standing is None else active_job(context.places, name, standing)
-        if job_id is not None and not overlap:
-            raise NotEnded(name, job_id)
     raise Contended
 
 
-async def _repair_running(
-    site: Site, schedule: Schedule, last: IntervalRecord, rerun: Rerun
-) -> bool:
-    """Retry the failed jobs of a run whose other branches go on; return whether it has any."""
-    if last.state not in ("waiting", "running") or isinstance(last.id, JobId):
-        return False
-    if not rerun.only_repairs or not await _fails(site, str(last.id)):
-        return False
-    await _retry(site, schedule, str(last.id), rerun.removed)
-    return True
+async def _decide(context: EditContext, name: str, options: RunOptions) -> _Decided:
+    if options.stage and options.due is None:
+        raise _invalid("a run of one stage needs the due time that it is for")
+    known, site = await known_schedule(context, name, options.revision), site_of(context)
+    schedule, now, overlap = known.schedule, context.timer.now_unix_ms(), options.overlap
+    given = _overrides(schedule, options.params or {}, context.codecs)
+    if options.due is None:
+        return _Decided(known, Interval(now, Cause.RUN, params=given), None, overlap)
+    firings = await read_firings(context.client, context.places, name)
+    times = await _only_interval(context, schedule, firings, options.due, now)
+    last = await _record_of(context, known, firings, *times)
+    rerun = Rerun(given, options.again, stage_names(options.removed), options.stage)
+    if last.state in ("waiting", "running"):
+        if rerun.only_repairs and (retry := await _retry_of_living(site, last.id, rerun.removed)):
+            return _Decided(known, None, retry, overlap, await warnings_of(site, retry))
+        if not (rerun.again and (overlap or schedule.overlap is Overlap.ALLOW)):
+            raise NotEnded(name, str(last.id), is_same_due=True)
+    repairs = Repairs(site, known, firings, context.codecs, rerun)
+    fire = await repairs.next_run(last, Cause.RUN)
+    fire, retry = replace(fire, params=(fire.params or {}) | given), None
+    if fire.continues:
+        with nullcontext() if fire.stage else if_permitted():
+            retry = await continuing(site, schedule, fire)
+    overlap = overlap or (bool(known.standing) and _waits_for_itself(schedule))
+    return _Decided(known, fire, retry, overlap, await repairs.warnings([fire]))
 
 
-async def _retry(
-    site: Site, schedule: Schedule, pipeline: str, removed: Collection[str] | None
-) -> None:
-    pipelines = PipelineStore(site.client, site.places, site.timer)
-    await pipelines.retry(pipeline, removed=removed, definition=schedule.pipeline)
+async def _retry_of_living(
+    site: Site, started: StartedId, removed: tuple[str, ...] | None
+) -> PreparedRetry | None:
+    """Plan the retry of a run that has a failed job or an older definition; None if it has not."""
+    if isinstance(started, JobId):
+        return None
+    with suppress(PipelineRuns, NothingToRetry):
+        retry = await prepare_retry(site, started, RetryRequest(removed=removed), None)
+        return retry if retry.is_live else None
+    return None
+
+
+async def _start(context: EditContext, decided: _Decided, fire: Interval) -> StartedId | None:
+    """Start a run, and return its id; None after a concurrent change."""
+    known, overlap, site = decided.known, decided.overlap, site_of(context)
+    name, now = known.schedule.name, context.timer.now_unix_ms()
+    now, reply = fire.due_unix_ms if fire.is_for_now else now, None
+    needs_own_rights = fire.stage or (fire.continues and not fire.without_steps)
+    with nullcontext() if needs_own_rights else if_permitted():
+        if decided.retry or not fire.continues:
+            move = run_now(
+                context.places, known, now, overlap=overlap, fire=fire, retry=decided.retry
+            )
+            purge = await superseding(site, fire.replaces) if fire.replaces else []
+            unfilled = [] if fire.is_for_now else [no_new_backfill(context.places, known)]
+            previous = ops.get(context.places.standing(name), prefix=True, limit=1)
+            reply = await context.client.txn(
+                [*move.compare, *unfilled], [*move.ops, *purge], [previous]
+            )
+    if reply is None:  # the role may edit the schedule, but not write to its queues
+        _check_free(known, overlap=overlap)
+        return await request_run(site, known, fire, overlap=overlap)
+    answer = reply.replies[0]
+    if isinstance(answer, PutReply):
+        if fire.is_for_now:
+            await _warn_if_no_repair(context, known, now)
+        made = fire.continues or answer.key.rpartition(b"/")[2].decode()
+        return JobId(known.schedule.queue, made) if known.schedule.pipeline is None else made
+    assert isinstance(answer, RangeReply)
+    standing = only(answer)
+    job_id = None if standing is None else active_job(context.places, name, standing)
+    if job_id is not None and not overlap:
+        raise NotEnded(name, job_id)
+    return None
 
 
 def _waits_for_itself(schedule: Schedule) -> bool:
@@ -290,7 +352,7 @@ def span(day: Day, zone: str) -> tuple[int, int]:
 async def _only_interval(
     context: EditContext, schedule: Schedule, firings: Sequence[Fired], day: Day, now_unix_ms: int
 ) -> tuple[int, int]:
-    rule, about = schedule.rule, f"schedule {schedule.name!r}"
+    rule, about = unpaused(schedule.rule), f"schedule {schedule.name!r}"
     first, last = span(day, rule.zone)
     after = max(first - 1, 0)
     starts = (await _timeline(context, schedule, firings)).interval_starts(after, last, 2)
@@ -369,34 +431,35 @@ def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[i
 
 async def select_dues(
     context: EditContext, known: ScheduleSnapshot, request: BackfillRequest
-) -> dict[int, Interval | None]:
-    """Return the due times that a backfill would run, oldest first.
-
-    Each has its record, or None if that follows from the rule.
-    """
+) -> tuple[dict[int, Interval], list[str]]:
+    """Return the records of the due times that a backfill would run, oldest first, and warnings."""
     after, until = request.after_unix_ms, request.until_unix_ms
     check_whole("the start of a backfill, unix ms", after, 0, UNIX_MS_MAX)
     check_whole("the end of a backfill, unix ms", until, 0, UNIX_MS_MAX)
     if not after < until <= context.timer.now_unix_ms():
         raise _invalid("a backfill needs a start before its end, and an end in the past")
-    is_plain = not request.is_selective
-    if is_plain and request.again and not request.stage:
-        return dict.fromkeys(_all_dues(known.schedule.rule, after, until))
+    site, rule = site_of(context), unpaused(known.schedule.rule)
     firings = await read_firings(context.client, context.places, known.schedule.name)
     given = _overrides(known.schedule, request.params, context.codecs)
-    rerun = Rerun(given, request.again, stage_names(request.removed), not is_plain, request.stage)
-    repairs = Repairs(site_of(context), known, firings, context.codecs, rerun)
-    if is_plain:
-        every = _all_dues(known.schedule.rule, after, until)
-        if not request.stage and not await repairs.can_refuse_or_continue():
-            return dict.fromkeys(every)
-        times = {due: interval_start(known.schedule.rule, due) for due in every}
-        chosen = await read_intervals(
-            site_of(context), evolve(known, backfill=None), firings, times
+    removed = stage_names(request.removed)
+    rerun = Rerun(given, request.again, removed, request.stage, request.outdated)
+    repairs, left_out = Repairs(site, known, firings, context.codecs, rerun), []
+    if request.is_selective:
+        records = await repairs.next_runs(
+            await _holes(context, known, firings, request), Cause.BACKFILL
         )
+    elif request.again and not request.stage:
+        records = [requested(rule, due) for due in _all_dues(rule, after, until)]
     else:
-        chosen = await _holes(context, known, firings, request)
-    return {each.due_unix_ms: each for each in await repairs.next_runs(chosen, Cause.BACKFILL)}
+        times = {due: interval_start(rule, due) for due in _all_dues(rule, after, until)}
+        chosen = await read_intervals(site, evolve(known, backfill=None), firings, times)
+        if busy := [each for each in chosen if each.state in UNDER_WAY]:
+            count = "1 due time is" if len(busy) == 1 else f"{len(busy)} due times are"
+            left_out = [f"{count} left out: {under_way_text(busy[0])}"]
+        free = (each for each in chosen if each.state not in UNDER_WAY)
+        records = await repairs.next_runs(free, Cause.BACKFILL)
+    warnings = left_out + await repairs.warnings(records)
+    return {each.due_unix_ms: each for each in records}, warnings
 
 
 async def _holes(
@@ -434,7 +497,8 @@ async def start_backfill(
     schedule = (await known_schedule(context, name, request.revision)).schedule
     # Found first, because the backfill may take a failed run up, and make it one of them.
     failing = await _failing_runs(context, schedule, request)
-    times = set(await _store_backfill(context, name, request, warn))
+    times, site = set(await _store_backfill(context, name, request, warn)), site_of(context)
+    pipelines = PipelineStore(site.client, site.places, site.timer)
     for due, pipeline in failing.items():
         if due in times:  # it has ended meanwhile
             continue
@@ -443,7 +507,7 @@ async def start_backfill(
             warn(f"{about}, so it is left out; `coord pipeline retry {pipeline}` repairs it")
             continue
         try:
-            await _retry(site_of(context), schedule, pipeline, request.removed)
+            await pipelines.retry(pipeline, removed=request.removed)
             times.add(due)
         except Refused as error:
             warn(f"{about}; {pipeline} is left out, because its repair is refused: {error}")
@@ -452,11 +516,11 @@ async def start_backfill(
 
 async def plan_backfill(
     context: EditContext, known: ScheduleSnapshot, request: BackfillRequest
-) -> list[int]:
-    """Return the due times that `start_backfill` would run or repair."""
-    times = await select_dues(context, known, request)
+) -> tuple[list[int], list[str]]:
+    """Return the due times that `start_backfill` would run or repair, and its warnings."""
+    times, warnings = await select_dues(context, known, request)
     failing = await _failing_runs(context, known.schedule, request) if request.only_repairs else {}
-    return sorted({*times, *failing})
+    return sorted({*times, *failing}), warnings
 
 
 async def _store_backfill(
@@ -467,9 +531,10 @@ async def _store_backfill(
         known = await known_schedule(context, name, request.revision)
         if known.backfill is not None:
             raise StillFilling(f"the previous backfill of schedule {name!r} has not ended")
-        times = await select_dues(context, known, request)
+        times, warnings = await select_dues(context, known, request)
         new = _new_backfill(known.schedule, request, times, user, context.codecs)
         if not times:
+            tell(name, warnings, warn)
             return []
         if len(msgspec.json.encode(new.intervals)) > _RECORDS_BYTES_MAX:
             raise _invalid(
@@ -479,15 +544,13 @@ async def _store_backfill(
         await site_of(context).levels.check(new)
         # A removed schedule must not get a backfill.
         guards = [ops.modified(context.places.spec(name), "==", known.revision), ops.missing(key)]
-        if not request.again and any(times.values()):
+        if not request.again:
             latest = await known_schedule(context, name)
             if await _was_run_since(context, known, times):
                 continue
             guards += unchanged(context.places, latest)
         if (await context.client.txn(guards, [ops.put(key, encode_backfill(new))])).succeeded:
-            is_any_new = not all(each and (each.continues or each.stage) for each in times.values())
-            if request.failed and is_any_new and known.schedule.pipeline is not None:
-                warn(starting_anew(again=request.again))
+            tell(name, warnings, warn)
             return list(times)
     raise Contended
 
@@ -517,14 +580,6 @@ async def _fails(site: Site, pipeline: str) -> bool:
     return False
 
 
-def starting_anew(*, again: bool) -> str:
-    """Return what somebody who backfills failed pipelines may not expect."""
-    return (
-        f"a failed run{'' if again else ' that cannot be continued'} starts anew, and repeats its "
-        "jobs that have succeeded"
-    )
-
-
 async def _was_run_since(
     context: EditContext, known: ScheduleSnapshot, times: Collection[int]
 ) -> bool:
@@ -539,7 +594,7 @@ async def _was_run_since(
 def _new_backfill(
     schedule: Schedule,
     request: BackfillRequest,
-    times: Mapping[int, Interval | None],
+    times: Mapping[int, Interval],
     user: str,
     codecs: Codecs | None,
 ) -> Backfill:
@@ -553,14 +608,16 @@ def _new_backfill(
     if max_running is None:
         max_running = 0 if schedule.overlap is Overlap.ALLOW else 1
     check_whole("max_running of a backfill", max_running, 0, BACKFILL_MAX)
-    own = (it for due, it in times.items() if it and it != requested(schedule.rule, due))
+    rule, after, until = unpaused(schedule.rule), request.after_unix_ms, request.until_unix_ms
+    own = (it for due, it in times.items() if it != requested(rule, due))
+    is_whole = not request.is_selective and len(times) == len(_all_dues(rule, after, until))
     return Backfill(
-        request.after_unix_ms,
-        request.until_unix_ms,
+        after,
+        until,
         request.by,
         user,
-        rule=schedule.rule,
-        only=tuple(times) if request.is_selective else None,
+        rule=rule,
+        only=None if is_whole else tuple(times),
         max_running=max_running,
         params=_overrides(schedule, request.params, codecs),
         total=len(times),
@@ -596,7 +653,7 @@ async def set_backfill_paused(context: EditContext, name: str, *, paused: bool) 
         known = await known_schedule(context, name)
         if known.backfill is None:
             raise NoBackfill(name)
-        put = ops.put(key, encode_backfill(msgspec.structs.replace(known.backfill, paused=paused)))
+        put = ops.put(key, encode_backfill(replace(known.backfill, paused=paused)))
         reply = await context.client.txn([ops.modified(key, "==", known.backfill_revision)], [put])
         if reply.succeeded:
             return reply.revision

@@ -29,8 +29,12 @@ class Backfills(ScheduleReads):
         removed: Collection[str] | None = None,
         stage: str = "",
         outdated: bool = False,
+        warn: Callable[[str], object] | None = None,
     ) -> tuple[datetime, ...]:
-        """Return the due times that `start_backfill` would run, or refuse as it would."""
+        """Return the due times that `start_backfill` would run, or refuse as it would.
+
+        `warn` gets its warnings, such as what it would repeat.
+        """
         known = await known_schedule(self._context, name)
         zone = known.schedule.rule.zone
         period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
@@ -44,7 +48,10 @@ class Backfills(ScheduleReads):
             stage=stage,
             outdated=outdated,
         )
-        times = await manual_runs.plan_backfill(self._context, known, request)
+        times, warnings = await manual_runs.plan_backfill(self._context, known, request)
+        for text in warnings:
+            if warn is not None:
+                warn(text)
         return tuple(local_time(due, zone) for due in times)
 
     @recorded("schedule", "backfill", is_rare=True)
@@ -69,7 +76,8 @@ class Backfills(ScheduleReads):
         """Run the due times of a past period, oldest first, even if the schedule is paused.
 
         The steward starts each exactly once, also if processes crash. A failed run does not stop
-        the others.
+        the others. Each due time is treated as by `run`, but without `again`, one whose run has
+        not ended or has yet to start is left out, with a warning.
 
         Args:
             name: the name of the schedule.
@@ -77,8 +85,7 @@ class Backfills(ScheduleReads):
             last: the last one, which is included; None for now.
             failed: only due times whose last run has failed, was cancelled or has expired. Each
                 gets the parameters that were given for that run, and then `params`. A pipeline
-                is continued, also while its other branches run; one that has ended and cannot
-                be starts anew, which causes a warning.
+                is continued, also while its other branches run.
             missing: only those that never had a run; together with `failed`, both kinds.
             max_running: how many runs at once; 0 for all. By default 1, or all if the schedule
                 allows overlap.
@@ -96,8 +103,7 @@ class Backfills(ScheduleReads):
             ScheduleChanged: `revision` is given, and the schedule has another.
             StillFilling: the previous backfill has not ended.
             Misuse: the period is empty, has more than 10,000 due times, or ends in the future.
-            Refused: the history is too short for `failed` or `missing`, recorded steps might be
-                repeated.
+            Refused: the history is too short for `failed` or `missing`, or as for `run`.
         """
         zone = (await self.find(name)).schedule.rule.zone
         period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())

@@ -197,8 +197,8 @@ class ScheduleEdits(ScheduleReads):
 
         Args:
             name: the name of the schedule.
-            until: a time or the beginning of a day at which it resumes by itself. It then has no
-                due times before that, even with queue_all, and its field `paused` is False. A
+            until: a time or the beginning of a day at which it resumes by itself. The due times
+                before that stay holes, even with queue_all, and its field `paused` is False. A
                 longer pause stays as it is; see `resume`.
             by, why: as for `set`.
             stop_runs: also do what `stop_runs` does. Otherwise its runs continue, with a warning.

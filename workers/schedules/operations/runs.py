@@ -1,6 +1,6 @@
 """Starting, listing, signalling and stopping the runs of a schedule."""
 
-from collections.abc import AsyncGenerator, Collection, Mapping
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping
 from datetime import datetime
 from typing import Any
 
@@ -20,7 +20,7 @@ from coord.workers.pipelines.store import stage_names
 from coord.workers.schedules.changes import days, manual_runs, under_way
 from coord.workers.schedules.changes.edits import EditContext
 from coord.workers.schedules.changes.history import last_schedule
-from coord.workers.schedules.changes.manual_runs import Day, known_schedule
+from coord.workers.schedules.changes.manual_runs import Day, RunOptions, known_schedule
 from coord.workers.schedules.keys import FIRINGS_KEPT
 from coord.workers.schedules.operations.reads import ScheduleReads
 from coord.workers.schedules.schedule import (
@@ -52,8 +52,12 @@ class ScheduleRuns(ScheduleReads):
         removed: Collection[str] | None = None,
         idempotency_key: str | None = None,
         stage: str = "",
+        warn: Callable[[str], object] | None = None,
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change.
+
+        If the pipeline of `due` has failed or still waits, it continues by the current definition,
+        and keeps its finished work. A due time that has succeeded is repeated, with a warning.
 
         Args:
             name: the name of the schedule.
@@ -62,13 +66,12 @@ class ScheduleRuns(ScheduleReads):
             due: the past due time to run for, or its day if that has only one; None for now.
             params: values for some of the schedule's parameters. A due time whose last run did
                 not succeed also gets those that were given for that run.
-            again: start anew, even if that repeats steps that durable functions have recorded for
-                `due`. Otherwise a failed pipeline is continued, as by a retry, and any other run
-                with such steps refuses the call.
+            again: start a new run for `due`, whatever work that repeats.
             removed: for a pipeline that is continued; see `PipelineStore.retry`.
             idempotency_key: for 24 hours, this user's calls with this key start only one run, and
                 all return its id.
             stage: run only this stage for `due`, by the current definition.
+            warn: gets the warnings, which are otherwise logged.
 
         Returns:
             The id of the job, or of the pipeline if the schedule starts one.
@@ -79,7 +82,9 @@ class ScheduleRuns(ScheduleReads):
             NotEnded: its previous job, `job_id`, has not ended.
             Misuse: `due` is not one past due time, or a parameter is unknown or of another type; or
                 the key was used with other arguments.
-            Refused: recorded steps might be repeated; the message names the way out.
+            NothingToRetry: a repair of `due` has succeeded already.
+            Refused: the run cannot continue, recorded steps might be repeated, or the schedule has
+                yet to start `due` itself; the message names the way out.
         """
         given = {
             "overlap": overlap,
@@ -91,7 +96,7 @@ class ScheduleRuns(ScheduleReads):
             **({"stage": stage} if stage else {}),
         }
         if idempotency_key is None:
-            return await self._run(name, self._context, given)
+            return await self._run(name, self._context, given | {"warn": warn})
         site, codecs = manual_runs.site_of(self._context), self._context.codecs
         receipts = Receipts.of(
             site,
@@ -102,10 +107,28 @@ class ScheduleRuns(ScheduleReads):
         )
         receipt = await receipts.once(
             self.places.firings(name),
-            lambda client: self._run(name, evolve(self._context, client=client), given),
+            lambda client: self._run(
+                name, evolve(self._context, client=client), given | {"warn": warn}
+            ),
         )
         assert receipt is not None
         return started_id(created_id(receipt))
+
+    async def plan_run(
+        self,
+        name: str,
+        *,
+        overlap: bool = False,
+        due: Day | None = None,
+        params: Mapping[str, object] | None = None,
+        revision: int | None = None,
+        again: bool = False,
+        removed: Collection[str] | None = None,
+        stage: str = "",
+    ) -> tuple[str, ...]:
+        """Return lines that say what `run` would run and repeat, or refuse as it would."""
+        options = RunOptions(overlap, due, params, revision, again, removed, stage)
+        return tuple(await manual_runs.plan_run(self._context, name, options))
 
     @recorded("schedule")
     async def signal(
@@ -195,8 +218,8 @@ class ScheduleRuns(ScheduleReads):
             first: the first day or due time; None for the beginning of its history.
             last: the last one, which is included; None for now.
             holes: only those that have no successful last run, and will not get one by themselves.
-            outdated: only those that have waited for a run which was repaired or redone after
-                that; with `holes`, both kinds.
+            outdated: only those that went on before a signal, job or run that they wait for came
+                or was redone; with `holes`, both kinds.
 
         Raises:
             UnknownSchedule: there is no schedule of this name.

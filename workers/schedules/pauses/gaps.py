@@ -1,7 +1,7 @@
 """Skips, and pauses until a time. Pure functions.
 
-Both are gaps in the calendar of a rule, so whatever calculates due times leaves them out. What
-falls into a gap is neither missed nor owed, and the next run's interval includes it.
+Both are gaps in the calendar of a rule, so nothing in them starts by itself. What is skipped is no
+due time, and the next run's interval includes it. What is paused is a hole; see `times.unpaused`.
 """
 
 from collections.abc import Collection, Iterable

@@ -56,7 +56,7 @@ from coord.workers.schedules.starting.firing import (
     take,
 )
 from coord.workers.schedules.starting.plan import Plan, plan, wake_unix_ms
-from coord.workers.schedules.starting.repairs import check_alone, check_replaceable, continuing
+from coord.workers.schedules.starting.repairs import check_alone, continuing, superseding
 from coord.workers.schedules.starting.stored_form import encode_state
 from coord.workers.steward.chore import Tenure, make_moves
 from coord.workers.timetable.intervals import Cause, Interval
@@ -256,7 +256,7 @@ class _Scheduler:
         An interval whose run can no longer be continued is left out, and stays a hole.
 
         Returns:
-            The step without those, the retries, and the operations that tell of those.
+            The step without those, the retries, and the operations that go with the step.
         """
         fires, retries, events = [], [], list[TxnOp]()
         for fire in made.fires:
@@ -267,7 +267,7 @@ class _Scheduler:
                     if fire.continues:
                         retries.append(await continuing(site, schedule, fire))
                     else:
-                        await check_replaceable(site, failed)
+                        events += await superseding(site, failed)
                 if fire.stage and not fire.continues:
                     check_alone(schedule, fire.stage)
                 fires.append(fire)

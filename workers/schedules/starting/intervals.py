@@ -16,6 +16,7 @@ from coord.workers.schedules.starting.firing import ScheduleSnapshot
 from coord.workers.schedules.starting.owed import is_owed, owed_by
 from coord.workers.schedules.starting.runs import read_runs
 from coord.workers.timetable.intervals import Fired, last_runs
+from coord.workers.timetable.times import is_in_pause
 
 IntervalState: TypeAlias = RunStatus | Literal["owed", "missing"]
 FAILED = frozenset({"failed", "cancelled", "expired"})
@@ -33,9 +34,9 @@ class IntervalRecord:
         params: the parameters that were given for that run, in place of the schedule's. None if
             there may have been some, and version 0.4.0 has started it.
         id: the job or pipeline of that run; None if there is none.
-        error: why that run did not succeed, or why the due time was marked as done.
-        outdated_by: the repair of an awaited run that came after this one had used it; "" if there
-            is none, or if that was not asked for.
+        error: why that run did not succeed, or what it has done without.
+        outdated_by: what has come or changed after this run had waited for it; "" if nothing has,
+            or if that was not asked for.
     """
 
     start_unix_ms: int
@@ -88,7 +89,8 @@ async def read_intervals(
             if params is None and not (schedule.params and last[due].firing.is_requested):
                 params = {}
             return IntervalRecord(start, due, zone, run.state, params, run.id, run.error)
-        if is_owed(state, due) or (will_decide and due > state.settled_unix_ms):
+        will_start = is_owed(state, due) or (will_decide and due > state.settled_unix_ms)
+        if will_start and not is_in_pause(schedule.rule, due):
             return IntervalRecord(start, due, zone, "owed", {})
         found: IntervalState = "missing" if due > complete_unix_ms else "unknown"
         return IntervalRecord(start, due, zone, found, {})

@@ -1,17 +1,20 @@
-"""Finds the runs that have used the work of another run which was repaired or redone later."""
+"""Finds the runs that have gone on before something that they wait for came or changed."""
 
 from collections.abc import Sequence
 
 from attrs import evolve
 
+from coord.protocol.model import KeyValue
 from coord.recipes.mirror import read_all
-from coord.workers.gates.conditions import RunDone, leaves
+from coord.workers.gates.conditions import Leaf, QueueSize, RunDone, Signal, leaves
+from coord.workers.gates.counts import successes_after
 from coord.workers.gates.run_reads import AwaitedRun, RuleVersions, RunHistory
 from coord.workers.gates.run_states import due_of
 from coord.workers.gates.windows import Opening, opening_key
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.site import Site
+from coord.workers.pipelines.run_gates import signal_prefixes
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.starting.intervals import IntervalRecord
 from coord.workers.timetable.intervals import NO_PIPELINE
@@ -21,42 +24,86 @@ async def with_outdated(
     site: Site, schedule: Schedule, records: Sequence[IntervalRecord]
 ) -> list[IntervalRecord]:
     """Return consecutive records, in which the successful ones say what has outdated them."""
-    stages = schedule.pipeline.stages if schedule.pipeline else ()
-    awaited = [(at.name, it) for at in stages for it in leaves(at.gate) if isinstance(it, RunDone)]
-    rules = RuleVersions(site.client, site.places)
-    histories = {
-        leaf.schedule: RunHistory(site.client, site.places, leaf.schedule, rules)
-        for _, leaf in awaited
-    }
-
-    async def cause(record: IntervalRecord) -> str:
-        own = RunInfo(record.due_unix_ms, record.start_unix_ms, record.zone, schedule=schedule.name)
-        prefix = opening_key(site.places, schedule.name, record.due_unix_ms)
-        openings, _ = await read_all(site.client, prefix, prefix=True)
-        for stage, leaf in awaited:
-            kv = openings.get(prefix + stage.encode())
-            if kv is None or not (opening := decode_as(kv.value, Opening)) or not opening.is_open:
-                continue
-            for run in await histories[leaf.schedule].awaited(own, leaf.stage) or ():
-                if run.is_done and _is_newer(leaf, run, opening, kv.mod_revision):
-                    due = due_of(own, run.due_unix_ms)
-                    return f"{leaf.schedule} of {due} has succeeded after stage {stage} began"
-        return ""
-
+    if schedule.pipeline is None:
+        return list(records)
+    inputs, is_chain = _Inputs(site, schedule), schedule.pipeline.waits_for_runs_of(schedule.name)
     found: list[IntervalRecord] = []
     for record in records:
-        why = await cause(record) if awaited and record.state == "done" else ""
-        if not why and record.state == "done" and schedule.name in histories:
-            why = "the run before it is outdated" if found and found[-1].outdated_by else ""
+        why = await inputs.change_since(record) if record.state == "done" else ""
+        if not why and record.state == "done" and is_chain and found and found[-1].outdated_by:
+            why = "the run before it is outdated"
         found.append(evolve(record, outdated_by=why))
     return found
 
 
-def _is_newer(leaf: RunDone, run: AwaitedRun, opening: Opening, revision: int) -> bool:
-    assert run.run is not None
-    if run.run.job_id == NO_PIPELINE:
-        return False  # it was marked as done, which has changed no data
+class _Inputs:
+    """Compares each opening of a schedule's stages with all that their gates wait for."""
+
+    def __init__(self, site: Site, schedule: Schedule) -> None:
+        assert schedule.pipeline is not None
+        self._site = site
+        self._schedule = schedule.name
+        self._gates = {at.name: list(leaves(at.gate)) for at in schedule.pipeline.stages}
+        rules = RuleVersions(site.client, site.places)
+        self._histories = {
+            leaf.schedule: RunHistory(site.client, site.places, leaf.schedule, rules)
+            for leaf in schedule.pipeline.store_leaves
+            if isinstance(leaf, RunDone)
+        }
+
+    async def change_since(self, record: IntervalRecord) -> str:
+        """Return what has come after a stage of a due time had opened; "" for nothing."""
+        if not any(self._gates.values()):
+            return ""
+        own = RunInfo(
+            record.due_unix_ms, record.start_unix_ms, record.zone, schedule=self._schedule
+        )
+        prefix = opening_key(self._site.places, self._schedule, record.due_unix_ms)
+        kvs, _ = await read_all(self._site.client, prefix, prefix=True)
+        openings = {key.removeprefix(prefix).decode(): kv for key, kv in kvs.items()}
+        # A stage without an opening may have had one under its former name.
+        former = [kv for name, kv in openings.items() if name not in self._gates]
+        for stage, gate in self._gates.items():
+            for kv in [openings[stage]] if stage in openings else former:
+                for leaf in gate:
+                    if what := await self._change_of(leaf, own, kv):
+                        return f"{what} after stage {stage} began"
+        return ""
+
+    async def _change_of(self, leaf: Leaf, own: RunInfo, kv: KeyValue) -> str:
+        client, places = self._site.client, self._site.places
+        if not (opening := decode_as(kv.value, Opening)) or not opening.is_open:
+            return ""
+        revision = opening.opened_revision or kv.mod_revision
+        match leaf:
+            case Signal(name):
+                for prefix in signal_prefixes(places, own):
+                    given = (await client.get(prefix + name.encode())).kvs
+                    if given and opening.has_missed(given[0], revision):
+                        return f"the signal {name} was given"
+            case QueueSize(queue=queue, place="done"):
+                closes = opening.closes_unix_ms
+                later = await successes_after(client, places, queue, revision) if closes else ()
+                if opening.is_overtaken or any(unix_ms <= closes for _, unix_ms in later):
+                    return f"a further job of queue {queue} has succeeded"
+            case RunDone():
+                history = self._histories[leaf.schedule]
+                for run in await history.awaited(own, leaf.stage) or ():
+                    if await _is_newer(history, leaf, run, opening.unix_ms, revision):
+                        return f"{leaf.schedule} of {due_of(own, run.due_unix_ms)} has succeeded"
+        return ""
+
+
+async def _is_newer(
+    history: RunHistory, leaf: RunDone, run: AwaitedRun, unix_ms: int, revision: int
+) -> bool:
+    if run.run is None:
+        return False
+    if await history.has_stage_run_since(run.run, leaf.stage, revision):
+        return True
+    if not run.is_done or run.run.job_id == NO_PIPELINE:  # marking it as done changes no data
+        return False
     if not leaf.stage:
         return run.revision > revision
     # The rest of that run may end later; of a deleted one, only its start is known.
-    return (run.stage_unix_ms or run.run.firing.fired_unix_ms) > opening.unix_ms
+    return (run.stage_unix_ms or run.run.firing.fired_unix_ms) > unix_ms

@@ -52,7 +52,8 @@ def without_first(state: ScheduleState) -> ScheduleState:
     span, rest = state.owed[0], state.owed[1:]
     due = span.first.due_unix_ms
     if span.rule and due < span.last_unix_ms and (following := next_due(span.rule, due)):
-        first = replace(span.first, due_unix_ms=following, previous_unix_ms=due)
+        start = max(due, interval_start(span.rule, following))  # a pause may lie in between
+        first = replace(span.first, due_unix_ms=following, previous_unix_ms=start)
         rest = (replace(span, first=first), *rest)
     return replace(state, owed=rest)
 

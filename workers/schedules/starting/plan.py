@@ -46,6 +46,7 @@ from coord.workers.timetable.times import (
     interval_start,
     next_due,
     previous_due,
+    unpaused,
 )
 
 DUES_MAX = 32  # decided in one step; the rest follows in the next
@@ -237,7 +238,8 @@ def _join_intervals(state: ScheduleState, schedule: Schedule, new: Rule) -> Sche
     """Let the first interval of a new rule begin where the last one of the old rule ends."""
     if not (state.firings or state.owed or schedule.overlap is Overlap.QUEUE_ALL):
         return state  # the old rule has had no interval
-    old, settled, coming = schedule.rule, state.settled_unix_ms, state.coming
+    old, new = unpaused(schedule.rule), unpaused(new)
+    settled, coming = state.settled_unix_ms, state.coming
     end, first = previous_due(old, settled + 1), next_due(new, settled)
     if coming is not None and coming.due_unix_ms == next_due(old, settled):
         end = coming.previous_unix_ms  # the old rule was never due: that of the rule before it

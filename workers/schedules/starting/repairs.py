@@ -1,33 +1,40 @@
 """Decides how an interval runs again, for `run --due` and every kind of backfill.
 
-A failed pipeline is continued by the plan of a retry, unless the request says `again`. Only that
-also repeats steps that durable functions have recorded for an interval. Without it, a run with such
-steps that cannot be continued refuses the request. So does one that may have had some, or may yet
-get some.
+A pipeline that did not succeed is continued, or the request is refused; only `again` starts it
+anew. A due time never gets a second run beside one that has not ended or is yet to start. One that
+has succeeded is repeated with a warning, unless durable functions have recorded steps for it.
 """
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import accumulate, chain, takewhile
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 from msgspec.structs import replace
 
-from coord.errors import Refused
+from coord.client import ops
+from coord.errors import ErrorCode, Refused
+from coord.protocol.requests import TxnOp
+from coord.recipes.parts.interfaces import only
 from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.params import readable_params
-from coord.workers.errors import NothingToRetry, PipelineRuns, UnknownPipeline
+from coord.workers.errors import NothingToRetry, PipelineRuns, Repetition, UnknownPipeline
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
+from coord.workers.jobs.lifecycle.transitions import purge_dead
+from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
 from coord.workers.pipelines.corrections import only_stage
+from coord.workers.pipelines.dependents import outdating
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
-from coord.workers.pipelines.run import RunState
+from coord.workers.pipelines.run import RunState, decode_run
 from coord.workers.pipelines.run_steps import found_steps, noted_steps
 from coord.workers.pipelines.spec import Stage
 from coord.workers.schedules.schedule import Schedule
@@ -35,14 +42,18 @@ from coord.workers.schedules.starting.firing import ScheduleSnapshot
 from coord.workers.schedules.starting.intervals import FAILED, IntervalRecord
 from coord.workers.schedules.starting.owed import owed_by
 from coord.workers.schedules.starting.runs import read_runs
-from coord.workers.timetable.intervals import Cause, Fired, Interval, last_runs
+from coord.workers.timetable.intervals import (
+    NO_PIPELINE,
+    Cause,
+    Fired,
+    Interval,
+    last_runs,
+    started_id,
+)
 from coord.workers.timetable.times import iso
 
 _NAMED_MAX = 10  # further due times in a refusal
-_WITHOUT_RUN = {
-    "owed": "The schedule has yet to start its own run for it",
-    "unknown": "The history no longer tells whether it has had a run",
-}
+UNDER_WAY = frozenset({"waiting", "running", "owed"})
 
 
 @frozen
@@ -51,18 +62,17 @@ class Rerun:
 
     Attributes:
         params: its parameters, as stored.
-        again: whether it may repeat recorded steps.
+        again: whether it asks for new runs, whatever they repeat.
         removed: for the pipelines that it continues; see `PipelineStore.retry`.
-        inherits: whether a failed interval also gets the parameters that it has failed with.
-            Only then is its pipeline continued even if it has no recorded steps.
         stage: the only stage to run; "" for all.
+        is_for_outdated: whether changed input is why it repeats what has succeeded.
     """
 
     params: Mapping[str, object] = field(factory=dict)
     again: bool = False
     removed: tuple[str, ...] | None = None
-    inherits: bool = True
     stage: str = ""
+    is_for_outdated: bool = False
 
     @property
     def only_repairs(self) -> bool:
@@ -99,10 +109,24 @@ class Repairs:
         self._catalog: Catalog | None = None
         self._noted: dict[int, bool] | None = None
         self._is_durable: bool | None = None
+        self._repeated: list[IntervalRecord] = []
+        self._remarks: dict[str, None] = {}
 
-    async def can_refuse_or_continue(self) -> bool:
-        """Tell whether any interval could be refused or continued without `again`."""
-        return await self._knows_durable() or any((await self._notes()).values())
+    async def warnings(self, records: Sequence[Interval]) -> list[str]:
+        """Return what the records that it has made repeat, leave alone and outdate."""
+        found, repeated = list(self._remarks), self._repeated
+        if repeated and not self._request.is_for_outdated:
+            more = f" and {len(repeated) - 1} more" if len(repeated) > 1 else ""
+            text = (
+                f"this repeats all jobs of {_due(repeated[0])}{more}, which "
+                f"{'may have' if repeated[0].state == 'unknown' else 'have'} succeeded before; "
+                "only a request with --again (again=True) should do that"
+            )
+            found.append(Repetition(text))
+        dues, stage = [it.due_unix_ms for it in records], self._request.stage
+        return found + await outdating(
+            self._site, self._schedule.name, dues, {stage} - {""} or None
+        )
 
     async def next_run(self, last: IntervalRecord, cause: Cause) -> Interval:
         """Return the record for another run of an interval, without the request's parameters.
@@ -113,29 +137,64 @@ class Repairs:
         request, record = self._request, Interval(last.due_unix_ms, cause, 0, last.start_unix_ms)
         if request.stage:
             return await self._alone(last, record)
-        if last.state in FAILED and request.inherits:
+        last, own = await self._before_marks(last)
+        if last.state in FAILED:
             params = _failed_params(self._schedule, last, request.params)
-            record = replace(record, params=params or None)
+            is_job = isinstance(last.id, JobId)
+            record = replace(record, params=params or None, replaces=str(last.id) if is_job else "")
         if request.again:
             return record
-        own = self._last.get(last.due_unix_ms)
+        if last.state in UNDER_WAY or (cause is Cause.RUN and self._is_backfilled(record)):
+            raise Refused(under_way_text(last))
+        await self._check_overlapping(last, own)
+        if own is None:
+            if last.state == "unknown" and await self._may_be_durable():
+                raise _might_repeat(last, "The history no longer tells whether it has had a run")
+        elif await self._has_steps(last, own, last.state):
+            return await self._continued(last, record, has_steps=True)
+        else:
+            await self._check_replaced(last)
+            if last.state in FAILED and not isinstance(last.id, JobId):
+                return await self._continued(last, record, has_steps=False)
+        if last.state in ("done", "unknown"):
+            if own and cause is Cause.RUN and not request.params and await self._was_repaired(own):
+                raise NothingToRetry(
+                    f"nothing to repair: the repair of {_due(last)} has succeeded. To repeat all "
+                    "its jobs, give this request --again (again=True)"
+                )
+            self._repeated.append(last)
+        return record
+
+    async def _before_marks(self, last: IntervalRecord) -> tuple[IntervalRecord, Fired | None]:
+        """Return the last run that had jobs; marking a due time as done has not finished it."""
+        if last.id != NO_PIPELINE:
+            return last, self._last.get(last.due_unix_ms)
+        earlier = self._replaced.get(last.due_unix_ms, [])
+        real = [it for it in earlier if it.firing.is_decisive and it.job_id != NO_PIPELINE]
+        if not real:
+            return evolve(last, state="missing", id=None), None
+        (run,) = await read_runs(self._site, self._schedule, real[-1:])
+        params = real[-1].firing.params or {}
+        return evolve(last, state=run.state, id=run.id, params=params), real[-1]
+
+    async def _was_repaired(self, own: Fired) -> bool:
+        """Tell whether a successful run is the repair of a failure; its command may come twice."""
+        earlier = self._replaced.get(own.firing.due_unix_ms, [])[-1:]
+        if own.firing.continues and not own.firing.stage:
+            return True
+        if any(it.state in FAILED for it in await read_runs(self._site, self._schedule, earlier)):
+            return True
+        if isinstance(own.job_id, JobId) or own.firing.stage:
+            return False
+        kv = only(await self._site.client.get(PipelinePlaces(self._site.places).end(own.job_id)))
+        return bool(kv and (run := decode_run(kv.value)) and run.retries)
+
+    async def _check_overlapping(self, last: IntervalRecord, own: Fired | None) -> None:
         for other in self._overlapping(last, own.number if own else 0):
             (run,) = await read_runs(self._site, self._schedule, [other])
             if await self._has_steps(last, other, run.state):
                 due = iso(run.due_unix_ms, run.zone)
                 raise _repeats(last, f"They are those of {run.id}, for the overlapping {due}")
-        if own is None:
-            if last.state in _WITHOUT_RUN and await self._may_be_durable():
-                raise _might_repeat(last, _WITHOUT_RUN[last.state])
-        elif await self._has_steps(last, own, last.state):
-            record = await self._continued(last, record)
-        else:
-            await self._check_replaced(last)
-            if last.state in FAILED and not isinstance(last.id, JobId):
-                record = await self._repaired(last, record)
-        if cause is Cause.RUN and self._is_backfilled(record) and await self._may_be_durable():
-            raise _might_repeat(last, "The backfill of the schedule has yet to start it")
-        return record
 
     async def next_runs(self, lasts: Iterable[IntervalRecord], cause: Cause) -> list[Interval]:
         """Return the records for several intervals.
@@ -162,14 +221,6 @@ class Repairs:
             text += f", and {len(more)} more, up to {_named(more[-1][0])}"
         raise Refused(text, first.code)
 
-    async def _repaired(self, last: IntervalRecord, record: Interval) -> Interval:
-        """Return the record for a failed pipeline without steps: it goes on, if it still can."""
-        if self._request.inherits:
-            with suppress(Refused):  # it was deleted, or has other parameters; a new run is safe
-                return replace(await self._continued(last, record), without_steps=True)
-        is_at_risk = record.cause is Cause.BACKFILL and await self._may_be_durable()
-        return replace(record, replaces=str(last.id) if is_at_risk else "")
-
     async def _alone(self, last: IntervalRecord, record: Interval) -> Interval:
         """Return the record that runs one stage: in the pipeline of a good day, or by itself."""
         request, own = self._request, self._last.get(last.due_unix_ms)
@@ -185,35 +236,50 @@ class Repairs:
             raise _might_repeat(last, f"Stage {request.stage} would run in a new pipeline")
         return record
 
-    async def _continued(self, last: IntervalRecord, record: Interval) -> Interval:
-        """Return the record that continues the last run; or refuse, as if it had steps."""
+    async def _continued(
+        self, last: IntervalRecord, record: Interval, *, has_steps: bool
+    ) -> Interval:
+        """Return the record that continues the last run, or refuse."""
+        refusal = partial(_repeats, last, has_steps=has_steps)
         if last.state not in FAILED:
             how = "has succeeded" if last.state == "done" else f"is {last.state}"
-            raise _repeats(last, f"Its run {last.id} {how}")
+            raise refusal(f"Its run {last.id} {how}")
         if isinstance(last.id, JobId):
             if last.state != "failed":
-                raise _repeats(last, f"Its job {last.id} is {last.state}")
-            raise _repeats(last, f"Continue the failed job with `coord job retry {last.id}`")
-        record = replace(record, continues=str(last.id), removed=self._request.removed)
-        retry = f"`coord pipeline retry {last.id}`"
+                raise refusal(f"Its job {last.id} is {last.state}")
+            raise refusal(f"Continue the failed job with `coord job retry {last.id}`")
+        removed, retry = self._request.removed, f"`coord pipeline retry {last.id}`"
+        going_on = replace(
+            record, continues=str(last.id), removed=removed, without_steps=not has_steps
+        )
         try:
-            info = (await continuing(self._site, self._schedule, record)).run.info
+            prepared = await continuing(self._site, self._schedule, going_on)
         except UnknownPipeline:
-            raise _repeats(last, f"Its run {last.id} was deleted, so it cannot continue") from None
+            raise refusal(f"Its run {last.id} was deleted, so it cannot continue") from None
+        except NothingToRetry:
+            raise refusal(
+                f"Its run {last.id} is {last.state}, but has no job to continue"
+            ) from None
         except Refused as error:
+            if error.code is ErrorCode.PERMISSION_DENIED and not has_steps:
+                return going_on  # the steward continues it, or refuses
             way_out = (
                 f"Its run cannot continue as it is ({error}). This request takes --removed and "
                 f"--nothing-removed; the other options are those of {retry}"
             )
-            raise _repeats(last, way_out) from None
-        params = {**self._schedule.params, **(record.params or {}), **self._request.params}
-        had = info.params if info else {}
-        if readable_params(self._codecs, params) != readable_params(self._codecs, had):
+            raise refusal(way_out) from None
+        wanted = {**self._schedule.params, **(record.params or {}), **self._request.params}
+        had = prepared.after.info.params if prepared.after.info else {}
+        had = {name: value for name, value in had.items() if name in wanted}
+        if readable_params(self._codecs, wanted) != readable_params(self._codecs, had):
+            if not has_steps and not any(prepared.done.values()):
+                return record  # it has finished nothing
             way_out = (
                 f"The failed run had other parameters, and keeps them. Continue it with {retry}"
             )
-            raise _repeats(last, way_out)
-        return record
+            raise refusal(way_out)
+        self._remarks.update(dict.fromkeys(prepared.warnings))
+        return going_on
 
     async def _check_replaced(self, last: IntervalRecord) -> None:
         """Refuse if an earlier run of a due time has steps; a retry may have added them since."""
@@ -303,7 +369,9 @@ async def continuing(
         if record.stage not in (each.name for each in schedule.pipeline.stages):
             check_alone(schedule, record.stage)
         request = RetryRequest(record.stage, again, scope="alone")
-    retry = await prepare_retry(site, record.continues, request, schedule.pipeline)
+    retry = await prepare_retry(
+        site, record.continues, request, schedule.pipeline if record.stage else None
+    )
     if retry.is_live:
         raise PipelineRuns
     if record.stage and retry.run.state is not RunState.DONE:
@@ -313,17 +381,40 @@ async def continuing(
     return retry
 
 
-async def check_replaceable(site: Site, pipeline: str) -> None:
-    """Check that no retry has taken up a failed run since a backfill found no steps in it.
+async def superseding(site: Site, failed: str) -> list[TxnOp]:
+    """Return the operations that go with a new run in place of one that has failed.
+
+    They delete a dead job, whose retry would now run its due time twice.
 
     Raises:
-        PipelineRuns: it is running.
-        Refused: it has recorded steps by now.
+        PipelineRuns, NothingToRetry: a retry has taken it up meanwhile.
+        Refused: it is a pipeline that has recorded steps by now; 0.6.0 replaced those without.
     """
-    if (await site.client.get(PipelinePlaces(site.places).run(pipeline), count_only=True)).count:
+    if isinstance(started := started_id(failed), JobId):
+        found = await find(site, started)
+        if found is not None and found.state is State.DEAD:
+            move = purge_dead(site.places, found.id, found.kv, found.job)
+            return [ops.txn(move.compare, move.ops)]
+        if found is not None and found.state not in (State.CANCELLED, State.EXPIRED):
+            raise NothingToRetry(f"job {failed} was retried meanwhile")
+        return []
+    if (await site.client.get(PipelinePlaces(site.places).run(failed), count_only=True)).count:
         raise PipelineRuns
-    if await found_steps(site, pipeline):
+    if await found_steps(site, failed):
         raise Refused("it was retried meanwhile, and has recorded steps since")
+    return []
+
+
+def under_way_text(last: IntervalRecord) -> str:
+    """Return why a due time gets no further run."""
+    if last.state in ("waiting", "running"):
+        return f"{_due(last)} has the run {last.id}, which has not ended; wait for it, or cancel it"
+    who = "the schedule" if last.state == "owed" else "the backfill of the schedule"
+    return f"{who} has yet to start its own run for {_due(last)}; wait for it, or end its pause"
+
+
+def _due(last: IntervalRecord) -> str:
+    return iso(last.due_unix_ms, last.zone)
 
 
 def _start(run: Fired) -> int:
@@ -346,11 +437,11 @@ def _failed_params(
     return {name: value for name, value in (last.params or {}).items() if name in schedule.params}
 
 
-def _repeats(last: IntervalRecord, way_out: str) -> Refused:
+def _repeats(last: IntervalRecord, way_out: str, *, has_steps: bool = True) -> Refused:
+    steps = f"steps that durable functions have recorded, {WITH_NEW_KEYS}"
     return Refused(
-        f"a new run for {iso(last.due_unix_ms, last.zone)} would repeat steps that durable "
-        f"functions have recorded, {WITH_NEW_KEYS}. {way_out}. To repeat the whole run instead, "
-        "give this request --again (again=True)"
+        f"a new run for {_due(last)} would repeat {steps if has_steps else 'its finished jobs'}. "
+        f"{way_out}. To repeat the whole run instead, give this request --again (again=True)"
     )
 
 

@@ -15,6 +15,7 @@ from coord.client import ops
 from coord.errors import MaybeDone, Misuse, NotDone, Refused, Unavailable
 from coord.process.lazy_log import LazyLog
 from coord.protocol.model import EventKind, KeyValue
+from coord.protocol.requests import TxnOp
 from coord.recipes.errors import NotLeader
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.decoding import UNREADABLE
@@ -33,11 +34,12 @@ from coord.workers.schedules.starting.firing import (
     run_now,
     unchanged,
 )
-from coord.workers.schedules.starting.repairs import continuing
+from coord.workers.schedules.starting.repairs import continuing, superseding
 from coord.workers.schedules.starting.requested_stops import answer_stops
 from coord.workers.schedules.starting.stored_form import encode_state
 from coord.workers.steward.chore import Tenure
 from coord.workers.timetable.intervals import (
+    NO_PIPELINE,
     Cause,
     Interval,
     StartedId,
@@ -149,23 +151,29 @@ async def _start(tenure: Tenure, site: Site, name: str, kv: KeyValue) -> None:
     retry = await _continued(site, known, interval) if interval.continues else None
     now_unix_ms = site.timer.now_unix_ms()
     move = run_now(at, known, now_unix_ms, overlap=request.overlap, fire=interval, retry=retry)
+    purge = await _superseded(site, known, interval) if interval.replaces else []
     proof = [ops.modified(key, "==", kv.mod_revision) for key in (kv.key, at.state(name))]
     proof.append(ops.modified(at.backfill(name), "<", kv.mod_revision))
     scope, prefix = (at.receipts_of(name) + it.encode() for it in (request.scope, request.prefix))
     await Receipts(site, scope, prefix).once(
         at.firings(name),
-        lambda client: client.txn([tenure.guard(), *proof, *move.compare], move.ops),
+        lambda client: client.txn([tenure.guard(), *proof, *move.compare], [*move.ops, *purge]),
     )
 
 
 async def _continued(site: Site, known: ScheduleSnapshot, interval: Interval) -> PreparedRetry:
-    """Return the retry of the pipeline that a request continues.
-
-    Raises:
-        Refused: it cannot continue, or is not the last run of that due time of this schedule.
-    """
-    firings = await read_fired(site.client, site.places, known.schedule.name)
-    last = last_runs(firings).get(interval.due_unix_ms)
-    if interval.stage or last is None or last.job_id != interval.continues:
-        raise Refused("a request can only continue the last run of its due time, as a whole")
+    await _check_last(site, known, interval, interval.continues)
     return await continuing(site, known.schedule, interval)
+
+
+async def _superseded(site: Site, known: ScheduleSnapshot, interval: Interval) -> list[TxnOp]:
+    await _check_last(site, known, interval, interval.replaces)
+    return await superseding(site, interval.replaces)
+
+
+async def _check_last(site: Site, known: ScheduleSnapshot, interval: Interval, run: str) -> None:
+    """Refuse a request that names another run than the last of its due time of this schedule."""
+    firings = await read_fired(site.client, site.places, known.schedule.name)
+    last = last_runs(it for it in firings if it.job_id != NO_PIPELINE).get(interval.due_unix_ms)
+    if interval.stage or last is None or last.job_id != run:
+        raise Refused("a request can only continue the last run of its due time, as a whole")

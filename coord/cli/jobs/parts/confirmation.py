@@ -1,11 +1,13 @@
 """Asks for confirmation before something is deleted or replaced, and says how much."""
 
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 
 import click
 
 from coord.errors import NotDone
+from coord.workers.errors import Repetition
 
 REASON = click.option("--reason", required=True, help="Why; it is recorded with your name.")
 YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
@@ -25,6 +27,19 @@ def confirm(what: str, yes: bool) -> None:
             f"this would {what}; confirm with --yes", click.get_current_context()
         )
     click.confirm(f"This will {what}. Continue?", abort=True, err=True)
+
+
+def announce(lines: Iterable[str], *, yes: bool = False) -> None:
+    """Say what a repair is about to do; on a terminal, ask before it repeats what is done.
+
+    Raises:
+        Abort: the answer is no.
+    """
+    for line in lines:
+        is_repetition = isinstance(line, Repetition)
+        click.echo(f"warning: {line}" if is_repetition else line, err=True)
+        if is_repetition and not yes and sys.stdin.isatty():
+            click.confirm("Repeat them?", abort=True, err=True)
 
 
 def write_file(file: str, data: bytes, yes: bool) -> None:

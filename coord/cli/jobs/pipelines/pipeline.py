@@ -6,7 +6,7 @@ from typing import Any
 import click
 
 from coord.cli.jobs.parts.application import check_option, named_codecs, using_catalog
-from coord.cli.jobs.parts.confirmation import REASON, YES, confirm
+from coord.cli.jobs.parts.confirmation import REASON, YES, announce, confirm
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.pipeline_source import find_pipeline
 from coord.cli.jobs.parts.redraw import shown, watch_option
@@ -226,7 +226,8 @@ async def retry(
 ) -> None:
     """Run the failed jobs of a pipeline again, and whatever has taken their data.
 
-    They get their current options, and other branches may still be running. With --again, the
+    They get their current options, and other branches may still be running. The run of a schedule
+    takes its current definition. It first says what it will run. With --again, the
     successful jobs of --stage and of all stages after it are repeated too. Without --stage, it lets
     durable functions begin anew whose journals 0.4.0 has deleted. Either way, repeated steps get
     new values of flow.key, so other systems do not recognise them.
@@ -244,6 +245,7 @@ async def retry(
     pipelines = _pipelines(store)
     plan = await pipelines.plan_retry(id_, stage, **asked)
     if not options["dry_run"]:
+        announce(it.effect for it in plan if it.action != "keep")
         await pipelines.retry(id_, stage, **asked)
     if form is Format.JSON:
         print_json({"id": id_, "stages": as_json(plan)})
@@ -263,9 +265,9 @@ async def retry(
 @write_out()
 @with_job_store
 async def give_up(store: JobStore, form: Format, job: JobId, reason: str) -> None:
-    """Let a pipeline do without its failed JOB, which then counts as skipped.
+    """Let a pipeline do without its failed JOB; the run then says that it has lacked it.
 
-    The pipeline goes on once its stage has no other failed job.
+    The stages behind it run once its stage has no other failed job.
 
     \b
     Example:

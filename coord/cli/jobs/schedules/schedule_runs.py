@@ -1,20 +1,21 @@
 """The `coord schedule` commands about runs: run, runs, intervals, backfill, signal, mark-done."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext, suppress
 from datetime import datetime
 from typing import Any
 
 import click
 
-from coord.cli.jobs.parts.confirmation import REASON, YES, confirm
+from coord.cli.jobs.parts.confirmation import REASON, YES, announce, confirm
 from coord.cli.jobs.parts.removed_options import removed_options, removed_stages
 from coord.cli.jobs.parts.run_params import param_option, parse_params
 from coord.cli.jobs.parts.schedule_store import this_person, with_schedules
 from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
+from coord.errors import Refused
 from coord.workers.app.json_form import as_json
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.jobs.run_info import due_text
-from coord.workers.schedules.changes.manual_runs import starting_anew
 from coord.workers.schedules.schedule import BACKFILL_MAX
 from coord.workers.schedules.starting.intervals import IntervalRecord
 from coord.workers.schedules.store import ScheduleStore
@@ -34,11 +35,11 @@ ASK_FROM = 100  # due times of a backfill without confirmation
 _AGAIN = click.option(
     "--again",
     is_flag=True,
-    help=f"Start anew, even if that repeats recorded steps of durable functions, {WITH_NEW_KEYS}.",
+    help=f"Start anew, and repeat all finished jobs; also durable steps, {WITH_NEW_KEYS}.",
 )
 _STAGE = click.option("--stage", default="", help="Run only this stage, and none after it.")
 _OUTDATED = click.option(
-    "--outdated", is_flag=True, help="Only due times that have used a run which was repaired later."
+    "--outdated", is_flag=True, help="Only due times whose awaited input came or changed later."
 )
 
 
@@ -70,8 +71,9 @@ async def run(
     """Start the job or pipeline of a schedule now, paused or not, and print its id.
 
     The exit code is 1 if the previous run has not ended, unless --overlap is given. The next due
-    times do not change. A pipeline that has failed for --due is continued, unless --again is given.
-    Without that, a successful day with recorded steps of durable functions is refused.
+    times do not change. If the pipeline of --due has failed or still waits, it continues by the
+    current definition, and keeps its finished work. It first says what it will run, and a terminal
+    asks before it repeats a day that is done.
 
     \b
     Example:
@@ -79,16 +81,19 @@ async def run(
         coord schedule run nightly --due 2026-11-20 --param region=us
     """
     given = parse_params(params, (await store.find(name)).schedule.params)
-    job_id = await store.run(
-        name,
-        overlap=overlap,
-        due=due,
-        params=given,
-        again=options["again"],
-        removed=removed_stages(options),
-        idempotency_key=idempotency_key,
-        stage=options["stage"],
-    )
+    asked: dict[str, Any] = {
+        "overlap": overlap,
+        "due": due,
+        "params": given,
+        "removed": removed_stages(options),
+    }
+    asked |= {"again": options["again"], "stage": options["stage"]}
+    said: Sequence[str] = ()
+    if due is not None:
+        # With a key, the call may only be repeated; then it starts nothing, and must not fail.
+        with suppress(Refused) if idempotency_key else nullcontext():
+            announce(said := await store.plan_run(name, **asked))
+    job_id = await store.run(name, **asked, idempotency_key=idempotency_key, warn=_unless(said))
     if form is Format.JSON:
         print_json({"name": name, "job": str(job_id)})
     elif form is Format.TABLE:
@@ -186,9 +191,9 @@ async def backfill(
 
     This includes due times that have already run, unless --failed, --missing or --outdated is
     given. Days and times without an offset are in the schedule's zone. More than a hundred runs
-    need confirmation. `coord schedule runs` shows the progress. --failed continues failed
-    pipelines. Steps that durable functions have recorded are repeated only with --again: due times
-    that have succeeded with them are named in a refusal.
+    need confirmation. `coord schedule runs` shows the progress. Failed pipelines continue, and
+    keep their finished work. A terminal asks before it repeats a day that is done; recorded steps
+    of durable functions are repeated only with --again.
 
     \b
     Example:
@@ -259,12 +264,11 @@ async def _start(
     schedule = (await store.find(name)).schedule
     selection["params"] = parse_params(options["params"], schedule.params)
     selection["removed"] = removed_stages(options)
-    dues = await store.plan_backfill(name, **selection)
+    said: list[str] = []
+    dues = await store.plan_backfill(name, **selection, warn=said.append)
     if options["failed"] or options["missing"]:
         _print_left_out(await store.intervals(name, options["first"], options["last"]), dues)
-    is_undecided = options["dry_run"] or len(dues) > ASK_FROM  # the start warns by itself
-    if is_undecided and options["failed"] and dues and schedule.pipeline is not None:
-        click.echo(f"note: {starting_anew(again=options['again'])}", err=True)
+    announce(said, yes=yes or options["dry_run"])
     if options["dry_run"]:
         _print_dues(form, name, dues, is_dry=True)
         return
@@ -273,9 +277,14 @@ async def _start(
             f"start {len(dues)} runs of {name}, {due_text(dues[0])} to {due_text(dues[-1])}", yes
         )
     dues = await store.start_backfill(
-        name, **selection, max_running=options["max_running"], by=this_person()
+        name, **selection, max_running=options["max_running"], by=this_person(), warn=_unless(said)
     )
     _print_dues(form, name, dues, is_dry=False)
+
+
+def _unless(said: Sequence[str]) -> Callable[[str], None]:
+    """Return a function that prints the warnings which are new."""
+    return lambda text: None if text in said else click.echo(f"warning: {text}", err=True)
 
 
 def _print_left_out(period: Sequence[IntervalRecord], dues: Sequence[datetime]) -> None:

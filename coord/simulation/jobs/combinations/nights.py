@@ -18,7 +18,7 @@ from coord.workers.app.context import Context, NoRetry, Skip
 from coord.workers.facade.app import App
 from coord.workers.flows.async_flow import AsyncFlow
 from coord.workers.jobs.job import Backoff
-from coord.workers.pipelines.run import RunState
+from coord.workers.pipelines.run import LEFT_BEHIND, RunState
 from coord.workers.pipelines.spec import ForEach, JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 
@@ -126,7 +126,14 @@ class Nights:
             self._broken -= {each for each in sorted(self._broken) if luck.random() < 0.8}
             if not await self._retry(store, made):
                 break
-        if (repaired := await self._data(store, made)) != good:
+        repaired, run = await self._data(store, made), await store.status(made)
+        # No repair can delete the files of a stage that is skipped only now; the run must say so.
+        for name in (it for it, at in run.stages.items() if LEFT_BEHIND in at.lacks):
+            readers = (it.name for it in self._pipeline.stages if name in it.awaits)
+            for reader in self._pipeline.later_than(*readers):
+                record.counts["nights: behind left files"] += repaired[reader] != good[reader]
+                good[reader] = repaired[reader]
+        if repaired != good:
             raise Violation(f"the repaired night has {repaired}, and the good one {good}")
         self._check_charges()
 

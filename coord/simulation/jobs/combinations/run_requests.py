@@ -29,7 +29,7 @@ class RunRequests:
     async def backfill(self) -> None:
         """Start a backfill of the last seconds."""
         luck = self.luck
-        with suppress(StillFilling, UnknownSchedule), _unless_steps_would_repeat():
+        with suppress(StillFilling, UnknownSchedule), _unless_work_would_repeat():
             first = iso(self.schedules.timer.now_unix_ms() - luck.randrange(500, 3_000))
             failed, missing = luck.random() < 0.2, luck.random() < 0.2
             await self.schedules.start_backfill(
@@ -55,15 +55,17 @@ class RunRequests:
             else:
                 for run in await self.schedules.runs(SCHEDULE):
                     if is_pipeline_id(run.id) and run.state in ("failed", "cancelled"):
-                        with _unless_steps_would_repeat():
+                        with _unless_work_would_repeat():
                             await self.pipelines.retry(run.id, removed=())
 
 
 @contextmanager
-def _unless_steps_would_repeat() -> Iterator[None]:
-    """Accept the refusals that keep a due time from running its durable steps twice."""
+def _unless_work_would_repeat() -> Iterator[None]:
+    """Accept the refusals that keep a due time from doing its finished work twice."""
     try:
         yield
     except Refused as error:
-        if not re.search("another run|repeat steps", str(error)):
+        if not re.search(
+            "another run|was run again|repeat steps|repeat its finished jobs", str(error)
+        ):
             raise

@@ -7,14 +7,15 @@ from typing import Any
 
 import pytest
 
+from coord.simulation.jobs.combinations.operated_nights import run_operated
 from coord.simulation.jobs.combinations.repairs import run_gated, run_repairs
 from coord.workers.child.attempt import Execution
 from coord.workers.gates import condition_reads, windows
 from coord.workers.gates import evaluation as gate_windows
 from coord.workers.jobs.lifecycle import durable, transitions
-from coord.workers.pipelines import journals, retry_plan
+from coord.workers.pipelines import corrections, journals, retry_plan
 from coord.workers.schedules.schedule import Cause
-from coord.workers.schedules.starting import firing, plan, repairs
+from coord.workers.schedules.starting import firing, outdated, plan, repairs
 
 pytestmark = pytest.mark.long
 _SEEDS = 600  # searched if the known seed of a mistake no longer finds it
@@ -37,6 +38,34 @@ def test_a_few_seeds_of_gated_nights_wait_for_what_is_their_own() -> None:
 @pytest.mark.parametrize("seed", [56, 111])
 def test_a_job_that_is_retried_before_the_steward_has_seen_it_die_is_not_stopped(seed: int) -> None:
     assert run_gated(seed).failure == ""
+
+
+def test_a_stage_that_is_skipped_only_in_the_repair_is_named() -> None:
+    outcome = run_repairs(7000230)
+    assert (outcome.failure, outcome.counts["nights: behind left files"]) == ("", 1)
+
+
+@pytest.mark.parametrize("seed", [0, 19, 20])
+def test_operated_nights_repeat_and_hide_nothing(seed: int) -> None:
+    assert run_operated(seed).failure == ""
+
+
+async def _no_change(*_: object) -> str:
+    return ""
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "mistake", "finding"),
+    [
+        (corrections, "former_names", lambda *_: {}, "has succeeded 2 times"),
+        (outdated._Inputs, "change_since", _no_change, "does not say so"),
+    ],
+)
+def test_a_repair_that_repeats_or_hides_work_is_found(
+    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, mistake: object, finding: str
+) -> None:
+    monkeypatch.setattr(owner, name, mistake)
+    assert finding in next(filter(None, (run_operated(seed).failure for seed in range(100))), "")
 
 
 def test_a_count_of_all_nights_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -95,10 +124,10 @@ def _a_failed_day_is_charged_again(patch: pytest.MonkeyPatch) -> None:
     async def has_no_notes(*_: object) -> dict[int, bool]:
         return {}
 
-    async def starts_anew(_: object, __: object, record: object) -> object:
+    async def starts_anew(_: object, __: object, record: object, **___: object) -> object:
         return record
 
-    patch.setattr(repairs.Repairs, "_repaired", starts_anew)
+    patch.setattr(repairs.Repairs, "_continued", starts_anew)
     patch.setattr(repairs, "found_steps", has_none)
     patch.setattr(repairs, "noted_steps", has_no_notes)
 

@@ -30,13 +30,17 @@ def waiting(browser):
 
 
 @pytest.mark.parametrize("how", ["plain", "keyed", "old route"])
-def test_a_backfill_of_failed_pipelines_says_that_good_jobs_run_again(browser, how):
-    pipeline = {"name": "n", "stages": [{"name": "a", "jobs": [{"name": "f"}]}]}
-    browser.post(AT, name="n", settings={"pipeline": pipeline, "cron": "0 9 * * *"})
+def test_a_backfill_says_what_it_leaves_out(browser, how):
+    create(browser, "n", cron="0 9 * * *")
+    assert browser.post(f"{AT}/n/run", due="2025-12-20", dry_run=True)["plan"] == [
+        "a new run starts, with all its jobs"
+    ]
+    assert waiting(browser) == 0
+    browser.post(f"{AT}/n/run", due="2025-12-20")
     path = f"{'/api/schedules' if how == 'old route' else AT}/n/backfill"
     post = partial(keyed, browser, path, "k") if how == "keyed" else partial(browser.post, path)
-    (warning,) = post(first="2025-12-20", last="2025-12-21", failed=True, missing=True)["warnings"]
-    assert "repeats its jobs that have succeeded" in warning
+    (warning,) = post(first="2025-12-20", last="2025-12-21")["warnings"]
+    assert warning.startswith("1 due time is left out")
 
 
 def test_a_repeated_backfill_gets_the_answer_that_was_lost(browser):
@@ -44,9 +48,9 @@ def test_a_repeated_backfill_gets_the_answer_that_was_lost(browser):
     browser.post(AT, name="n", settings={"pipeline": pipeline, "cron": "0 9 * * *"})
     browser.post(AT, name="j", settings={"job": "push", "cron": "0 9 * * *"})
     body = {"first": "2025-12-20", "last": "2025-12-21", "failed": True, "missing": True}
-    for name, warnings in (("n", 1), ("j", 0)):
+    for name in "nj":
         lost, repeated = (keyed(browser, f"{AT}/{name}/backfill", "k", **body) for _ in range(2))
-        assert (repeated, len(repeated["warnings"])) == (lost, warnings)
+        assert (repeated, repeated["total"]) == (lost, 2)
 
 
 def test_only_a_schedule_that_gets_default_options_is_warned_of_them(browser):

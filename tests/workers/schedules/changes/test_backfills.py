@@ -2,6 +2,7 @@
 
 from datetime import date, timedelta
 from random import Random
+from typing import Any
 
 import pytest
 
@@ -143,7 +144,8 @@ def test_a_day_that_returns_early_after_a_cancel_is_not_done(is_pipeline: bool) 
         kit.schedules.start_backfill("s", "2026-01-05")
         kit.run()
         assert [job.state for job in kit.jobs()] == [State.DONE] * 2
-        left = kit.schedules.plan_backfill("s", "2026-01-05", failed=True, missing=True)
+        holes: dict[str, Any] = {"failed": True, "missing": True, "again": is_pipeline}
+        left = kit.schedules.plan_backfill("s", "2026-01-05", **holes)
         assert [due.day for due in left] == [6, 7]
 
 

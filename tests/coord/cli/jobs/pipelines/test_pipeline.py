@@ -123,7 +123,9 @@ def test_one_that_failed_ends_wait_with_1_and_is_retried(
     assert "stage load failed" in waited.stderr
     assert coord_command("pipeline", "retry", made, "--stage", "nothing").exit_code == 2
     assert "continue " in coord_command("pipeline", "retry", made, "--dry-run").output
-    assert coord_command("pipeline", "retry", made).output == f"{made} continues\n"
+    retried = coord_command("pipeline", "retry", made)
+    assert retried.stdout == f"{made} continues\n"
+    assert retried.stderr == "stage load runs its failed and stopped jobs\nstage send starts\n"
     assert coord_command("pipeline", "retry", made).exit_code == 1
     assert steward.work() == 2
     waited = coord_command("pipeline", "wait", made, "--wait", "0.01")

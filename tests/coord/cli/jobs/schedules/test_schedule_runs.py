@@ -1,10 +1,13 @@
 """`coord schedule run`, `runs` and `backfill`."""
 
-from pathlib import Path
+from typing import Any
 from unittest.mock import Mock
 
+import click
 import pytest
 
+from coord.cli.jobs.parts import confirmation
+from coord.workers.errors import Repetition
 from coord.workers.schedules.changes import manual_runs
 from coord.workers.schedules.starting.repairs import Repairs
 from tests.coord.cli.jobs.schedules.test_schedule import Schedules
@@ -64,17 +67,24 @@ def test_a_backfill_of_holes_names_what_it_leaves_out(schedule: Schedules) -> No
     assert said.stderr == "left out as waiting: 2025-12-21 00:30 CET\n"
 
 
-@pytest.mark.parametrize("is_pipeline", [False, True])
-def test_a_backfill_of_failed_pipelines_says_that_good_jobs_run_again(
-    schedule: Schedules, tmp_path: Path, is_pipeline: bool
+@pytest.mark.parametrize("command", [("run", "n", "--due", "2025-12-20"), WEEK])
+@pytest.mark.parametrize("answer", [None, True, False])
+def test_only_a_terminal_asks_before_a_good_day_is_repeated(
+    schedule: Schedules, monkeypatch: pytest.MonkeyPatch, command: tuple[str, ...], answer: Any
 ) -> None:
-    if is_pipeline:
-        (file := tmp_path / "n.yaml").write_text("name: n\nstages: [{name: a, jobs: [{name: f}]}]")
-        schedule.json("set", "n", "--pipeline", str(file))
-    said = schedule(*WEEK, "--failed", "--missing", "--dry-run")
-    assert said.exit_code == 0
-    assert ("repeats its jobs that have succeeded" in said.stderr) is is_pipeline
-    assert "repeats" not in schedule(*WEEK, "--failed", "--dry-run").stderr  # none has failed
+    async def warnings(*_: object) -> list[str]:
+        return [Repetition("this repeats all jobs")]
+
+    monkeypatch.setattr(Repairs, "warnings", warnings)
+    terminal = Mock(**{"stdin.isatty.return_value": answer is not None})
+    monkeypatch.setattr(confirmation, "sys", terminal)
+    monkeypatch.setattr(
+        click, "confirm", asked := Mock(side_effect=None if answer else click.Abort)
+    )
+    said = schedule(*command)
+    assert said.stderr.count("warning: this repeats all jobs") == 1
+    found = schedule.json("runs", "n")
+    assert (asked.called, any(found.values())) == (answer is not None, answer is not False)
 
 
 @pytest.mark.parametrize("command", [("run", "n", "--due", "2025-12-20"), WEEK])

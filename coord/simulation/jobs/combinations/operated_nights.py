@@ -1,0 +1,305 @@
+"""Nights of a bill and a report, with releases, pauses, bad uploads and an operator who repairs.
+
+It runs in the test kit, where a month passes at once. Two rules hold without exceptions:
+
+- No job that has succeeded runs again, unless `again` or a changed input has asked for it.
+- A run that is done has the data of a plain loop, says what it lacked, or is listed as outdated.
+"""
+
+import contextlib
+import hashlib
+import logging
+import time
+import traceback
+from collections import Counter, defaultdict
+from collections.abc import Callable
+from datetime import date
+from functools import partial
+from random import Random
+
+from structlog.testing import capture_logs
+
+from coord.errors import Refused
+from coord.simulation.cluster.campaign import Outcome
+from coord.simulation.cluster.violation import Violation
+from coord.workers.app.context import Context, NoRetry
+from coord.workers.errors import Repetition
+from coord.workers.facade.app import App
+from coord.workers.gates.conditions import (
+    AllOf,
+    AnyOf,
+    Condition,
+    RunDone,
+    RunTime,
+    Signal,
+    all_done,
+)
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
+from coord.workers.schedules.starting.intervals import FAILED, IntervalRecord
+from coord.workers.testing.kit import Kit
+
+_DAYS = (1, 2, 3)
+_SHOPS = ("north", "south")
+_FIRST = date(2026, 3, 1)
+_LAST = _FIRST.replace(day=_DAYS[-1])
+_ROUNDS_MAX = 8
+_CHANGES = ("add", "append", "remove", "rename scan", "rename send", "rename function")
+_Work = tuple[str, int, str]  # what, day and shop
+
+
+def run_operated(seed: int, show: Callable[[str], None] | None = None) -> Outcome:
+    """Run one seed, and pass each line of its trace to `show`."""
+    started, story, failure = time.monotonic(), _Story(seed, show), ""
+    logging.disable(logging.ERROR)  # jobs die on purpose
+    try:
+        with capture_logs(), Kit(story.app, start=f"{_FIRST}T00:00:00") as kit:
+            story.live(kit)
+    except Violation as violation:
+        failure = f"Violation: {violation}"
+    except Exception:  # noqa: BLE001 - a finding
+        failure = traceback.format_exc()
+    finally:
+        logging.disable(logging.NOTSET)
+    digest = hashlib.sha256(repr(story.trace).encode()).hexdigest()[:32]
+    return Outcome(seed, failure, dict(story.counts), digest, time.monotonic() - started)
+
+
+class _Story:
+    """The application of a seed, the world in which its jobs act, and the operator."""
+
+    def __init__(self, seed: int, show: Callable[[str], None] | None) -> None:
+        self.app, self.counts, self.trace = App(), Counter[str](), list[str]()
+        self._show = show
+        self._luck = luck = Random(f"{seed}/operated")
+        self._gate = luck.choice(("signals", "signals or time", "count"))
+        self._awaited = luck.choice(("", "total"))
+        self._fail_fast = luck.random() < 0.3
+        self._changes: set[str] = set()
+        breakable = [("send", day, shop) for day in _DAYS for shop in _SHOPS]
+        breakable += [(what, day, "") for day in _DAYS for what in ("audit", "total")]
+        self._broken = set(luck.sample(breakable, luck.randint(1, 3)))
+        self._files: defaultdict[int, set[str]] = defaultdict(set)
+        self._totals: dict[int, list[str]] = {}
+        self._reports: dict[int, list[str] | None] = {}
+        self._done: Counter[_Work] = Counter()
+        self._asked: Counter[tuple[str, int]] = Counter()
+        """How often each day of each schedule was asked to run again."""
+        self._declare()
+
+    def _declare(self) -> None:
+        app = self.app
+
+        @app.job(name="upload", queue="uploads")
+        def upload(day: int, shop: str) -> None:
+            self._files[day].add(shop)
+            if self._gate != "count":
+                app.schedules.signal("bill", shop, _FIRST.replace(day=day))
+
+        self._enqueue_upload = upload.enqueue
+
+        @app.job(name="scan")
+        def scan(ctx: Context) -> list[str]:
+            return sorted(self._files[self._work(ctx, "scan")])
+
+        def send(ctx: Context, shop: str) -> str:
+            self._work(ctx, "send", shop)
+            return shop
+
+        app.job(name="send")(send)
+        app.job(name="mail")(send)
+
+        @app.job(name="total")
+        def total(ctx: Context, shops: list[str]) -> None:
+            self._totals[self._work(ctx, "total")] = sorted(shops)
+
+        @app.job(name="other")
+        def other(ctx: Context, what: str) -> None:
+            self._work(ctx, what)
+
+        @app.job(name="report")
+        def report(ctx: Context) -> None:
+            self._reports[self._work(ctx, "report")] = self._totals.get(ctx.run.day.day)
+
+    def _work(self, ctx: Context, what: str, shop: str = "") -> int:
+        if (work := (what, ctx.run.day.day, shop)) in self._broken:
+            raise NoRetry(f"{work} is broken")
+        self._done[work] += 1
+        self._note(f"  {work}")
+        return ctx.run.day.day
+
+    def _note(self, line: str, event: str = "") -> None:
+        self.trace.append(line)
+        self.counts.update([f"operated nights: {event}"] if event else [])
+        if self._show:
+            self._show(line)
+
+    # --- releases and uploads -------------------------------------------------------------------
+
+    def _release(self) -> None:
+        def other(what: str, *after: str) -> Stage:
+            return Stage(what, (JobTemplate("other", {"what": what}),), after=after)
+
+        changes, signals = self._changes, AllOf(tuple(map(Signal, _SHOPS)))
+        scan = "look" if "rename scan" in changes else "scan"
+        function = "mail" if "rename function" in changes else "send"
+        send = "post" if "rename send" in changes else function
+        gates: dict[str, Condition] = {
+            "signals": signals,
+            "signals or time": AnyOf((signals, RunTime("05:00"))),
+            "count": all_done("uploads", len(_SHOPS)),
+        }
+        first = [other("check")] if "add" in changes else []
+        before, gate = tuple(it.name for it in first), gates[self._gate]
+        stages = (
+            *first,
+            Stage(scan, (JobTemplate("scan"),), after=before, gate=gate, gate_timeout="6h"),
+            Stage(send, for_each=ForEach(scan, JobTemplate(function), "shop")),
+            Stage("total", collect=Collect((send,), JobTemplate("total"), "shops")),
+            *([] if "remove" in changes else [other("audit", scan)]),
+            *([other("archive", "total")] if "append" in changes else []),
+        )
+        bill = Pipeline("bill", stages, fail_fast=self._fail_fast)
+        self.app.schedule("bill", "0 1 * * *", bill, overlap="queue_all", last_day=_LAST)
+
+    def _maybe_release(self) -> None:
+        if self._luck.random() < 0.4:
+            self._changes ^= {change := self._luck.choice(_CHANGES)}
+            self._note(f"release: {change}; {sorted(self._changes)}", f"releases that {change}")
+            self._release()
+
+    def _upload(self, day: int, *shops: str) -> None:
+        for shop in shops:
+            self._note(f"upload {day} {shop}")
+            self._enqueue_upload(day, shop)
+
+    def _night(self, kit: Kit, day: int) -> None:
+        luck, shops, late = self._luck, list(_SHOPS), []
+        if day > 1 and luck.random() < 0.15:
+            self._note(f"pause on day {day}", "pauses")
+            self.app.schedules.pause("bill", until=_FIRST.replace(day=day + 1))
+        if (way := luck.random()) < 0.2:
+            shops.insert(0, shops[0])
+            self._note("a doubled upload", "doubled uploads")
+        elif way < 0.35 and self._gate != "count":  # a count cannot tell whose a late one is
+            late = [shops.pop()]
+            self._note("a late upload", "late uploads")
+        kit.advance(hours=2)
+        self._upload(day, *shops[:2])
+        if shops[2:] or luck.random() < 0.3:
+            kit.run()
+        self._upload(day, *shops[2:])
+        self._maybe_release()
+        kit.advance(hours=10)
+        self._upload(day, *late)
+        if luck.random() < 0.4:
+            self._repair(kit)
+        kit.advance(hours=12)
+
+    # --- the operator ---------------------------------------------------------------------------
+
+    def live(self, kit: Kit) -> None:
+        """Run the nights, and repair them until all are done.
+
+        Raises:
+            Violation: a rule does not hold, or a night cannot be repaired.
+        """
+        self._note(f"{self._gate}, {self._awaited!r}, {self._fail_fast}, {sorted(self._broken)}")
+        self._release()
+        gate = RunDone("bill", self._awaited)
+        report = Pipeline("report", (Stage("report", (JobTemplate("report"),), gate=gate),))
+        self.app.schedule("report", "0 9 * * *", report, overlap="allow", last_day=_LAST)
+        for day in _DAYS:
+            self._night(kit, day)
+        if self._luck.random() < 0.2:
+            self._note("a month passes", "repairs after a month")
+            kit.advance(days=31)
+        for _ in range(_ROUNDS_MAX):
+            self._maybe_release()
+            if not self._repair(kit):
+                break
+        else:
+            raise Violation(f"no repair helps: {self._days('bill')}")
+        self._check()
+        for name in ("bill", "report"):
+            if outdated := self.app.schedules.plan_backfill(name, _FIRST, outdated=True):
+                self._note(f"redo {name}: {[it.day for it in outdated]}", f"outdated {name}s")
+                self._asked.update((name, it.day) for it in outdated)
+                self._broken.clear()
+                self.app.schedules.start_backfill(name, _FIRST, outdated=True)
+                kit.advance(minutes=1)
+                self._check()
+            if left := self.app.schedules.intervals(name, _FIRST, holes=True, outdated=True):
+                raise Violation(f"{name} stays incomplete or outdated: {left}")
+
+    def _days(self, name: str) -> tuple[IntervalRecord, ...]:
+        return self.app.schedules.intervals(name, _FIRST)
+
+    def _repair(self, kit: Kit) -> bool:
+        """Deal with each day that is not done, often twice; return whether there was any."""
+        days = [each for each in self._days("bill") if each.state != "done"]
+        for day in days:
+            ways = self._ways(kit, day)
+            way = self._luck.choice(sorted(ways))
+            if way != "give up":
+                self._broken = {it for it in self._broken if it[1] != day.due.day}
+            for is_repeated in (False, True)[: self._luck.choice((1, 2))]:
+                self._note(f"{way} day {day.due.day}", "repeated commands" if is_repeated else way)
+                try:
+                    ways[way]()
+                except Refused as error:
+                    self._note(f"refused: {error}")
+                kit.advance(minutes=1)
+        return bool(days)
+
+    def _ways(self, kit: Kit, day: IntervalRecord) -> dict[str, Callable[[], object]]:
+        app, due = self.app, day.due
+        backfill = partial(app.schedules.start_backfill, "bill", _FIRST, failed=True, missing=True)
+        ways: dict[str, Callable[[], object]] = {"backfill": backfill}
+        if day.state == "missing":
+            return ways | {"run": partial(self._run_from_a_terminal, due)}
+        ways["run"] = partial(app.schedules.run, "bill", due=due)
+        ways["pipeline retry"] = partial(app.pipelines.retry, str(day.id))
+        dead = kit.jobs("default", State.DEAD)
+        if own := [it.id for it in dead if it.job and str(day.id) in it.job.group]:
+            ways["job retry"] = partial(app.jobs.replay, own[0])
+            ways["give up"] = partial(app.pipelines.give_up, own[0], "it will not work")
+        if day.state in FAILED:
+            ways["again"] = partial(self._run_again, due, [it.id for it in dead])
+        return ways
+
+    def _run_from_a_terminal(self, due: date) -> None:
+        """Answer no if it asks whether to repeat a day."""
+        if not any(
+            isinstance(it, Repetition) for it in self.app.schedules.plan_run("bill", due=due)
+        ):
+            self.app.schedules.run("bill", due=due)
+
+    def _run_again(self, due: date, dead: list[JobId]) -> None:
+        """Start a day anew, and then tidy up by retrying what had died in it."""
+        self.app.schedules.run("bill", due=due, again=True)
+        self._asked["bill", due.day] += 1
+        for job in dead:
+            with contextlib.suppress(Refused):
+                self.app.jobs.replay(job)
+
+    # --- the rules ------------------------------------------------------------------------------
+
+    def _check(self) -> None:
+        for (what, day, shop), count in self._done.items():
+            if count > 1 + self._asked["report" if what == "report" else "bill", day]:
+                raise Violation(f"{what} {shop} of day {day} has succeeded {count} times")
+        for name in ("bill", "report"):
+            outdated = {it.due for it in self.app.schedules.intervals(name, _FIRST, outdated=True)}
+            for each in self._days(name):
+                if each.state != "done":
+                    raise Violation(f"{name} never ends: {each}")
+                if not (each.error or each.due in outdated or self._is_right(name, each.due.day)):
+                    raise Violation(f"{name} of day {each.due.day} is wrong, and does not say so")
+
+    def _is_right(self, name: str, day: int) -> bool:
+        if name == "report":
+            return self._reports[day] == self._totals.get(day)
+        is_sent = all(self._done["send", day, shop] for shop in _SHOPS)
+        return is_sent and self._totals.get(day) == sorted(_SHOPS)

@@ -1,0 +1,339 @@
+"""A repair repeats no finished work and hides no unfinished work, whatever has happened since."""
+
+from collections.abc import Callable, Iterator
+from datetime import date
+from typing import Any
+
+import pytest
+
+from coord.errors import Misuse, Refused
+from coord.workers import (
+    AllOf,
+    AnyOf,
+    App,
+    Context,
+    ForEach,
+    Kit,
+    NoRetry,
+    Pipeline,
+    RunDone,
+    RunTime,
+    Signal,
+    Skip,
+    Stage,
+    State,
+    all_done,
+    listed,
+    template,
+)
+from coord.workers.errors import NotEnded, NothingToRetry, Repetition, UnknownPipeline
+from coord.workers.gates.awaited_dues import awaited_dues
+from coord.workers.jobs.run_info import RunInfo
+from coord.workers.timetable.calendar import Calendar, Gap
+from coord.workers.timetable.intervals import Cause, Fired, Interval
+from coord.workers.timetable.rules import Cron, Every
+from coord.workers.timetable.timeline import Timeline
+from coord.workers.timetable.times import parse_time
+
+app = App()
+ran: list[str] = []
+broken: set[str] = set()
+DAY = date(2026, 1, 1)
+
+
+@app.job
+def work(ctx: Context, name: str) -> list[str]:
+    label = f"{name} {ctx.run.day.day}"
+    if label in broken:
+        raise NoRetry("broken")
+    if f"skip {label}" in broken:
+        raise Skip
+    ran.append(label)
+    return ["ann", "bob"]
+
+
+@app.job(queue="uploads")
+def upload() -> None: ...
+
+
+@app.job
+def mail(ctx: Context, name: str) -> None:
+    ran.append(f"{name} {ctx.run.day.day}")
+
+
+@pytest.fixture
+def kit() -> Iterator[Kit]:
+    ran.clear()
+    broken.clear()
+    with Kit(app) as kit:
+        yield kit
+
+
+def stage(name: str, does: str = "", **options: Any) -> Stage:
+    return Stage(name, listed(work.call(does or name)), **options)
+
+
+def sending(name: str = "send", source: str = "scan", job: Any = work) -> Stage:
+    return Stage(name, for_each=ForEach(source, template(job), "name"))
+
+
+def release(*stages: Stage, name: str = "s", line: str = "0 1 * * *", **settings: Any) -> None:
+    pipeline = Pipeline(name, stages, fail_fast=False)
+    app.schedule(name, line, pipeline, **{"overlap": "queue_all", **settings})
+
+
+def fail(kit: Kit, *more: Stage) -> str:
+    """Run one night, in which only bob gets nothing."""
+    release(stage("scan"), sending(), *more, last_day=DAY)
+    broken.add("bob 1")
+    kit.advance(hours=2)
+    broken.clear()
+    ran.clear()
+    return str(app.schedules.runs("s")[0].id)
+
+
+def days(name: str = "s", **only: Any) -> list[int]:
+    return [each.due.day for each in app.schedules.intervals(name, **only)]
+
+
+WAYS: dict[str, Callable[[Kit, str], object]] = {
+    "job retry": lambda kit, made: app.jobs.replay(kit.jobs(state=State.DEAD)[0].id),
+    "pipeline retry": lambda kit, made: app.pipelines.retry(made),
+    "run": lambda kit, made: app.schedules.run("s", due=DAY),
+    "failed": lambda kit, made: app.schedules.start_backfill("s", DAY, failed=True),
+    "backfill": lambda kit, made: app.schedules.start_backfill("s", DAY, DAY),
+}
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_every_way_continues_by_the_current_definition(kit: Kit, way: str) -> None:
+    made = fail(kit, stage("old", after=("send",)))
+    kit.advance(days=9)
+    release(stage("check"), stage("look", "scan", after=("check",)), sending("post", "look"))
+    WAYS[way](kit, made)
+    kit.run()
+    assert [each for each in ran if each.endswith(" 1")] == ["check 1", "bob 1"]
+    assert app.pipelines.status(made).lacks == ()
+
+
+@pytest.mark.parametrize(
+    "stages", [(stage("scan", "other"), sending()), (stage("scan"), sending("mail", job=mail))]
+)
+def test_changed_jobs_repeat_nothing_and_the_run_says_so(kit: Kit, stages: Any) -> None:
+    fail(kit)
+    release(*stages, last_day=DAY)
+    warnings: list[str] = []
+    app.schedules.run("s", due=DAY, warn=warnings.append)
+    kit.run()
+    assert ran == ["bob 1"]
+    assert "--again runs the new ones" in warnings[0]
+    assert "by an earlier definition" in app.schedules.runs("s")[-1].error
+
+
+def test_a_stage_with_other_arguments_is_not_taken_for_a_removed_one(kit: Kit) -> None:
+    made = fail(kit, stage("north"))
+    release(stage("scan"), stage("west"), last_day=DAY)
+    app.pipelines.retry(made)
+    kit.run()
+    assert (ran, days(holes=True)) == (["west 1"], [])
+    assert "stage send: it was removed" in app.schedules.runs("s")[-1].error
+
+
+@pytest.mark.parametrize("way", ["run", "failed", "backfill"])
+def test_a_run_that_cannot_continue_is_refused(kit: Kit, way: str) -> None:
+    app.pipelines.remove(made := fail(kit))
+    with pytest.raises(Refused, match=r"would repeat its finished jobs.*--again"):
+        WAYS[way](kit, made)
+
+
+@pytest.mark.parametrize("way", ["job retry", "pipeline retry", "run", "failed"])
+def test_a_repair_that_is_typed_again_repeats_nothing(kit: Kit, way: str) -> None:
+    WAYS[way](kit, fail(kit))
+    kit.run()
+    with pytest.raises(NothingToRetry, match="--again"):
+        app.schedules.run("s", due=DAY)
+
+
+@pytest.mark.parametrize("way", ["job retry", "pipeline retry"])
+def test_a_run_that_was_replaced_is_not_continued(kit: Kit, way: str) -> None:
+    made = fail(kit)
+    app.schedules.run("s", due=DAY, again=True)
+    kit.run()
+    with pytest.raises(Refused, match="was run again"):
+        WAYS[way](kit, made)
+
+
+def test_a_day_that_was_marked_as_done_is_continued(kit: Kit) -> None:
+    fail(kit)
+    app.schedules.mark_done("s", DAY, reason="later")
+    app.schedules.run("s", due=DAY)
+    kit.run()
+    assert ran == ["bob 1"]
+
+
+def test_a_failed_run_is_kept_until_it_is_given_up(kit: Kit) -> None:
+    made = fail(kit)
+    kit.advance(days=30)
+    assert app.pipelines.status(made).causes
+    app.schedules.mark_done("s", DAY, reason="too late")
+    kit.advance(days=2)
+    with pytest.raises(UnknownPipeline):
+        app.pipelines.status(made)
+
+
+def test_a_good_day_is_repeated_only_with_a_warning(kit: Kit) -> None:
+    release(stage("scan"))
+    kit.advance(hours=2)
+    warnings = list(app.schedules.plan_run("s", due=DAY))
+    app.schedules.plan_backfill("s", DAY, warn=warnings.append)
+    app.schedules.run("s", due=DAY, warn=warnings.append)
+    assert [type(each) for each in warnings] == [str, Repetition, Repetition, Repetition]
+
+
+@pytest.mark.parametrize("overlap", [False, True])
+def test_a_waiting_day_is_not_doubled_and_takes_a_new_definition(kit: Kit, overlap: bool) -> None:
+    release(stage("load", gate=AllOf((Signal("north"), Signal("south")))))
+    app.schedules.signal("s", "north", DAY)
+    kit.advance(hours=2)
+    with pytest.raises(NotEnded) as refusal:
+        app.schedules.run("s", due=DAY, overlap=overlap)
+    assert "--" not in str(refusal.value)
+    release(stage("load", gate=Signal("north")))
+    app.schedules.run("s", due=DAY, overlap=overlap)
+    kit.run()
+    assert ran == ["load 1"]
+
+
+def test_a_run_that_waits_for_a_renamed_function_goes_on(kit: Kit) -> None:
+    app.jobs.pause("default")
+    release(stage("load"))
+    kit.advance(hours=2)
+    release(Stage("load", listed(mail.options(queue="other").call("new"))))
+    app.schedules.run("s", due=DAY)
+    kit.run()
+    app.jobs.resume("default")
+    kit.run()
+    assert (ran, days(holes=True)) == (["new 1"], [])
+
+
+@pytest.mark.parametrize("way", ["run", "failed"])
+def test_a_new_job_takes_the_place_of_the_dead_one(kit: Kit, way: str) -> None:
+    app.schedule("s", "0 1 * * *", work.call("job"))
+    broken.add("job 1")
+    kit.advance(hours=2)
+    broken.clear()
+    WAYS[way](kit, "")
+    kit.run()
+    assert (ran, kit.jobs(state=State.DEAD)) == (["job 1"], [])
+
+
+def test_the_stages_behind_a_job_that_was_given_up_run(kit: Kit) -> None:
+    release(stage("rates"), stage("report", after=("rates",)))
+    broken.add("rates 1")
+    kit.advance(hours=2)
+    app.pipelines.give_up(kit.jobs(state=State.DEAD)[0].id, "no file")
+    kit.run()
+    (run,) = app.schedules.runs("s")
+    assert (ran, run.state, "given up: no file" in run.error) == (["report 1"], "done", True)
+
+
+def test_a_doubled_upload_outdates_its_night_and_shifts_no_other(kit: Kit) -> None:
+    release(stage("load", gate=all_done("uploads", 2), gate_timeout="6h"))
+    kit.advance(hours=2)
+    for night, count in enumerate((3, 2)):
+        for number in range(count):
+            assert len(ran) == night + (number > 1)
+            upload.enqueue()
+            kit.run()
+        assert days(outdated=True) == [1]
+        kit.advance(days=1)
+
+
+def test_the_days_of_a_pause_until_a_time_are_holes(kit: Kit) -> None:
+    release(stage("load", gate=Signal("go")))
+    release(stage("report", gate=RunDone("s")), name="r", line="0 2 * * *")
+    app.schedules.pause("s", until="2026-01-03")
+    for day in (1, 2, 3):
+        app.schedules.signal("s", "go", DAY.replace(day=day))
+    kit.advance(days=3)
+    assert (ran, days(holes=True)) == (["load 3"], [1, 2])
+    assert app.schedules.intervals("s")[-1].start.day == 2
+    app.schedules.start_backfill("s", DAY, missing=True)
+    kit.run()
+    assert [each for each in ran if "report" in each] == ["report 1", "report 2", "report 3"]
+
+
+def test_a_pause_that_the_next_run_has_covered_has_no_holes() -> None:
+    rule = Every(10, calendar=Calendar(gaps=(Gap("pause", 11, 35),)))
+    covering = Fired(1, "", Interval(40, Cause.DUE, 40, 10))
+    assert Timeline(rule, (), [covering]).interval_starts(10, 50, 9) == {40: 10, 50: 40}
+
+
+def test_a_late_signal_outdates_its_day(kit: Kit) -> None:
+    release(stage("load", gate=AnyOf((Signal("go"), RunTime("06:00")))))
+    app.schedules.signal("s", "go", DAY)
+    kit.advance(days=2)
+    assert days(outdated=True) == []
+    app.schedules.signal("s", "go", "2026-01-02")
+    assert days(outdated=True) == [2]
+
+
+@pytest.mark.parametrize(
+    ("fails", "is_repeated", "outdated"),
+    [("load", False, []), ("sum", True, []), ("sum", False, [1])],
+)
+def test_a_signal_that_a_repair_has_answered_outdates_nothing(
+    kit: Kit, fails: str, is_repeated: bool, outdated: list[int]
+) -> None:
+    gate = AnyOf((Signal("go"), RunTime("02:00")))
+    release(stage("load", gate=gate), stage("sum", after=("load",)))
+    broken.add(f"{fails} 1")
+    if is_repeated:
+        app.schedules.signal("s", "go", DAY)
+    kit.advance(hours=3)
+    broken.clear()
+    app.schedules.signal("s", "go", DAY)
+    app.schedules.run("s", due=DAY)
+    kit.run()
+    assert (days(holes=True), days(outdated=True)) == ([], outdated)
+
+
+@pytest.mark.parametrize("awaited", ["", "load"])
+@pytest.mark.parametrize("first", [0, 8])
+def test_a_single_stage_outdates_what_has_waited_for_it(kit: Kit, awaited: str, first: int) -> None:
+    release(stage("load"), last_day=DAY)
+    release(stage("report", gate=RunDone("s", awaited)), name="r", line="0 2 * * *", last_day=DAY)
+    kit.advance(days=first, hours=3)
+    warnings: list[str] = []
+    app.schedules.run("s", due=DAY, stage="load", warn=warnings.append)
+    kit.advance(days=8)
+    assert "`coord schedule backfill r --from 2026-01-01T02:00:00Z --outdated`" in warnings[0]
+    assert days("r", outdated=True) == [1]
+
+
+def test_a_skipped_day_lets_no_later_one_overtake_a_failed_one(kit: Kit) -> None:
+    release(stage("scan"), stage("carry", after=("scan",), gate=RunDone("s")))
+    broken.update(("carry 1", "skip scan 2"))
+    kit.advance(days=3)
+    assert "carry 3" not in ran
+    broken.discard("carry 1")
+    app.schedules.run("s", due=DAY)
+    kit.run()
+    assert [each for each in ran if "carry" in each] == ["carry 1", "carry 3"]
+
+
+def test_monday_waits_for_its_own_load_like_the_other_working_days() -> None:
+    monday = RunInfo(parse_time("2026-01-05T02:00"), parse_time("2026-01-02T02:00"))
+    dues = awaited_dues(monday, Timeline(Cron("0 3 * * *"), (), ()), is_own=False)
+    assert dues[-1] == parse_time("2026-01-05T03:00")
+
+
+def test_a_wait_for_the_coming_night_gets_a_warning(kit: Kit, caplog: Any) -> None:
+    release(stage("load"), line="30 23 * * *")
+    release(stage("report", gate=RunDone("s")), name="r", line="0 7 * * *")
+    assert 'add RunTime("07:00")' in caplog.text
+
+
+def test_a_deadline_that_may_be_a_time_of_day_is_refused(kit: Kit) -> None:
+    with pytest.raises(Misuse, match='write "07:30"'):
+        release(stage("load"), finish_by=7.30)

@@ -1,0 +1,42 @@
+"""Warns of a run that waits for the coming night, although its author may mean the last one."""
+
+import msgspec
+
+from coord.durations import exact_text
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.gates.awaited_dues import awaited_dues
+from coord.workers.gates.conditions import RunDone
+from coord.workers.gates.run_reads import read_schedule_as
+from coord.workers.jobs.job import DAY_MS
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.run_info import RunInfo
+from coord.workers.schedules.schedule import Rule, Schedule
+from coord.workers.timetable.timeline import Timeline
+from coord.workers.timetable.times import interval_start, next_due
+
+
+class _Awaited(msgspec.Struct, frozen=True):
+    rule: Rule
+
+
+async def long_waits(
+    client: KeyStore, places: Places, schedule: Schedule, now_unix_ms: int
+) -> list[str]:
+    """Return a warning for each schedule whose awaited run is due over half a day later."""
+    leaves = schedule.pipeline.store_leaves if schedule.pipeline else ()
+    names = sorted({it.schedule for it in leaves if isinstance(it, RunDone)} - {schedule.name})
+    if not names or (due := next_due(schedule.rule, now_unix_ms)) is None:
+        return []
+    own, warnings = RunInfo(due, interval_start(schedule.rule, due), schedule.rule.zone), []
+    with if_permitted():
+        for name in names:
+            other = await read_schedule_as(client, places, name, _Awaited)
+            dues = awaited_dues(own, Timeline(other.rule, (), ()), is_own=False) if other else []
+            if (wait_ms := max(dues, default=due) - due) > DAY_MS // 2:
+                warnings.append(
+                    f"it waits {exact_text(wait_ms)} for the run of {name} of the same day. For "
+                    f"the night before, give it the times of {name}, and add "
+                    f'RunTime("{own.due:%H:%M}") to its gate'
+                )
+    return warnings
