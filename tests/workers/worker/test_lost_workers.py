@@ -86,7 +86,7 @@ class Shop:
         worker._pace = _Short() if short else worker._pace
         running = asyncio.create_task(worker.run())
         try:
-            async with asyncio.timeout(60):
+            async with asyncio.timeout(15):
                 yield worker
         finally:
             for session in self.cluster.sessions:
@@ -216,11 +216,12 @@ async def test_the_rules_notice_a_single_attempt_that_runs_again(
 
 
 @in_loop
-async def test_jobs_that_were_lost_together_run_apart(cluster: LocalCluster) -> None:
+async def test_jobs_that_were_lost_together_twice_run_apart(cluster: LocalCluster) -> None:
     shop = Shop(cluster)
     poison, *healthy = [await shop.enqueue(name, attempts_max=2) for name in "pabc"]
-    async with shop.doomed(4):
-        assert len(await shop.started()) == 4
+    for _ in range(2):  # the first loss delays nobody
+        async with shop.doomed(4):
+            assert len(await shop.started()) == 4
     async with shop.doomed(4):
         assert await shop.started() == [("p", 2, None)]
         await shop.enqueue("new")
@@ -240,7 +241,7 @@ async def test_the_rules_notice_suspects_that_die_together(
         monkeypatch.setattr(Suspects, "admit", lambda self, held, slots: True)
         monkeypatch.setattr(Suspects, "is_apart", lambda self, held: True)
     shop = Shop(cluster)
-    first, _ = [await shop.enqueue(name, attempts_max=2) for name in "ab"]
+    first, _ = [await shop.enqueue(name, attempts_max=2, crashes=1) for name in "ab"]
     for _ in range(2):
         async with shop.doomed(4):
             await shop.started()
@@ -250,26 +251,26 @@ async def test_the_rules_notice_suspects_that_die_together(
 
 
 @in_loop
-async def test_a_short_job_with_two_attempts_is_dead_after_its_third_loss(
+async def test_a_short_job_with_two_attempts_is_dead_after_its_fourth_loss(
     cluster: LocalCluster,
 ) -> None:
     shop = Shop(cluster)
     job = await shop.enqueue("a", attempts_max=2)
-    for attempt in (1, 1, 2):  # its first start has no record
+    for attempt in (1, 1, 2, 2):  # its first start has no record, and the third has company
         async with shop.doomed(4, short=True):
             assert await shop.started() == [("a", attempt, None)]
     async with shop.doomed(4):
         ending = await shop.store.wait(job)
     assert (ending.state, ending.attempt) == (State.DEAD, 2)
-    assert ending.cause.startswith("its worker was lost 2 times")
-    assert not shop.breaches({job: 3})
+    assert ending.cause.startswith("its worker was lost 3 times")
+    assert not shop.breaches({job: 4})
 
 
 @in_loop
 async def test_a_last_attempt_that_is_lost_in_company_is_repeated(cluster: LocalCluster) -> None:
     shop = Shop(cluster)
     job = await shop.enqueue("a", attempts_max=3, tries=2)
-    for _ in range(2):
+    for _ in range(3):
         async with shop.doomed(4):
             assert await shop.started() == [("a", 3, None)]
     async with shop.doomed(4):
@@ -292,7 +293,7 @@ async def test_a_suspect_that_has_to_wait_is_not_held_and_keeps_its_attempt(
     cluster: LocalCluster,
 ) -> None:
     shop = Shop(cluster)
-    await shop.enqueue("last", attempts_max=2)
+    await shop.enqueue("last", attempts_max=2, crashes=1)
     other = await shop.enqueue("other")
     async with shop.doomed(4):
         await shop.started()

@@ -1,10 +1,10 @@
 """Keeps a job from being ended by the crash of another. No I/O.
 
 A job whose run has ended with its worker, or with a process that it shared, is a suspect until a
-run ends in another way. Suspects run like other jobs, except in their last attempt: then a worker
-holds few suspects, and fewer after each further crash. A crash uses up a last attempt only if its
-job ran apart, as the only suspect. A job with a single attempt cannot be spared, so it is kept from
-the suspects that have crashed twice.
+run ends in another way. Suspects run like other jobs, except in a last attempt after repeated
+crashes: then a worker holds few suspects, and fewer after each further crash. A crash uses up a
+last attempt only if its job ran apart, as the only suspect. A job with a single attempt cannot be
+spared, so it is kept from the suspects that have crashed twice.
 """
 
 import math
@@ -142,7 +142,7 @@ def _is_repeated_suspect(held: HeldJob) -> bool:
 
 
 def _most_suspects(held: HeldJob, slots: int) -> float:
-    if not held.is_last_attempt:
+    if not (held.is_last_attempt and _is_repeated_suspect(held)):
         return math.inf
-    crashes = min(attempts.crashes(held.job), 1 + attempts.spared(held.job))
+    crashes = min(attempts.crashes(held.job) - 1, 1 + attempts.spared(held.job))
     return max(1, int(slots // NARROWING**crashes))
