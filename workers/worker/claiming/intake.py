@@ -6,7 +6,6 @@ from functools import partial
 from itertools import groupby
 
 from coord.client.retrying import until_answered
-from coord.workers.jobs.fleet.functions import wanted_by
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.worker.claiming.circuit_breaker import CircuitBreaker
@@ -18,7 +17,6 @@ from coord.workers.worker.held_job import (
     LOST,
     NO_JOB,
     HeldJob,
-    Leave,
     PutBack,
     Verdict,
     before_start,
@@ -88,8 +86,10 @@ class Intake:
                     verdicts.append((held, PutBack()))
                 elif fault:
                     self.refuse(held, fault)
-                elif self.breaker.circuits and (why := self.breaker.refusal(held)):
-                    verdicts.append((held, Leave(wanted_by(held.job, why=why))))
+                elif (held.attempt > 1 or self.breaker.streaks) and (
+                    refusal := self.breaker.refusal(held)
+                ):
+                    verdicts.append((held, refusal))
                 elif self._held.in_capped and not self._held.takes_queue_slot(held):
                     verdicts.append((held, PutBack()))  # claimed before its slots were taken
                 else:
@@ -175,7 +175,7 @@ class Intake:
         for held in list(
             self._runner.dispatcher.backlog
         ):  # they were claimed while failing was quick
-            if not (held.is_probe or self.breaker.wants(held.id.queue, held.job.name)):
+            if self.breaker.is_wary_of(held):
                 self._runner.dispatcher.remove(held)
                 self.queue([held])
         self.claimer.update_soon()

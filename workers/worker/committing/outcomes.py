@@ -72,7 +72,7 @@ class Outcomes:
         for held, outcome in answers:
             if isinstance(outcome, Finished):
                 finished.append(held)
-                if self._breaker.circuits:
+                if self._breaker.streaks:
                     self._breaker.on_success(held)
                 if outcome.spawned:
                     self._runaways.add(held, outcome.spawned)
@@ -145,6 +145,6 @@ class Outcomes:
 
 
 def _may_be_our_fault(held: HeldJob, failure: Failed) -> bool:
-    """Tell whether neither the job nor anybody else has chosen to end an attempt like this."""
+    """Tell whether an attempt has failed in a way that another worker might avoid."""
     is_called_off = held.is_interrupted or held.cancel_reason is not None
-    return failure.again and failure.after_ms < 0 and not is_called_off
+    return failure.again and not is_called_off

@@ -44,6 +44,7 @@ class Verdicts:
         self._timer = timer
         self._name = context.settings.name
         self._claimer = intake.claimer
+        self._breaker = intake.breaker
         self._kept = intake.room.kept
         self._runner = runner
         self._records = runner.records
@@ -143,6 +144,7 @@ class Verdicts:
             self._runner.forget(jobs)
             self._held.forget(jobs)
             self._report(jobs, verdict, how)
+        self._breaker.on_settled()
         self._claimer.update_soon()
         self._exit_rules.on_settled()
 

@@ -99,7 +99,7 @@ class _Drill:
 
 def play(scenario: Scenario) -> Cost:
     """Return the cost of a scenario on a cluster of its own."""
-    if scenario.has_poison:  # how many neighbours it hits depends on the timing of the machine
+    if not scenario.can_be_drilled:
         raise click.UsageError(f"{scenario.name} is only simulated")
     with (
         tempfile.TemporaryDirectory(prefix="coord-drill-") as name,
@@ -117,7 +117,7 @@ def play(scenario: Scenario) -> Cost:
 @NAMES
 def main(names: Sequence[str]) -> None:
     """Play the named scenarios, or all. The exit code is 1 if one costs too much."""
-    report(names or [each.name for each in SCENARIOS if not each.has_poison], play, SLACK_S)
+    report(names or [each.name for each in SCENARIOS if each.can_be_drilled], play, SLACK_S)
 
 
 if __name__ == "__main__":

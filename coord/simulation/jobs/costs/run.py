@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 from functools import partial
+from random import Random
 from typing import Any, cast
 
 import structlog
@@ -22,7 +23,9 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.links import LinkedClient, TimedCluster
 from coord.simulation.jobs.costs.meter import BEAT, BEAT_S, BEGIN, END, FAIL, SAMPLE_S, Cost, Meter
 from coord.simulation.jobs.costs.scenarios import (
+    BUSY_S,
     CUT_S,
+    LATE_S,
     POISON_S,
     SICK,
     SLOTS,
@@ -33,9 +36,9 @@ from coord.simulation.jobs.costs.scenarios import (
 from coord.simulation.jobs.job_rules import JobRules
 from coord.simulation.jobs.schedule_programs import START_UNIX_MS, LoopTimer
 from coord.simulation.jobs.workers import FixedPaceWorker
-from coord.workers.app.context import Context
+from coord.workers.app.context import Context, Retry
 from coord.workers.facade.app import App
-from coord.workers.jobs.job import PRIORITY_DEFAULT, Job
+from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import transitions
 from coord.workers.jobs.states import ENDED
@@ -97,21 +100,34 @@ class _Machine:
         self.client = _PatientClient(run.cluster, schedule, self.process, luck)
         self.is_sick = run.scenario.has_sick_worker and name == SICK
 
-        @app.job
-        async def render(ctx: Context, is_poison: bool = False) -> None:
-            def note(what: str) -> None:
-                run.meter.note(what, str(ctx.id), name, schedule.now_ms / 1000)
+        def note(what: str, ctx: Context) -> None:
+            run.meter.note(what, str(ctx.id), name, schedule.now_ms / 1000)
 
-            note(BEGIN)
-            if self.is_sick:
-                note(FAIL)
-                raise OSError("the disk is full")
+        async def take(seconds: float, ctx: Context) -> None:
+            for _ in range(round(seconds / BEAT_S)):
+                await asyncio.sleep(BEAT_S)
+                note(BEAT, ctx)
+            note(END, ctx)
+
+        @app.job
+        async def render(ctx: Context, is_poison: bool = False, is_bad: bool = False) -> None:
+            note(BEGIN, ctx)
+            if is_bad:
+                run.bad_jobs.add(ctx.id)
+            if self.is_sick or is_bad or run.is_unlucky(ctx):
+                note(FAIL, ctx)
+                after_s = run.scenario.retry_after_s
+                raise Retry("later", after=after_s) if after_s else OSError("it has failed")
             if is_poison:
                 schedule.at(schedule.now_ms + 1000 * POISON_S, partial(run.strike, Blow.KILL, self))
-            for _ in range(round(run.scenario.job_s / BEAT_S)):
-                await asyncio.sleep(BEAT_S)
-                note(BEAT)
-            note(END)
+            await take(run.scenario.job_s, ctx)
+
+        async def convert(ctx: Context) -> None:
+            note(BEGIN, ctx)
+            await take(BUSY_S, ctx)
+
+        if run.scenario.failing_jobs and name == SICK:
+            app.job(convert)
 
         async def work() -> None:
             crew = PoolSettings("inline:app", SLOTS)
@@ -128,13 +144,16 @@ class _Run:
         self.scenario, self.schedule, self.places = scenario, Schedule(seed), Places()
         self.meter, self.rules = Meter(), JobRules(self.places)
         self.cluster = TimedCluster(self.schedule, self.rules.feed)
+        self.bad_jobs: set[str] = set()
+        """Those that have shown that they fail everywhere; their waits cost nothing."""
         self.machines: list[_Machine] = []
         self._serving = [self._start() for _ in range(scenario.workers)]
 
     def play(self) -> Cost:
         """Run until all jobs have ended."""
         schedule, jobs = self.schedule, self.rules.jobs
-        schedule.at(1000 * START_S, self._enqueue)
+        for at_s, some in self._arrivals():
+            schedule.at(1000 * at_s, partial(self._enqueue, some))
         for at_s, blow in self.scenario.faults:
             schedule.at(1000 * (START_S + at_s), partial(self.strike, blow))
         while not jobs or any(entry.state not in ENDED for entry in jobs.values()):
@@ -148,16 +167,35 @@ class _Run:
                 for each in self._serving
                 if not each.is_sick and each.client.stalled_until_ms < until_ms
             )
-            self.meter.sample(jobs, dict.fromkeys(healthy, SLOTS), until_ms / 1000)
+            good = {job: entry for job, entry in jobs.items() if job not in self.bad_jobs}
+            self.meter.sample(good, dict.fromkeys(healthy, SLOTS), until_ms / 1000)
         return self.meter.cost(jobs)
 
     def _start(self) -> _Machine:
         self.machines.append(_Machine(f"w{len(self.machines) + 1}", self))
         return self.machines[-1]
 
-    def _enqueue(self) -> None:
-        jobs = [Job("render", {"is_poison": True})] * self.scenario.has_poison
-        jobs += [Job("render", attempts_max=self.scenario.attempts_max)] * self.scenario.jobs
+    def is_unlucky(self, ctx: Context) -> bool:
+        """Tell whether an attempt fails on any worker; the same ones do under any rule."""
+        if not self.scenario.failure_rate:
+            return False
+        number = list(self.rules.jobs).index(JobId.parse(ctx.id))
+        return Random(f"{number}/{ctx.attempt}").random() < self.scenario.failure_rate
+
+    def _arrivals(self) -> list[tuple[float, list[Job]]]:
+        scenario = self.scenario
+        jobs = [Job("render", {"is_poison": True})] * scenario.has_poison
+        jobs += [Job("render", attempts_max=scenario.attempts_max)] * scenario.jobs
+        if not scenario.failing_jobs:
+            return [(START_S, jobs)]
+        bad = Job("render", {"is_bad": True}, attempts_max=scenario.attempts_max)
+        return [
+            (START_S, [Job("convert")] * SLOTS),
+            (2 * START_S, [bad] * scenario.failing_jobs),
+            (2 * START_S + LATE_S, jobs),
+        ]
+
+    def _enqueue(self, jobs: list[Job]) -> None:
         for job in jobs:
             move = transitions.enqueue(self.places, "default", PRIORITY_DEFAULT, job, START_UNIX_MS)
             self.cluster.write(move.nested())

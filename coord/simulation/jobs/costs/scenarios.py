@@ -12,6 +12,8 @@ SLOTS = 4
 TTL_S = 5.0
 CUT_S = TTL_S + 2
 POISON_S = 1.0
+LATE_S = 5.0
+BUSY_S = 60.0
 SICK = "w1"  # workers are numbered from 1, and each successor has the next number
 
 
@@ -33,6 +35,10 @@ class Scenario:
         has_sick_worker: whether every job fails at once on the worker SICK.
         has_poison: whether a job with the usual attempts comes first, and kills its worker after
             POISON_S; another worker then starts.
+        retry_after_s: the wait that a failing function chooses; 0 for that of the backoff.
+        failing_jobs: so many further jobs come first and fail everywhere, while another function
+            keeps the oldest worker busy. The usual jobs come after LATE_S.
+        failure_rate: the share of the attempts that fail on any worker.
         dead_max: the jobs that may end dead, including that one.
     """
 
@@ -47,6 +53,14 @@ class Scenario:
     has_sick_worker: bool = False
     has_poison: bool = False
     dead_max: int = 0
+    retry_after_s: float = 0.0
+    failing_jobs: int = 0
+    failure_rate: float = 0.0
+
+    @property
+    def can_be_drilled(self) -> bool:
+        """Whether the drill with real processes has its faults, and costs that do not vary."""
+        return not (self.has_poison or self.retry_after_s or self.failing_jobs or self.failure_rate)
 
     def breaches(self, cost: Cost, slack_s: float) -> list[str]:
         """Return what has cost too much, beyond some seconds for a slow machine."""
@@ -62,10 +76,15 @@ class Scenario:
 
 SCENARIOS = (
     Scenario("kill", 2, 8, 30, ((3, Blow.KILL),), 2, 13),
+    Scenario("kill, two attempts", 2, 8, 30, ((3, Blow.KILL),), 2, 13, attempts_max=2),
     Scenario("two kills", 1, 4, 30, ((3, Blow.KILL), (15, Blow.KILL)), 2, 42),
     Scenario("cut off", 2, 8, 30, ((15, Blow.CUT),), 2, 0),
     Scenario("cut off at the end", 1, 4, 20, ((17, Blow.CUT),), 2, 0, attempts_max=1),
     Scenario("sick worker", 3, 120, 2, (), 8, 0, has_sick_worker=True),
+    Scenario("sick, own waits", 3, 120, 2, (), 8, 0, has_sick_worker=True, retry_after_s=3),
+    Scenario("sick, one attempt", 3, 120, 2, (), 8, 0, 1, has_sick_worker=True, dead_max=12),
+    Scenario("failing customer", 2, 20, 1, (), 2, 0, failing_jobs=12, dead_max=12),
+    Scenario("half fail", 3, 120, 1, (), 3, 0, attempts_max=20, failure_rate=0.5),
     Scenario("deployment", 2, 16, 12, ((3, Blow.DEPLOY), (13, Blow.DEPLOY)), 4, 58),
     Scenario("poison", 2, 120, 2, (), 16, 9, attempts_max=1, has_poison=True, dead_max=7),
 )

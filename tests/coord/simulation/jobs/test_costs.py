@@ -5,6 +5,7 @@ import pytest
 from coord.simulation.jobs.costs.run import simulate
 from coord.simulation.jobs.costs.scenarios import SCENARIOS, Scenario
 from coord.workers.worker.claiming import circuit_breaker, reclaim
+from coord.workers.worker.claiming.circuit_breaker import CircuitBreaker
 from coord.workers.worker.running import isolation
 
 BY_NAME = {each.name: each for each in SCENARIOS}
@@ -21,7 +22,9 @@ def test_a_fault_costs_no_more_than_it_may(scenario: Scenario) -> None:
         ("kill", isolation, "_most_suspects", lambda held, slots: 1, "idle"),
         ("poison", isolation, "REPEATED_CRASHES", 99, "dead"),
         ("cut off at the end", reclaim, "_batches", lambda jobs: (), "discarded"),
-        ("sick worker", circuit_breaker, "FAILURES", 1_000, "dead"),
+        ("sick, own waits", CircuitBreaker, "on_failure", lambda self, held: None, "dead"),
+        ("sick, one attempt", circuit_breaker, "FAILURES", 1_000, "dead"),
+        ("failing customer", circuit_breaker, "EVIDENCE", 0, "idle"),
     ],
 )
 def test_a_protection_that_is_missing_or_too_strict_is_noticed(

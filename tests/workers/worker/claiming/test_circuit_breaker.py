@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
@@ -11,6 +11,7 @@ from coord.recipes.parts.timer import WallTimer
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, Backoff, Job, JobStore, State
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.queries.lookup import find_surely
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
 from coord.workers.worker.claiming import circuit_breaker
@@ -60,28 +61,65 @@ def jobs(name: str, count: int, attempts_max: int = 1_000) -> list[NewJob]:
     return [NewJob("default", job)] * count
 
 
+async def until(condition: Callable[[], object]) -> None:
+    while not condition():
+        await settle()
+
+
 @in_loop
-async def test_a_sick_worker_is_named_runs_other_functions_and_recovers(
+async def test_a_sick_worker_is_named_on_evidence_runs_other_functions_and_recovers(
     cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(circuit_breaker, "TICK_S", 0.1)
+    monkeypatch.setattr(circuit_breaker, "TICK_S", 0.02)
     sick, healthy = Machine(is_sick=True), Machine(is_sick=False)
     store = JobStore(cluster.client())
     async with healthy.working(cluster, "healthy"), sick.working(cluster, "sick"):
-        await store.enqueue_many(jobs("convert", 1))  # which keeps the healthy worker busy
-        await settle(200)
-        ids = await store.enqueue_many([*jobs("convert", 40, attempts_max=1), *jobs("mail", 20)])
-        for job in ids[40:]:
+        ids = await store.enqueue_many([*jobs("convert", 20, attempts_max=3), *jobs("mail", 5)])
+        for job in ids[20:]:
             await store.wait(job)
-        assert sick.runs["mail"] == 20
-        assert sick.runs["convert"] < 20
+        assert sick.runs["mail"] == 5
+        assert (sick.worker.entry().failing, sick.worker.entry().warnings) == (("convert",), ())
+        healthy.go.set()
+        assert {(await store.wait(job)).state for job in ids} == {State.DONE}
+        while not sick.worker.entry().warnings:
+            await store.wait((await store.enqueue_many(jobs("convert", 1)))[0])
         assert "convert keep failing here" in sick.worker.entry().warnings[0]
         assert not healthy.worker.entry().warnings
         sick.is_sick = False
         sick.go.set()
-        (last,) = await store.enqueue_many(jobs("convert", 1))
-        assert (await store.wait(last)).worker == "sick"
-        assert (sick.worker.entry().warnings, sick.worker.entry().failing) == ((), ())
+        while sick.worker.entry().warnings:
+            await store.wait((await store.enqueue_many(jobs("convert", 1)))[0])
+        assert sick.worker.entry().failing == ()
+
+
+@in_loop
+async def test_a_retry_goes_to_another_worker_that_has_room(cluster: LocalCluster) -> None:
+    sick, healthy = Machine(is_sick=True), Machine(is_sick=False)
+    healthy.go.set()
+    store, job = JobStore(cluster.client()), Job("convert", backoff=Backoff(base_ms=20))
+    async with sick.working(cluster, "sick"), healthy.working(cluster, "healthy"):
+        for _ in range(4):
+            ending = await store.wait(await store.enqueue("default", job))
+            assert [run.worker for run in ending.history] in ([], ["sick"])
+        assert sick.runs["convert"] > 0
+
+
+@in_loop
+async def test_a_retry_waits_for_a_busy_worker_only_with_its_last_attempt(
+    cluster: LocalCluster,
+) -> None:
+    sick, busy, store = Machine(is_sick=True), Machine(is_sick=False), JobStore(cluster.client())
+    async with busy.working(cluster, "busy"):
+        await store.enqueue_many(jobs("convert", 1))
+        await until(lambda: busy.runs["convert"])
+        async with sick.working(cluster, "sick"):
+            job = await store.enqueue("default", Job("convert", backoff=Backoff(base_ms=5)))
+            await until(lambda: sick.runs["convert"] == 4)
+            while (await find_surely(store.site, job)).state is not State.PARKED:
+                await settle()
+            busy.go.set()
+            ending = await store.wait(job)
+            assert (ending.state, ending.worker, ending.attempt) == (State.DONE, "busy", 5)
 
 
 @pytest.mark.parametrize("is_alone", [False, True])
