@@ -79,7 +79,7 @@ class OpenTelemetry(Hooks):
         """See Hooks."""
         began_s, common = time.perf_counter(), _of_attempt(context.queue, context.job)
         span, outer = self._start(
-            JobId.parse(context.id), context.job, context.attempt, context.age_ms
+            JobId.parse(context.stored_id), context.job, context.attempt, context.age_ms
         )
         token = otel_context.attach(trace.set_span_in_context(span, outer))
         if (ids := span.get_span_context()).is_valid:

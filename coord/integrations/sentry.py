@@ -81,7 +81,7 @@ class Sentry(Hooks):
     @contextmanager
     def around_run(self, context: Context) -> Iterator[None]:
         """See Hooks."""
-        job_id, job = JobId.parse(context.id), context.job
+        job_id, job = JobId.parse(context.stored_id), context.job
         steering = None
         with self._scope(job_id, job, context.attempt) as scope, _span(job_id, job):
             if context.attempt == 1 and not job.was_started:

@@ -283,7 +283,8 @@ class Context(HidesPlumbing):
     """One attempt of a job, for use by its function.
 
     Attributes:
-        id: the id of the job, the same in every attempt; use it to name data written elsewhere.
+        id: the id of the job, the same in every attempt and after a move; use it to name data
+            written elsewhere.
         name: the name of the job function.
         queue: the queue of the job.
         attempt: the number of this attempt, from 1.
@@ -297,6 +298,7 @@ class Context(HidesPlumbing):
         "is_coroutine",
         "reported_by",
         "say",
+        "stored_id",
     )
     codecs: Codecs | None = None
     """Those of its application."""
@@ -308,7 +310,7 @@ class Context(HidesPlumbing):
         self._running = running
         self._timer = timer
         self._told = (0, 0, "")
-        self.id = running.id
+        self.id = running.job.first_id or running.id
         self.name = running.name
         self.queue = running.queue
         self.attempt = running.attempt
@@ -324,6 +326,11 @@ class Context(HidesPlumbing):
     def job(self) -> Job:
         """The job as stored: its options, when it was enqueued, and its earlier attempts."""
         return self._running.job
+
+    @property
+    def stored_id(self) -> str:
+        """The id with its present queue and priority, which differs from `id` after a move."""
+        return self._running.id
 
     @property
     def headers(self) -> Mapping[str, str]:

@@ -24,7 +24,6 @@ def with_declaration(found: Parameters, options: JobOptions, signature: Signatur
     defaults = JobOptions()
     every = attrs.asdict(options, recurse=False)
     own = {name: value for name, value in every.items() if value != getattr(defaults, name)}
-    own.pop("retry_for_ms", None)  # its number of attempts says the same to every release
     is_secret = any(each.startswith(ENCRYPTED) for each in found.codecs)
     if options.unique is not None and (is_secret or callable(options.unique.key)):
         own["unique"] = _IN_CODE

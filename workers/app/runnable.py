@@ -124,6 +124,7 @@ class Runnable:
             codecs=codecs,
             requires_seal=self._requires_seal,
             unprotected=self.unprotected,
+            queues=self.queues,
         )
         return with_declaration(found, self.options, self._signature) if self.options else found
 
@@ -423,7 +424,7 @@ def _before_enqueue(
     options = options_like(
         job,
         queue=context.queue,
-        priority=JobId.parse(context.id).priority,
+        priority=JobId.parse(context.stored_id).priority,
         unique=None,
         group="" if job.is_staged else job.group,
     )

@@ -7,7 +7,7 @@ msgpack if they contain bytes; the first byte distinguishes them.
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Annotated, Any, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -17,6 +17,7 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.fields.bad_arguments import not_kept
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.states import State
 
@@ -141,6 +142,16 @@ def wait_ms(backoff: Backoff, attempt: int, draw: Callable[[], float]) -> int:
     return max(0, round(full_ms * (1 - jitter * draw())))
 
 
+def attempts_within(window_ms: int, backoff: Backoff) -> int:
+    """Return after how many attempts the shortest waits add up to a time; huge if they never do."""
+    count, last_ms = 1, -1
+    while window_ms > 0 and (each_ms := wait_ms(backoff, count, lambda: 1.0)) > last_ms:
+        count, window_ms, last_ms = count + 1, window_ms - each_ms, each_ms
+    if window_ms > 0:  # the waits grow no more
+        count += 2**31 if backoff.factor < 1 or not last_ms else math.ceil(window_ms / last_ms)
+    return count
+
+
 class Attempt(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """A failed attempt: where, when, why, and the end of its output."""
 
@@ -174,7 +185,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
         created_unix_ms: when it was enqueued, by the clock of the program that did.
         due_unix_ms: it does not start earlier; 0 for at once.
         expires_unix_ms: it expires if its first attempt has not started by then; 0 for never.
-        attempts_max: number of attempts before it is dead.
+        attempts_max: number of attempts before it is dead; with `retry_for_ms`, as known so far.
         backoff: the waits between attempts.
         soft_limit_ms: after so long, an attempt is asked to end; 0 for never.
         hard_limit_ms: after so long, an attempt is killed; 0 for never.
@@ -205,6 +216,9 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
         costs: what its last admission took of each limit, as far as that is more than 1.
         report_within_ms: how long the report of its start may wait for its end, if it is metered.
         failed_step: the last attempt of the step whose retry a durable function waits for.
+        retry_for_ms: it is retried for at least so long after its first failure; 0 to count.
+        retry_until_unix_ms: the end of that time; 0 until it has failed.
+        first_id: the id that it was enqueued with, if it was moved since.
     """
 
     name: str
@@ -247,8 +261,12 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     costs: dict[str, int] = {}
     report_within_ms: int = 0
     failed_step: Attempt | None = None
+    retry_for_ms: Annotated[int, Since(3, is_optional=True)] = 0
+    retry_until_unix_ms: Annotated[int, Since(3, is_optional=True)] = 0
+    first_id: Annotated[str, Since(3)] = ""
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
+        retry_for: Duration = ALIAS
         soft_limit: Duration = ALIAS
         hard_limit: Duration = ALIAS
         total_limit: Duration = ALIAS

@@ -208,16 +208,17 @@ class JobStore:
         priority: int | None = None,
         by: str = "",
     ) -> JobId:
-        """Give a waiting job another queue or priority, and return its new id.
+        """Give a waiting job another queue or priority, and return the id that contains those.
 
-        It keeps its age, attempts, due time and unique key. The old id leads to it for as long as a
-        result would be kept, except in `delete` without `only_dead`, which removes the record of
-        the move. For `by`, see `cancel`.
+        It keeps its age, attempts, checkpoint, due time and unique key. Its first id stays its
+        `ctx.id`, and each of its ids leads to it for as long as it or its result is kept. For `by`,
+        see `cancel`.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.
-            Refused: nothing was done, because the job does not wait, or its id is part of other
-                work: a group, pipeline, schedule, durable function, order key or debounced key.
+            Refused: nothing was done, because the job does not wait, `bind_queues` keeps its
+                function from that queue, a worker is below format level 3, or its id is part of
+                other work: a group, pipeline, schedule, durable function, order or debounced key.
         """
         return await moves.move(self.site, _parsed(job_id), queue, priority)
 

@@ -16,6 +16,7 @@ from coord.workers.jobs.calls.options import STORED, JobOptions, options_from_da
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.fleet.functions import decode_functions
 from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.jobs.lifecycle.transitions import limits_of
 from coord.workers.pipelines.run import OptionChange
 from coord.workers.pipelines.spec import JobTemplate, Stage
@@ -51,6 +52,7 @@ def changed_job(job_id: JobId, job: Job, changes: Iterable[OptionChange]) -> tup
     Raises:
         Misuse: the name of a new limit cannot be built from its arguments.
     """
+    job = replace(retry_time.anew(job), retry_for_ms=0)  # its worker takes the declared one
     job = replace(job, limits=limits_of(job, job_id.queue, queue_limited=False))
     before = JobTemplate.of(job_id.queue, job_id.priority, job)
     after = changed(before, changes)

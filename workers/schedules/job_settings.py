@@ -65,6 +65,7 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
         stored = _stored_args(old, name, given, catalog)
         job, options = replace(old, name=name, args=stored, checked=call.checked), call.options
     made = new_job(name, attrs.evolve(options, unique=None, delay_ms=0, at=None), args, 0).job
+    job = replace(job, retry_for_ms=0)  # the worker takes it from the declaration, if that fits
     return replace(
         schedule,
         job=replace(job, **{each: getattr(made, each) for each in (*_IN_JOB, "skip_if_dead")}),

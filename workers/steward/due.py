@@ -34,6 +34,8 @@ from coord.workers.jobs.lifecycle.transitions import (
     read_due,
 )
 from coord.workers.jobs.operations.debounce import is_debounced
+from coord.workers.jobs.operations.moves import review_record
+from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.steward.chore import EarliestDueWatch, Tenure, make_moves
 
@@ -85,6 +87,9 @@ class DueSteps:
         places = self._tenure.places
         if due.kind is DueKind.FORGET_UNIQUE:
             return forget_unique(places, due)
+        if due.kind is DueKind.FORGET_MOVE:
+            site = Site(self._tenure.client, places, self._timer, self._leases)
+            return await review_record(site, due)
         if kv is None:
             return drop_due(places, due)
         job = decode_job(kv.value)

@@ -21,7 +21,7 @@ async def move(
 ) -> None:
     """Give waiting jobs another queue or priority. Prints their new ids.
 
-    An id contains both. The old id still leads to the job, for as long as a result would be kept.
+    An id contains both. The first id stays the job's `ctx.id`, and still leads to it.
 
     \b
     Example:

@@ -47,6 +47,7 @@ from coord.workers.flows.steps import BadValue, Step, trace_of
 from coord.workers.flows.values import can_be_kept
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import Attempt, wait_ms
+from coord.workers.jobs.lifecycle import retry_time
 
 LARGE_VALUE_BYTES = 1000 * 1024  # a record with such a value has no room for details
 
@@ -73,7 +74,7 @@ class StepAttempts:
         if record.order:
             record = yield from self._resume(call, step, record)
         while not record.is_final:
-            is_spent = record.attempts >= self._attempts_max(step)
+            is_spent = record.attempts >= self._attempts_max(step, record)
             if is_spent and (self._is_single(step) or record.error_kind == LOST_KIND):
                 record = yield from self._ask(call, record)
             is_noted = self._must_note(call, step, record)
@@ -86,8 +87,15 @@ class StepAttempts:
             record = yield from self._attempt(call, step, kind, record)
         return record
 
-    def _attempts_max(self, step: Step) -> int:
-        return step.options.attempts_max or self._run.link.job.attempts_max
+    def _attempts_max(self, step: Step, record: Record | None = None) -> int:
+        """Return the attempts of a step; with `retry_for`, more for as long as its time lasts."""
+        job = self._run.link.job
+        if step.options.attempts_max:
+            return step.options.attempts_max
+        count = retry_time.by_backoff(job)
+        if record and max(0, record.ended_unix_ms - record.started_unix_ms) < job.retry_for_ms:
+            return max(count, record.attempts + 2)
+        return count
 
     def _is_single(self, step: Step) -> bool:
         """Tell whether a step must not begin twice; `lazy` waives what it has from its job."""
@@ -170,7 +178,8 @@ class StepAttempts:
         run = self._run
         invoke = Invoke(
             step, call.name, partial(self._notices, call, step, record), record.attempts + 1,
-            self._attempts_max(step), run.cancel is not None or run.is_frozen, record.checkpoint,
+            self._attempts_max(step, record), run.cancel is not None or run.is_frozen,
+            record.checkpoint,
         )  # fmt: skip
         try:
             result = yield invoke
@@ -265,7 +274,7 @@ class StepAttempts:
             due_unix_ms = record.ended_unix_ms + error.after_ms
             return run.journal.keep(call.name, replace(record, due_unix_ms=due_unix_ms))
         is_other = record.error_kind not in (_kind_of(error), ChildProcessError.__name__)
-        if is_other and record.attempts >= self._attempts_max(step):
+        if is_other and record.attempts >= self._attempts_max(step, record):
             record = replace(record, attempts=0)  # the error that has used them up is gone
         record = self._failed(call, step, record, error)
         if not record.is_final or call.kind is Kind.UNDO or self._is_hopeless(step, error):
@@ -299,11 +308,12 @@ class StepAttempts:
         run, now_unix_ms, attempts = self._run, self._run.now_unix_ms(), record.attempts + 1
         # Another job may have caused the crash, which alone must not start the undos of this one.
         is_spared = record.status is Status.CRASHED and record.note == SHARED_CRASH_NOTE
+        most = self._attempts_max(step, record) + is_spared
         record = replace(
             record, status=Status.WAITING, ended_unix_ms=now_unix_ms, attempts=attempts,
             error=run.values.seal_text(trace_of(error)), error_kind=_kind_of(error),
         )  # fmt: skip
-        if attempts >= self._attempts_max(step) + is_spared or self._is_hopeless(step, error):
+        if attempts >= most or self._is_hopeless(step, error):
             types = run.values.encode_error(error)
             return replace(record, status=Status.FAILED, due_unix_ms=0, types=types)
         after_ms = error.after_ms if isinstance(error, Retry) else None

@@ -5,7 +5,6 @@ and `make api` writes `option_types.py` and the table in the docs. An option tha
 also a field of the two stored forms, `Job` and a pipeline's `Call`, and is copied there by name.
 """
 
-import math
 from collections.abc import Callable, Mapping
 from datetime import datetime
 from functools import cached_property, partial
@@ -38,7 +37,7 @@ from coord.workers.jobs.calls.order import (
 )
 from coord.workers.jobs.fields.headers import check_headers
 from coord.workers.jobs.fields.names import check_group, check_name
-from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job, rank, wait_ms
+from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job, attempts_within, rank
 
 ARGS = "args"
 Scope = Literal["job", "queue", "space"]
@@ -152,20 +151,6 @@ def _check_unique(unique: object) -> None:
         raise Misuse(f"unique {unique!r:.100}; a Unique or None", ErrorCode.INVALID_OPTION)
 
 
-def _attempts_for(window_ms: int, backoff: Backoff) -> int:
-    """Return after how many attempts the waits add up to a time, even if each is the shortest."""
-    count, last_ms = 1, -1
-    while window_ms > 0 and (each_ms := wait_ms(backoff, count, lambda: 1.0)) > last_ms:
-        count, window_ms, last_ms = count + 1, window_ms - each_ms, each_ms
-    if window_ms > 0:  # the waits grow no more
-        is_endless = backoff.factor < 1 or not last_ms
-        count += ATTEMPTS_MAX if is_endless else math.ceil(window_ms / last_ms)
-    if count > ATTEMPTS_MAX:
-        detail = f"retry_for needs more than {ATTEMPTS_MAX} attempts; give the backoff longer waits"
-        raise Misuse(f"{detail}, or less jitter", ErrorCode.INVALID_OPTION)
-    return count
-
-
 @attrs.frozen(kw_only=True)
 class JobOptions:
     """The options of a job. A duration of 0 means none."""
@@ -215,7 +200,7 @@ class JobOptions:
     retry_for_ms: int = field(
         default=0,
         metadata=_row(
-            "Time for which a failing job is retried at least; it sets max_attempts.",
+            "Time for which a failing job is retried at least, in place of max_attempts.",
             "none",
             "--retry-for",
         ),
@@ -298,7 +283,10 @@ class JobOptions:
         if self.at is not None and self.delay_ms:
             raise Misuse("delay and at are mutually exclusive", ErrorCode.INVALID_OPTION)
         if self.retry_for_ms:
-            object.__setattr__(self, "attempts_max", _attempts_for(self.retry_for_ms, self.backoff))
+            if (count := attempts_within(self.retry_for_ms, self.backoff)) > ATTEMPTS_MAX:
+                detail = f"retry_for needs more than {ATTEMPTS_MAX} attempts; give the backoff"
+                raise Misuse(f"{detail} longer waits, or less jitter", ErrorCode.INVALID_OPTION)
+            object.__setattr__(self, "attempts_max", count)
 
     def changed(self, changes: Mapping[str, object]) -> "JobOptions":
         """Return these options with some of them changed, which may have either spelling.
@@ -319,14 +307,16 @@ class JobOptions:
 
     @cached_property
     def job_template(self) -> Job:
-        """A job that has only the STORED options; shared by all calls with these options."""
-        return stored_job(self)
+        """A job that has only its options; shared by all calls with these options."""
+        return msgspec.structs.replace(stored_job(self), retry_for_ms=self.retry_for_ms)
 
 
 _FIELDS = attrs.fields_dict(JobOptions)
 OPTIONS: dict[str, Option] = {name: each.metadata["row"] for name, each in _FIELDS.items()}
 """The rows, by the names of the fields."""
-_OF_ONE_JOB = ("group", "unique")  # schedules and pipelines have their own
+# Schedules and pipelines have their own of the first two. Their jobs get the third from the
+# declaration, on the worker; see `retry_time.as_declared`.
+_OF_ONE_JOB = ("group", "unique", "retry_for_ms")
 STORED = tuple(
     name for name in OPTIONS if name in Job.__struct_fields__ and name not in _OF_ONE_JOB
 )

@@ -16,9 +16,14 @@ OLDEST_LEVEL, NEWEST_LEVEL = min(RELEASES), max(RELEASES)
 
 @frozen
 class Since:
-    """Annotates a stored field with the format level that introduced it."""
+    """Annotates a stored field with the format level that introduced it.
+
+    A field that `is_optional` is written at any level, because the release before keeps it, and
+    does its work by the older fields.
+    """
 
     level: int
+    is_optional: bool = False
 
 
 def level_of(record: msgspec.Struct) -> int:
@@ -69,8 +74,12 @@ def _fields_to_look_at(kind: type[msgspec.Struct]) -> tuple[tuple[str, int | Non
     return tuple(
         (each.name, since(each.type), _default(each))
         for each in msgspec.structs.fields(kind)
-        if since(each.type) or _has_struct(each.type)
+        if (since(each.type) and not _is_optional(each.type)) or _has_struct(each.type)
     )
+
+
+def _is_optional(annotation: object) -> bool:
+    return any(isinstance(each, Since) and each.is_optional for each in get_args(annotation))
 
 
 def _default(field: msgspec.structs.FieldInfo) -> Any:

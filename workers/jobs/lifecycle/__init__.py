@@ -1,7 +1,7 @@
 """Each change of a job's state as a transaction to be sent. Begin with `transitions`.
 
 transitions, bulk_transitions  the steps of one job; the most frequent ones for many jobs
-attempts                       counts the attempts of a job
+attempts, retry_time           count the attempts of a job; turn `retry_for` into attempts
 error_kinds, events            the index of errors, and the events that a step also writes
 durable                        what every step must know about durable functions
 """

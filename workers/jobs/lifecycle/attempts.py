@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import KeyValue
 from coord.workers.jobs.job import Attempt, Job
+from coord.workers.jobs.lifecycle import retry_time
 
 RECORD_BYTES = 256  # what the record of a start adds to a job, at most
 LOST = "its worker was lost"
@@ -137,6 +138,8 @@ def claimed(job: Job, claims: int, *, trusts_records: bool = True) -> Claimed:
     for number in range(count - losses + 1, count + 1):
         cause = LOST_IN_COMPANY if is_spared and number == count else LOST
         job = job.with_run(Attempt(number, cause))
+    if losses:
+        job = retry_time.after_crash(job, count - losses + 1)
     count -= is_spared
     job = replace(
         job, tries=count, lost=0, lost_at=(), started_in_company=False, crashes=job.crashes + losses
@@ -151,7 +154,7 @@ def started(job: Job, claims: int, attempt: int, *, in_company: bool) -> Job:
 
 def progressed(job: Job) -> Job:
     """Count anew after a checkpoint or a step: the attempt that runs is the first."""
-    return replace(job, tries=is_started(job) - job.started_claim, crashes=0)
+    return replace(retry_time.anew(job), tries=is_started(job) - job.started_claim, crashes=0)
 
 
 def lost(job: Job, claims: int, *, trusts_records: bool = True) -> Job:
@@ -192,7 +195,7 @@ def released(job: Job) -> Job:
 
 def waiting_for(job: Job, attempt: int) -> Job:
     """Return a job without a record of a start whose next attempt has this number."""
-    return replace(job, tries=attempt - 1)
+    return replace(retry_time.anew(job) if attempt == 1 else job, tries=attempt - 1)
 
 
 def with_record_of(job: Job, other: Job) -> Job:
@@ -203,6 +206,6 @@ def with_record_of(job: Job, other: Job) -> Job:
 def reset(job: Job) -> Job:
     """Return a job that has made no attempt, as a replay needs it."""
     return replace(
-        job, tries=0, started_claim=0, started_in_company=False, lost=0, was_lost=False, crashes=0,
-        lost_at=(),
+        retry_time.anew(job), tries=0, started_claim=0, started_in_company=False, lost=0,
+        was_lost=False, crashes=0, lost_at=(),
     )  # fmt: skip

@@ -76,6 +76,7 @@ class DueKind(Enum):
     RUN = "run"  #: move a job from later/ into the queue
     EXPIRE = "expire"  #: end a job that was not started in time
     FORGET_UNIQUE = "forget"  #: free a unique key at the end of its period
+    FORGET_MOVE = "moved"  #: delete the record of a move, or keep it while the job is known
 
 
 @frozen

@@ -1,25 +1,30 @@
 """Gives a waiting job another queue or priority.
 
-Both are part of an id, so the job gets a new one. That keeps its number, and so its age. Under the
-old id stays an ending that names the new one, which those who wait, look or cancel follow.
+Both are part of its key, so the job gets a further id. That keeps its number, and so its age. Its
+function still sees the first one. Under the old id stays an ending that names the new one, which
+those who wait, look or cancel follow. The steward deletes that once the job is no longer known.
 """
 
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.errors import Refused
+from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
+from coord.recipes.mirror import read_all
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fleet.functions import decode_functions, last_functions_key
 from coord.workers.jobs.job import Job, JobId, JobOutcome, encode_ending, encode_job, rank
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.error_kinds import error_entry, is_retrying, without_entry
 from coord.workers.jobs.lifecycle.transitions import (
+    Due,
     DueKind,
     Move,
+    drop_due,
     due_delete,
     due_put,
     forget_left,
@@ -29,16 +34,20 @@ from coord.workers.jobs.lifecycle.transitions import (
 )
 from coord.workers.jobs.operations.cancellation import WAITING, take
 from coord.workers.jobs.operations.debounce import is_debounced
-from coord.workers.jobs.queries.lookup import JobStatus, find_moved
+from coord.workers.jobs.queries.lookup import JobStatus, find, find_moved, leads_to_job
+from coord.workers.jobs.queries.queue_patterns import best_match
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
+
+REVIEW_MS = 3_600_000  # between two looks whether the record of a move is still needed
 
 
 async def move(site: Site, job_id: JobId, queue: str | None, priority: int | None) -> JobId:
     """Move a job; see `JobStore.move`."""
     queue = None if queue is None else check_name("queue", queue)
     digit = None if priority is None else rank(priority)
+    await site.levels.require(3, "moving a job")
     for _ in range(TRIES_MAX):
         found = await find_moved(site, job_id)
         job_id = found.id
@@ -46,9 +55,11 @@ async def move(site: Site, job_id: JobId, queue: str | None, priority: int | Non
         if new_id == job_id:
             return job_id
         job = await _movable(site, found)
+        if new_id.queue != job_id.queue:
+            await _check_bound_queues(site, job_id, job, new_id.queue)
         is_limited = bool((await site.client.get(site.places.queue(new_id.queue).limit)).kvs)
         step = _moving(site.places, found, job, new_id, queue_limited=is_limited)
-        if await take(site, Move(step.compare, (*step.ops, *await _pointing(site, found, new_id)))):
+        if await take(site, Move(step.compare, (*step.ops, *_pointing(site, found, new_id)))):
             return new_id
     raise Contended
 
@@ -73,6 +84,22 @@ async def _movable(site: Site, found: JobStatus) -> Job:
     raise Refused(f"job {found.id} was not moved: {why}")
 
 
+async def _check_bound_queues(site: Site, job_id: JobId, job: Job, queue: str) -> None:
+    """Refuse a queue from which no application that has the function would run it."""
+    try:
+        records, _ = await read_all(site.client, last_functions_key(site.places), prefix=True)
+    except Refused as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:
+            raise
+        why = "this user may not read from which queues its function runs"
+        raise Refused(f"job {job_id} was not moved: {why}") from None
+    releases = filter(None, (decode_functions(kv.value) for kv in records.values()))
+    bound = [each.functions[job.name].queues for each in releases if job.name in each.functions]
+    if bound and all(queues and best_match(queues, queue) is None for queues in bound):
+        why = f"bind_queues lets {job.name} run only from {', '.join(bound[0])}"
+        raise Refused(f"job {job_id} was not moved: {why}, so it would be dead in {queue}")
+
+
 def _moving(
     places: Places, found: JobStatus, job: Job, new_id: JobId, *, queue_limited: bool
 ) -> Move:
@@ -84,8 +111,9 @@ def _moving(
         steps += [ops.delete(prefix + old_id.encode()) for prefix in entries]
     limits = limits_of(job, old_id.queue, queue_limited=False)
     moved = replace(
-        attempts.parked(job, found.kv), limits=limits, metered=False, in_line_revision=0
-    )
+        attempts.parked(job, found.kv), limits=limits, metered=False, in_line_revision=0,
+        first_id=job.first_id or str(old_id),
+    )  # fmt: skip
     times = {DueKind.EXPIRE: job.expires_unix_ms}
     if found.state is State.LATER:
         times[DueKind.RUN] = job.due_unix_ms
@@ -119,19 +147,28 @@ def _passing_unique(places: Places, job: Job, old_id: JobId, new_id: JobId) -> T
     return ops.txn([ops.exists(old_key)], steps)
 
 
-async def _pointing(site: Site, found: JobStatus, new_id: JobId) -> list[TxnOp]:
-    """Return the operation that stores the ending of the old id, unless the job keeps none."""
+def _pointing(site: Site, found: JobStatus, new_id: JobId) -> list[TxnOp]:
+    """Return the operations that store the ending of the old id."""
     assert found.job is not None
     job, now_unix_ms = found.job, site.timer.now_unix_ms()
-    if not job.result_ttl_ms:
-        return []
     ending = JobOutcome(
         State.CANCELLED, job.name, cause=f"moved to {new_id}", created_unix_ms=job.created_unix_ms,
         ended_unix_ms=now_unix_ms, moved_to=str(new_id),
     )  # fmt: skip
-    lease = await site.leases.lease_for(job.result_ttl_ms + max(0, job.due_unix_ms - now_unix_ms))
     key = site.places.queue(found.id.queue).done + found.id.item.encode()
-    return [ops.put(key, encode_ending(ending), lease=lease)]
+    review = due_put(site.places, now_unix_ms + REVIEW_MS, found.id, DueKind.FORGET_MOVE)
+    return [ops.put(key, encode_ending(ending)), review]
+
+
+async def review_record(site: Site, due: Due) -> Move:
+    """Return the step that deletes the record of a move, or puts that off while it is needed."""
+    found, step = await find(site, due.job), drop_due(site.places, due)
+    if found is None or not (found.ending and found.ending.moved_to):  # the job has moved back
+        return step
+    unchanged = ops.modified(found.kv.key, "==", found.kv.mod_revision)
+    again = due_put(site.places, site.timer.now_unix_ms() + REVIEW_MS, due.job, due.kind)
+    then = again if await leads_to_job(site, found) else ops.delete(found.kv.key)
+    return Move((*step.compare, unchanged), (*step.ops, then))
 
 
 def _signals(places: Places, job_id: JobId) -> bytes:

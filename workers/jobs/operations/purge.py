@@ -18,7 +18,7 @@ from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.transitions import Move, purge_dead, retract_left
 from coord.workers.jobs.operations.cancellation import WAITING, cancelled
 from coord.workers.jobs.queries.listing import every_job
-from coord.workers.jobs.queries.lookup import JobStatus, find_moved, find_surely
+from coord.workers.jobs.queries.lookup import JobStatus, find_moved, find_surely, leads_to_job
 from coord.workers.jobs.queries.undos import skipped_by_removal
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
@@ -95,12 +95,16 @@ async def delete(site: Site, job_id: JobId, *, only_dead: bool = False, warn: Wa
         raise Refused(f"job {job_id} is no longer dead")
     if found.state is State.HELD:
         raise Refused("the job is running; cancel it first")
+    if await leads_to_job(site, found):
+        now = (await find_moved(site, job_id)).id
+        raise Refused(f"job {job_id} was moved, and this id must lead to it; delete {now} instead")
     if not await drop(site, [found], warn):
         raise Refused("the job has changed in the meantime; try again")
 
 
 async def drop(site: Site, chunk: Sequence[JobStatus], warn: Warn = None) -> int:
     """Remove at most 64 jobs as `purge` does; return how many were removed."""
+    chunk = [found for found in chunk if not await leads_to_job(site, found)]
     skipped = await skipped_by_removal(site, chunk)  # first, as the journals go with the jobs
     removed = await _drop(site, chunk)
     for job_id in removed:

@@ -179,6 +179,12 @@ async def find_moved(site: Site, job_id: JobId) -> JobStatus:
     return found
 
 
+async def leads_to_job(site: Site, found: JobStatus) -> bool:
+    """Tell whether this is the record of a move, and the id that it names is still known."""
+    moved_to = found.ending.moved_to if found.ending else ""
+    return bool(moved_to) and await find(site, JobId.parse(moved_to)) is not None
+
+
 async def find_surely(site: Site, job_id: JobId) -> JobStatus:
     """Return a job as it is now.
 

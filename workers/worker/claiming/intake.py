@@ -7,7 +7,7 @@ from itertools import groupby
 
 from coord.client.retrying import until_answered
 from coord.workers.jobs.job import Job, JobId, decode_job
-from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.worker.claiming.circuit_breaker import CircuitBreaker
 from coord.workers.worker.claiming.claimer import Fetched
 from coord.workers.worker.claiming.losses import trusts_records
@@ -166,6 +166,7 @@ class Intake:
         return await until_answered(asking, warn("cluster unavailable", worker=self._name))
 
     def _record_losses(self, held: HeldJob, *, is_trusted: bool) -> None:
+        held.job = retry_time.as_declared(held.job, self._pool.known.functions)
         held.record_losses(trusts_records=is_trusted)
         if held.losses > 0 and held.job.name != NO_JOB:  # earlier ones were told when they happened
             is_fatal = held.attempt > held.job.attempts_max

@@ -13,7 +13,7 @@ from coord.workers.child_protocol import (
     Stopped,
 )
 from coord.workers.flows.recorder import Recorder
-from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.states import State
 from coord.workers.limits.pauses import pause_limit
 from coord.workers.worker.claiming.intake import Intake
@@ -124,6 +124,13 @@ class Outcomes:
         verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
         if isinstance(outcome, Failed) and is_crash:
             verdict = spared(held, outcome, self._name, now_unix_ms) or verdict
+        if isinstance(outcome, Failed) and isinstance(verdict, RetryLater):
+            job = retry_time.as_declared(held.job, self._pool.known.functions)
+            held.job = (
+                retry_time.after_crash(job, held.attempt)
+                if outcome.has_crashed
+                else retry_time.after_failure(job, held.attempt, now_unix_ms, verdict.due_unix_ms)
+            )
         if isinstance(outcome, Snoozed) and outcome.pause:
             held.verdict = verdict
             self._context.spawn(self._pause_and_settle(held, outcome, verdict))

@@ -1,13 +1,29 @@
-"""`retry_for` gives a job as many attempts as it takes to fill a time."""
+"""`retry_for` is a time, whoever chooses the waits, but it buys no series of crashes."""
 
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
 
 from coord.errors import Misuse
-from coord.workers import App, Backoff, Kit, State
+from coord.workers import (
+    App,
+    Backoff,
+    Context,
+    Flow,
+    Job,
+    Kit,
+    Pipeline,
+    Retry,
+    Snooze,
+    Stage,
+    State,
+    listed,
+)
 from coord.workers.jobs.calls.options import JobOptions
-from coord.workers.jobs.job import wait_ms
+from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL, level_of
+from coord.workers.jobs.job import decode_job, encode_job, wait_ms
+from coord.workers.jobs.lifecycle import attempts, retry_time
 
 
 @pytest.mark.parametrize("seconds", [0.5, 15, 6 * 3600, 30 * 86400])
@@ -42,3 +58,84 @@ def test_a_job_outlasts_an_outage_of_hours() -> None:
         assert handle.status().state is State.LATER
         kit.advance(hours=2)
         assert handle.status().state is State.DEAD
+
+
+@pytest.mark.parametrize("after_s", [10, 450])
+@pytest.mark.parametrize("is_staged", [False, True])
+def test_the_waits_that_a_job_chooses_fill_the_same_time(after_s: int, is_staged: bool) -> None:
+    app, were_last = App(), list[bool]()
+
+    @app.job(retry_for=900)
+    def send(ctx: Context) -> None:
+        were_last.append(ctx.is_last_attempt)
+        raise Retry("busy", after=after_s)
+
+    with Kit(app) as kit:
+        if is_staged:
+            kit.pipelines.start(Pipeline("p", (Stage("s", listed(send.call())),)))
+        else:
+            send.enqueue()
+        kit.advance(hours=3)
+        assert were_last == [False] * (900 // after_s) + [True]
+        assert kit.counts()[State.DEAD] == 1
+
+
+def test_a_step_is_retried_for_the_time_of_its_function() -> None:
+    app, failures = App(), list[int]()
+
+    def send() -> None:
+        if len(failures) < 29:
+            failures.append(1)
+            raise Retry("busy", after=2)
+
+    @app.job(retry_for=60)
+    def order(flow: Flow) -> None:
+        flow.step(send)
+
+    with Kit(app) as kit:
+        handle = order.enqueue()
+        kit.advance(minutes=2)
+        assert handle.status().state is State.DONE
+
+
+def test_a_snooze_and_a_replay_begin_the_time_anew() -> None:
+    app, runs = App(), list[int]()
+
+    @app.job(retry_for=100)
+    def send(ctx: Context) -> None:
+        runs.append(ctx.attempt)
+        raise Snooze(after=1000) if len(runs) == 2 else Retry("busy", after=50)
+
+    with Kit(app) as kit:
+        handle = send.enqueue()
+        kit.advance(hours=1)
+        assert (runs, handle.wait().state) == ([1, 2, 1, 2, 3], State.DEAD)
+        app.jobs.replay(handle.id)
+        kit.advance(hours=1)
+        assert (runs[5:], handle.wait().state) == ([1, 2, 3], State.DEAD)
+
+
+@pytest.mark.parametrize(("retry_for_ms", "starts"), [(6 * 3_600_000, 5), (0, 55)])
+def test_lost_workers_end_a_job_with_a_time_soon_and_leave_others_their_attempts(
+    retry_for_ms: int, starts: int
+) -> None:
+    job, claims = Job("f", attempts_max=55, retry_for_ms=retry_for_ms), 1
+    while (claimed := attempts.claimed(job, claims)).attempt <= claimed.job.attempts_max:
+        job = attempts.started(claimed.job, claims, claimed.attempt, in_company=False)
+        claims += 1
+    assert claims - 1 == starts
+
+
+def test_a_failure_between_crashes_gives_the_attempts_back() -> None:
+    job = JobOptions(retry_for_ms=3_600_000).job_template
+    crashed = retry_time.after_crash(retry_time.after_crash(job, 1), 2)
+    assert crashed.attempts_max == 5
+    assert retry_time.after_failure(crashed, 3, 0, 1_000).attempts_max == job.attempts_max
+
+
+def test_the_new_fields_are_those_of_the_golden_file_and_only_a_move_needs_their_level() -> None:
+    golden = (Path(__file__).parents[3] / "golden/job-level-3.json").read_bytes().strip()
+    job = Job("f", retry_for_ms=9, retry_until_unix_ms=10, first_id="q:500000000000000020000")
+    assert (decode_job(golden), encode_job(job)) == (job, golden)
+    assert level_of(Job("f", retry_for_ms=9, retry_until_unix_ms=10)) == OLDEST_LEVEL
+    assert level_of(job) == 3

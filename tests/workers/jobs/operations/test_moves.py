@@ -5,13 +5,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from coord.errors import Refused
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import in_loop, settle
-from coord.workers import App, Flow, Job, JobStore, Kit, State
+from coord.workers import App, Context, Flow, Job, JobStore, Kit, Retry, State
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.fleet.functions import KnownFunctions, encode_functions, last_functions_key
 from coord.workers.jobs.job import Attempt, decode_ending, encode_ending
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.rule import Limit
@@ -46,9 +48,11 @@ async def test_all_that_belongs_to_a_job_moves_with_it_and_back(options: dict[st
     found = await store.find(first)
     assert before
     assert found
-    assert (found.id, found.state, found.job) == (second, before.state, before.job)
+    assert before.job
+    assert (found.id, found.state) == (second, before.state)
+    assert found.job == replace(before.job, first_id=first)
     keys = (await world.client.get(world.places.space, prefix=True)).kvs
-    assert not [kv.key for kv in keys if first.encode() in kv.key]
+    assert [kv.key.split(b"/")[-2] for kv in keys if first.encode() in kv.key] == [b"moved"]
     assert await store.move(first, queue="q", priority=4) == first
     assert await store.cancel(second) is State.CANCELLED
     assert (await store.wait(first)).cause == ""
@@ -187,3 +191,53 @@ def test_the_record_of_a_move_is_that_of_the_golden_file() -> None:
     assert ending
     assert (ending.state, ending.moved_to) == (State.CANCELLED, "other:000000000000000020000")
     assert encode_ending(ending) == golden
+
+
+def test_a_job_has_one_id_and_its_checkpoint_in_every_attempt() -> None:
+    app, seen = App(), list[tuple[str, str, object]]()
+
+    @app.job
+    def charge(ctx: Context) -> None:
+        seen.append((ctx.id, ctx.queue, ctx.position))
+        ctx.checkpoint(len(seen))
+        if len(seen) < 3:
+            raise Retry("no answer", after=60)
+
+    with Kit(app) as kit:
+        handle = charge.enqueue()
+        for queue in ("a", "b"):
+            kit.advance(seconds=59 if queue == "a" else 2)
+            app.jobs.move(handle.id, queue=queue)
+        kit.advance(minutes=2)
+        assert seen == [(handle.id, "default", None), (handle.id, "a", 1), (handle.id, "b", 2)]
+
+
+@pytest.mark.parametrize("result_ttl", [0, 60])
+def test_the_first_id_lasts_as_long_as_the_job_and_no_longer(result_ttl: int) -> None:
+    app = App()
+    idle = app.job(name="idle", result_ttl=result_ttl)(lambda: None)
+    with Kit(app) as kit:
+        handle = idle.options(delay=10**6).enqueue()
+        for priority in (8, 9):
+            app.jobs.move(handle.id, priority=priority)
+        kit.advance(hours=5)
+        assert app.jobs.purge("default", State.CANCELLED) == 0
+        with pytest.raises(Refused, match="was moved"):
+            app.jobs.delete(handle.id)
+        assert handle.cancel() is State.CANCELLED
+        kit.advance(hours=4)
+        assert not any(kit.counts().values())
+
+
+@in_loop
+async def test_a_queue_in_which_the_job_would_be_dead_is_refused() -> None:
+    world, app = JobWorld(), App(bind_queues={"f": ["bulk.*"]})
+    app.job(name="f", queue="q")(lambda: None)
+    declared = app.find("f")
+    assert declared
+    known = KnownFunctions(functions={"f": declared.parameters})
+    await world.client.put(last_functions_key(world.places, "shop"), encode_functions(known))
+    job = await world.enqueue(Job("f"))
+    with pytest.raises(Refused, match="bind_queues"):
+        await store_of(world).move(job, queue="other")
+    assert (await store_of(world).move(job, queue="bulk.a")).queue == "bulk.a"
