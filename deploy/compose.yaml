@@ -58,7 +58,7 @@ services:
     <<: *service
     # If your jobs need other packages, build an image FROM coord that has them.
     image: ${APP_IMAGE:-coord}
-    entrypoint: [coord, worker, start, --app, "${APP:?name the module of your App}", --queues, "*", --grace, "60"]
+    entrypoint: [coord, worker, start, --app, "${APP:?name the module of your App}", --queues, "*", --grace, "60", --preload]
     # TERM goes to the worker alone. This is more than --grace, twice --cleanup and --ttl together.
     stop_grace_period: 90s
     working_dir: /srv/app

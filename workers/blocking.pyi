@@ -218,7 +218,7 @@ class JobStore:
         priority: int | None = ...,
         by: str = ...,
     ) -> JobId:
-        """Give a waiting job another queue or priority, and return its new id."""
+        """Give a waiting job another queue or priority, and return the id that contains those."""
     def wake(self, job_id: JobId | str, *, by: str = ...) -> State:
         """Let a job that waits for a time go on now. If it runs, its next snooze ends at once."""
     def signal(

@@ -27,6 +27,7 @@ TERM_GRACE_S = 2.0  # from TERM to KILL, for the programs that jobs have started
 TERM_CHECK_S = 0.05
 PROCESS_INDEX = "COORD_PROCESS_INDEX"  # in the environment of a child
 INDEX_DIGITS = 8  # of that index in a request for a fork
+PROGRAM_INDEX = 10**INDEX_DIGITS - 1  # asks for a fork that runs a program, and no jobs
 _LOG_BYTES_MIN = 512
 _CALL_LOGS_BYTES = 256 * 1024
 _LENGTH = struct.Struct(">I")
@@ -104,6 +105,12 @@ class Probe(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """Tell whether the event loop is blocked; the answer is Probed."""
 
 
+class RequestStack(msgspec.Struct, frozen=True, array_like=True, tag=50):
+    """Tell where a job stands, because it is about to be killed; the answer is Stack."""
+
+    run: int
+
+
 class ToFlow(msgspec.Struct, frozen=True, array_like=True, tag=9):
     """A message to a durable function; see `flows.messages`."""
 
@@ -155,6 +162,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         declared_in: the file that creates the application; "" if unknown.
         exclusive: the functions that are declared with `exclusive=True`.
         source, digest: the name of its declarations and of their release; see `manifest.releases`.
+        has_process_hook: whether a hook overrides `around_process`.
     """
 
     functions: dict[str, str]
@@ -173,6 +181,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     exclusive: frozenset[str] = frozenset()
     source: str = ""
     digest: str = ""
+    has_process_hook: bool = False
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):
@@ -309,6 +318,13 @@ class Probed(msgspec.Struct, frozen=True, array_like=True, tag=21):
     run: int = 0
 
 
+class Stack(msgspec.Struct, frozen=True, array_like=True, tag=51):
+    """The calls in which a job stands, as in a traceback; "" if they are unknown."""
+
+    run: int
+    text: str
+
+
 class Recalled(msgspec.Struct, frozen=True, array_like=True, tag=16):
     """The jobs that the child returns, and those it still has.
 
@@ -354,12 +370,13 @@ ToChild = (
     | Stopping
     | Interrupt
     | Probe
+    | RequestStack
     | ToFlow
     | Lost
     | OutcomeStored
 )
 Outcome = Finished | Failed | Snoozed | Stopped
-JobEvent = Started | ProgressReport | Checkpoint | LogChunk | FromFlow
+JobEvent = Started | ProgressReport | Checkpoint | LogChunk | FromFlow | Stack
 FromChild = Loaded | NotLoaded | JobEvent | Outcome | Recalled | Probed | Forked | Exited
 
 _encoder = msgspec.msgpack.Encoder()

@@ -193,7 +193,8 @@ def _settings(machine: Machine, server: Server) -> Iterator[Entry]:
         )
         yield Entry(machine.etc / "console.env", "variables of the console", console, 0o600)
     if server.app:
-        worker = _toml("worker", {"app": server.app, "queues": "*", "grace": _GRACE_S})
+        settings = {"app": server.app, "queues": "*", "grace": _GRACE_S, "preload": True}
+        worker = _toml("worker", settings)
         yield Entry(machine.etc / "worker-app.toml", "settings of the worker", worker)
         variables = _variables(COORD_ENDPOINTS=machine.connection("worker"))
         yield Entry(machine.etc / "worker-app.env", "variables of its jobs", variables, 0o600)

@@ -203,6 +203,7 @@ NOT_RUN = {
     "backup_month": "needs SeaweedFS",
     "celery_suites": "takes an hour",
     "chart": "needs root",
+    "django_worker": "imports a large project eight times, so it has no tiny size",
     "figures": "rewrites the docs, and needs all peers; RUNS has both comparisons that it reads",
     "first_result": "installs from a package index, while tests talk only to loopback",
     "kubernetes": "needs the servers of Kubernetes",

@@ -168,7 +168,8 @@ class Hooks:
 def process_index() -> int:
     """Return the number of this process among the children of its worker, from 0.
 
-    A replacement gets the number of the process that it replaces. Outside of workers it is 0.
+    A replacement gets the number of the process that it replaces, but no two processes are within
+    `around_process` with the same number. Outside of workers it is 0.
     """
     return int(os.environ.get("COORD_PROCESS_INDEX", "0"))
 
@@ -256,6 +257,12 @@ def seeing_steps(hooks: Iterable[Any]) -> list[Hooks]:
 def handles_losses(hooks: Iterable[Hooks]) -> bool:
     """Tell whether any hook overrides `after_loss`."""
     return any(type(each).after_loss is not Hooks.after_loss for each in hooks)
+
+
+def has_process_hook(hooks: Iterable[Hooks]) -> bool:
+    """Tell whether any hook overrides `around_process`."""
+    unchanged = Hooks.around_process
+    return any(getattr(type(each), "around_process", unchanged) is not unchanged for each in hooks)
 
 
 def handles_outcomes(hooks: Iterable[Hooks]) -> bool:

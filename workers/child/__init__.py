@@ -5,6 +5,7 @@ attempt, batch          one call of a job function, from encoded job to outcome
 template                the process from which the first children are forked, without `preload`
 fork_server             the process from which children are forked, with `preload`
 inheritance             what those forks must not share: files, random numbers
+stacks                  where a job stands, before it is killed
 channel                 the pipes to the worker
 capture, log_lines      what jobs print and log
 process, programs       the state of the process, and the programs that jobs start

@@ -30,14 +30,14 @@ import coord.workers.app.driven
 import coord.workers.app.publications
 import coord.workers.pipelines.results  # noqa: F401
 from coord.process.parent_death import die_with_parent
-from coord.workers.app.hooks import enter_process
+from coord.workers.app.hooks import enter_process, process_index
 from coord.workers.child.attempt import loaded
 from coord.workers.child.breakpoints import explain_breakpoints
 from coord.workers.child.capture import JobLogs, StandardStreams
 from coord.workers.child.channel import Channel
 from coord.workers.child.concurrent import serve_concurrently
 from coord.workers.child.exception_text import import_failure
-from coord.workers.child.fork_server import serve_forks
+from coord.workers.child.fork_server import run_program, serve_forks
 from coord.workers.child.inheritance import Inheritance
 from coord.workers.child.log_lines import JobLogHandler
 from coord.workers.child.process import (
@@ -50,7 +50,7 @@ from coord.workers.child.program_output import capture_programs
 from coord.workers.child.programs import lead_group, terminate_programs
 from coord.workers.child.sequential import ReusedLoop, SequentialRunner
 from coord.workers.child.template import serve_as_template
-from coord.workers.child_protocol import Configure, NotLoaded, sendable
+from coord.workers.child_protocol import PROGRAM_INDEX, Configure, NotLoaded, sendable
 from coord.workers.facade.app import App
 from coord.workers.facade.load import load_app
 
@@ -124,6 +124,8 @@ def _continue_in_forks(channel: Channel, streams: StandardStreams, inherited: In
     for fd in pipes:
         os.close(fd)
     inherited.separate()
+    if process_index() == PROGRAM_INDEX:
+        run_program(os.dup(channel.fileno()))
 
 
 def _pass_over(number: int, frame: FrameType | None) -> None:

@@ -23,7 +23,7 @@ from coord.process import forks
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.batch_function import BatchFunction
 from coord.workers.app.context import Misfit, NoRetry, Retry, Skip, Snooze
-from coord.workers.app.hooks import handles_losses, handles_outcomes
+from coord.workers.app.hooks import handles_losses, handles_outcomes, has_process_hook
 from coord.workers.app.lazy import lazy
 from coord.workers.app.runnable import is_coroutine as is_coroutine
 from coord.workers.child.capture import current
@@ -454,6 +454,7 @@ def loaded(functions: Functions) -> Loaded:
         {name: function.parameters for name, function in found.items()},
         hears_losses=handles_losses(getattr(functions, "hooks", ())),
         handles_outcomes=handles_outcomes(getattr(functions, "hooks", ())),
+        has_process_hook=has_process_hook(getattr(functions, "hooks", ())),
         not_restartable=frozenset(
             name for name, each in found.items() if not getattr(each, "restartable", True)
         ),

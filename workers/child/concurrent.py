@@ -24,6 +24,7 @@ import msgspec
 
 from coord.client.concurrency.loop_caller import LoopCaller
 from coord.old_names.renamed import add_old_names
+from coord.workers.child import stacks
 from coord.workers.child.attempt import (
     CancelFlag,
     Execution,
@@ -50,7 +51,9 @@ from coord.workers.child_protocol import (
     Recall,
     Recalled,
     RequestLog,
+    RequestStack,
     RunJob,
+    Stack,
     Stopping,
     Tail,
     ToChild,
@@ -138,12 +141,14 @@ class ConcurrentRunner:
         """Run jobs until the channel is closed and all jobs have ended."""
         loop = asyncio.get_running_loop()
         caller = LoopCaller(loop)
-        probe = LoopProbe(caller)
+        probe, thread = LoopProbe(caller), threading.get_ident()
 
         def take(messages: list[ToChild] | None) -> None:
             for message in messages or ():  # these must not wait for the loop
                 if isinstance(message, Probe):
                     self._channel.send(self._probed(probe, loop))
+                elif isinstance(message, RequestStack):
+                    self._channel.send(Stack(message.run, self._stack(message.run, loop, thread)))
                 elif isinstance(message, Stopping):
                     self._stopping.set()
             caller.call_soon(self._take, messages)
@@ -165,6 +170,15 @@ class ConcurrentRunner:
         running = self._running.copy().items()
         runs = (run for run, (each, task) in running if each.tail is log or task is blocking)
         return Probed(sendable(blocking_line(frames)), next(runs, 0))
+
+    def _stack(self, run: int, loop: asyncio.AbstractEventLoop, thread: int) -> str:
+        if (found := self._running.get(run)) is None:
+            return ""
+        attempt, task = found
+        if asyncio.current_task(loop) is task:  # it blocks the loop
+            return stacks.stack_text(stacks.of_thread(thread))
+        frames = stacks.of_task(task) if attempt.is_awaited else stacks.of_method(attempt)
+        return stacks.stack_text(frames)
 
     def _take(self, messages: list[ToChild] | None) -> None:
         if messages is None:

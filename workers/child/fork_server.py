@@ -7,9 +7,14 @@ It runs no jobs and no hooks, and ends after its last child once the socket is c
 
 import gc
 import os
+import runpy
 import select
 import signal
 import socket
+import sys
+from typing import NoReturn
+
+import msgspec
 
 from coord.workers.child.channel import READ_BYTES, Channel
 from coord.workers.child_protocol import INDEX_DIGITS, PROCESS_INDEX, Exited, Forked
@@ -30,6 +35,18 @@ def serve_forks(channel: Channel) -> list[int]:
         if handler is not None and signal.getsignal(number) is not handler:
             signal.signal(number, handler)
     return pipes
+
+
+def run_program(request_fd: int) -> NoReturn:
+    """In a fork, do what `python -m` does with the command and the variables in a pipe."""
+    with open(request_fd, "rb") as request:
+        command, variables = msgspec.msgpack.decode(request.read())
+    del os.environ[PROCESS_INDEX]
+    os.environ.update(variables)
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    sys.argv = command
+    runpy.run_module(command[0], run_name="__main__", alter_sys=True)
+    sys.exit(0)
 
 
 def _fork_on_request(requests: socket.socket, woken: socket.socket, channel: Channel) -> list[int]:

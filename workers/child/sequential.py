@@ -20,6 +20,7 @@ from types import FrameType
 from typing import Any, TypeVar
 
 from coord.old_names.renamed import add_old_names
+from coord.workers.child import stacks
 from coord.workers.child.attempt import (
     CancelFlag,
     Execution,
@@ -44,7 +45,9 @@ from coord.workers.child_protocol import (
     Recall,
     Recalled,
     RequestLog,
+    RequestStack,
     RunJob,
+    Stack,
     Stopping,
     ToChild,
     ToFlow,
@@ -128,7 +131,7 @@ class SequentialRunner:
                 self._loop.run(await_loss_hooks(returned))
 
     def _take(self, messages: list[ToChild] | None) -> None:
-        answers: list[Recalled] = []  # several, if the child could not read for a while
+        answers: list[Recalled | Stack] = []  # several, if the child could not read for a while
         start_by_s = time.monotonic() + WAIT_S_MAX
         with self._guard:
             if messages is None:
@@ -147,13 +150,22 @@ class SequentialRunner:
                     self._stopping.set()
                 elif isinstance(message, RequestLog):
                     self._request_log(message)
-                elif isinstance(message, Recall):
-                    answers.append(self._recall())
+                elif isinstance(message, Recall | RequestStack):
+                    answers.append(self._answer(message))
         for answer in answers:
             self._channel.send(answer)
         # At once, because the running job may take hours.
         for stored in (each for each in messages or () if isinstance(each, OutcomeStored)):
             contextvars.Context().run(report_outcome, self._functions, stored)
+
+    def _answer(self, asked: Recall | RequestStack) -> Recalled | Stack:
+        return self._recall() if isinstance(asked, Recall) else Stack(asked.run, self._stack())
+
+    def _stack(self) -> str:
+        task = self._loop.task
+        if task is not None and asyncio.current_task(task.get_loop()) is None:
+            return stacks.stack_text(stacks.of_task(task))
+        return stacks.stack_text(stacks.of_thread(self._thread))
 
     def _recall(self) -> Recalled:
         in_hand = self._in_hand  # the main thread clears it without the lock
@@ -313,6 +325,8 @@ class ReusedLoop:
 
     def __init__(self) -> None:
         self._runner = asyncio.Runner()
+        self.task: asyncio.Task[Any] | None = None
+        """The task that `run` waits for."""
 
     def get(self) -> asyncio.AbstractEventLoop:
         """Return the loop, which is created on first use."""
@@ -322,9 +336,11 @@ class ReusedLoop:
         """Run a coroutine until it ends, or until the soft limit, which cancels it."""
         loop = self.get()
         task = loop.create_task(work, context=variables)
+        self.task = task
         try:
             return loop.run_until_complete(task)
         finally:
+            self.task = None
             if not task.done():  # an alarm, or an exit in another task
                 task.cancel()
                 loop.run_until_complete(asyncio.wait((task,)))

@@ -93,6 +93,7 @@ class HeldJob(msgspec.Struct, eq=False):
         rewrites: how many records have raised the version of its claim.
         is_restartable: what its function is declared with; see `App.job`.
         reported_by: the hooks that have reported its failure.
+        stack: the calls in which it stood when it was to be killed at a time limit.
     """
 
     id: JobId
@@ -122,6 +123,7 @@ class HeldJob(msgspec.Struct, eq=False):
     verdict: "Verdict | None" = None
     is_regained: bool = False
     is_probe: bool = False
+    stack: str = ""
 
     def record_progress(self) -> None:
         """Put its first start and last checkpoint into a job that may run again.

@@ -55,6 +55,7 @@ workers: {}
 #    app: shop.jobs:app
 #    image: {repository: shop, tag: "1.4"}
 #    queues: [mail]
+#    extraArgs: [--preload]
 #    autoscaling: {enabled: true, minReplicas: 0, maxReplicas: 20}
 
 # What each worker has unless it says otherwise.

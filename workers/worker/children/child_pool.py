@@ -190,6 +190,7 @@ class ChildPool:
         self._stopping = False
         self._runs = 0
         self._launcher = Launcher(settings, self)
+        self.fork_program = self._launcher.fork_program
         self._processes = settings.process_count
         self._restarts = 0
         self._starting_indexes: set[int] = set()
@@ -287,8 +288,7 @@ class ChildPool:
         self.has_few_processes = True in kinds and self._processes < self.slots
 
     def _drop_spare_children(self) -> None:
-        busy_first = sorted(self._sequential(), key=lambda it: (not it.assigned, it.index))
-        for child in busy_first[self._processes :]:
+        for child in sorted(self._sequential(), key=attrgetter("index"))[self._processes :]:
             child.retire()
 
     @property
@@ -648,7 +648,7 @@ class ChildPool:
         limit_ms = held.job.hard_limit_ms
         if limit_ms:
             cause = f"hard limit of {limit_ms} ms exceeded"
-            self._later(limit_ms / 1000, held, lambda child: self._kill_for(child, held, cause))
+            self._later(limit_ms / 1000, held, partial(self._kill_hung, held, cause))
         if held.job.total_limit_ms:
             left_ms = held.job.overdue_unix_ms(held.started_unix_ms) - held.started_unix_ms
             self._later(left_ms / 1000, held, lambda child: self._end_overdue(child, held))
@@ -661,7 +661,16 @@ class ChildPool:
 
     def _kill_after_grace(self, held: HeldJob, cause: str) -> None:
         grace_s = self._settings.cancel_grace_ms / 1000
-        self._later(grace_s, held, lambda child: self._kill_for(child, held, cause))
+        self._later(grace_s, held, partial(self._kill_hung, held, cause))
+
+    def _kill_hung(self, held: HeldJob, cause: str, child: ChildProcess) -> None:
+        def kill() -> None:
+            if held.stack:
+                log.warning("a job hangs", job=held.id, cause=cause, exception=held.stack)
+            self._kill_for(child, held, cause)
+
+        if child.concurrent or child.head is held:
+            child.note_stack(held, kill)
 
     def _later(self, delay_s: float, held: HeldJob, do: Callable[[ChildProcess], None]) -> None:
         """Call `do` if the job still runs after so long."""
@@ -848,7 +857,7 @@ class ChildPool:
                 held.run,
                 0,
                 child.doomed.get(held, cause),
-                log=log_text,
+                log=_with_stack(log_text, child, held),
                 is_lost=True,
                 had_company=had_company,
                 has_crashed=has_crashed,
@@ -902,7 +911,9 @@ class ChildPool:
     def _retire(self, child: ChildProcess) -> None:
         if not child.retiring:
             child.retire()
-            self._spawn_child(child.concurrent)
+            # The hook may hold a device under its number. Long async jobs must not hold up others.
+            waits = child.application.has_process_hook and not (child.concurrent and child.assigned)
+            self._spawn_child(child.concurrent, after=child if waits else None)
 
     def _missing(self, *, concurrent: bool) -> int:
         """Return how many children of a kind are lacking, beside those being started."""
@@ -916,14 +927,19 @@ class ChildPool:
         tell_rss = bool(self._settings.child_memory_bytes_max)
         return Configure(concurrent, self._settings.slots, tell_rss, self._settings.job_log_bytes)
 
-    def _spawn_child(self, concurrent: bool, delay_s: float = 0.0) -> None:
+    def _spawn_child(
+        self, concurrent: bool, delay_s: float = 0.0, after: ChildProcess | None = None
+    ) -> None:
         if self._stopping:
             return
 
         async def start() -> None:
             if delay_s:
                 await asyncio.sleep(delay_s)
-            await self._start_child(concurrent=concurrent)
+            if after is not None:
+                await after.over()
+            if not self._stopping:
+                await self._start_child(concurrent=concurrent)
 
         task = asyncio.create_task(start(), name=_task_name(concurrent))
         self._tasks.add(task)
@@ -931,7 +947,9 @@ class ChildPool:
 
     async def _start_child(self, *, concurrent: bool) -> None:
         restarts = self._restarts
-        used = self._starting_indexes | {each.index for each in self._children if not each.retiring}
+        is_hooked = self.application.has_process_hook
+        holding = (each for each in self._children if is_hooked or not each.retiring)
+        used = self._starting_indexes | {each.index for each in holding}
         self._starting_indexes.add(index := min(set(range(len(used) + 1)) - used))
         try:
             child = await self._launcher.start(concurrent=concurrent, index=index)
@@ -951,7 +969,15 @@ def _as_if_killed(child: ChildProcess, held: HeldJob, outcome: Outcome) -> Outco
     """Return the outcome that counts for a job which may have outlived the time of its kill."""
     if held not in child.doomed or (held.cancel_reason is not None and type(outcome) is Finished):
         return outcome
-    return Failed(held.run, outcome.took_us, child.doomed[held], log=outcome.log, is_lost=True)
+    text = _with_stack(outcome.log, child, held)
+    return Failed(held.run, outcome.took_us, child.doomed[held], log=text, is_lost=True)
+
+
+def _with_stack(text: str, child: ChildProcess, held: HeldJob) -> str:
+    """Return a log that ends with where its job hung, unless logs are only stored encoded."""
+    if not held.stack or child.application.covers_output:
+        return text
+    return f"{text}\nWhere it hung (most recent call last):\n{held.stack}".lstrip("\n")
 
 
 def _task_name(concurrent: bool) -> str:

@@ -9,7 +9,7 @@ import os
 import signal
 import sys
 from asyncio.subprocess import PIPE
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Protocol, cast
 
@@ -41,6 +41,8 @@ from coord.workers.child_protocol import (
     Probed,
     ProgressReport,
     Recalled,
+    RequestStack,
+    Stack,
     Started,
     Tail,
     ToChild,
@@ -59,6 +61,8 @@ log = structlog.get_logger("workers")
 
 _ANSWERS, _OUTPUT = 1, 2  # file descriptors of the child
 EXIT_S = 30.0  # for the hooks and threads of a child that is replaced; then it is killed
+STACK_S = 0.3  # for a child to tell where a job hangs; then it has to write all its stacks
+DUMP_S = 0.1  # for that
 DRAIN_S = 0.2  # after the end of a child, its pipes are closed even if others hold them open
 
 
@@ -160,6 +164,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.is_spoiled = False
         """Whether a job has left something running in it, which ends only with it."""
         self._other_groups: set[int] = set()
+        self._after_stack: dict[int, Callable[[], None]] = {}
         self._owner = owner
         self._echo = echo
         self._frames = Frames()
@@ -311,6 +316,26 @@ class ChildProcess(asyncio.SubprocessProtocol):
             with suppress(ProcessLookupError):
                 self._transport.send_signal(signal.SIGUSR1)
 
+    def note_stack(self, held: HeldJob, then: Callable[[], None]) -> None:
+        """Find out where a job hangs, and call `then` soon if it still runs."""
+        loop, run = asyncio.get_running_loop(), held.run
+
+        def go_on() -> None:
+            if self._after_stack.pop(run, None) and self.assigned.get(run) is held:
+                then()
+
+        def dump() -> None:  # a library keeps all threads from running
+            if run in self._after_stack and run in self.assigned:
+                self.ask_for_stacks()
+            loop.call_later(DUMP_S, go_on)
+
+        if self.pid is None:  # the test kit has no process, and no time passes in it
+            then()
+        elif run not in self._after_stack:
+            self._after_stack[run] = go_on
+            self.send([RequestStack(run)])
+            loop.call_later(STACK_S, dump)
+
     async def imported(self) -> None:
         """Wait until it has imported the application, or has ended."""
         await self._imported.wait()
@@ -446,6 +471,9 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self._owner.on_started(held)
         elif isinstance(event, LogChunk):
             self._owner.on_log(held, event)
+        elif isinstance(event, Stack):
+            held.stack = event.text
+            self._after_stack.get(held.run, lambda: None)()
         else:
             held.position = event.position
 

@@ -17,7 +17,7 @@ from coord.process.echo import Echo
 from coord.process.orphans import adopting_orphans, exit_code_of, is_living_child
 from coord.process.terminal import escaped_for
 from coord.workers.child_protocol import INDEX_DIGITS, Exited, Forked, Frames, NotLoaded, from_child
-from coord.workers.worker.children.child_process import DRAIN_S, ChildProcess, child_command
+from coord.workers.worker.children.child_process import DRAIN_S, child_command
 from coord.workers.worker.children.forked_transport import ForkedTransport
 from coord.workers.worker.settings import PoolSettings
 
@@ -59,7 +59,7 @@ class ForkServer(asyncio.SubprocessProtocol, ABC):
             on_error.pop_all()
         return server
 
-    async def fork(self, child: ChildProcess, index: int) -> bool:
+    async def fork(self, child: asyncio.SubprocessProtocol, index: int) -> bool:
         """Give a child its process; False if the server has ended. One call at a time."""
         jobs, answers, output = os.pipe(), os.pipe(), os.pipe()
         theirs, outputs = (jobs[0], answers[1], output[1]), (answers[0], output[0])

@@ -7,11 +7,12 @@ is started as a program, which also reports a failed import as usual.
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 
 from coord.client.concurrency.shield import outlasting
 from coord.process.echo import Echo
+from coord.workers.child_protocol import PROGRAM_INDEX
 from coord.workers.worker.children.child_process import ChildOwner, ChildProcess
 from coord.workers.worker.children.fork_servers import (
     ForkServer,
@@ -19,6 +20,7 @@ from coord.workers.worker.children.fork_servers import (
     Template,
     log_no_preload,
 )
+from coord.workers.worker.children.forked_program import ForkedProgram
 from coord.workers.worker.settings import PoolSettings
 
 
@@ -71,6 +73,17 @@ class Launcher:
             logs_json=self._settings.logs_json,
             index=index,
         )
+
+    async def fork_program(
+        self, command: Sequence[str], variables: Mapping[str, str]
+    ) -> ForkedProgram | None:
+        """Run `python -m` with a command as a fork of the application; None without preloading."""
+        if not self._preloads:
+            return None
+        program = ForkedProgram(command, variables, self._echo)
+        async with self._forking:
+            server = await self._preloader()
+            return program if await server.fork(program, PROGRAM_INDEX) else None
 
     def reload(self) -> None:
         """Have the application imported again for later children."""

@@ -20,7 +20,6 @@ from typing import Any
 import structlog
 from attrs import Factory, define
 
-from coord.client.concurrency.tasks import first_of
 from coord.client.retrying import until_answered
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import read_keys
@@ -82,7 +81,7 @@ class CircuitBreaker:
         self._living: Sequence[WorkerFunctions] = ()
         self._offered: dict[tuple[JobId, int], None] = {}
         self._offering: list[HeldJob] = []
-        self._wakeup = asyncio.Event()
+        self._has_streaks = asyncio.Event()
         self._clock = asyncio.get_running_loop().time
 
     @property
@@ -103,8 +102,7 @@ class CircuitBreaker:
 
     def on_failure(self, held: HeldJob) -> None:
         """Note a failed attempt that another worker might have finished."""
-        if not self.streaks:
-            self._wakeup.set()
+        self._has_streaks.set()
         streak = self.streaks.setdefault((held.id.queue, held.job.name), _Streak())
         _trim(self.streaks)
         streak.failed_s = self._clock()
@@ -112,16 +110,16 @@ class CircuitBreaker:
             streak.watched[held.id] = None
         if len(streak.watched) >= FAILURES and not streak.is_failing:
             streak.is_failing, streak.try_s = True, streak.failed_s + TICK_S
-            self._wakeup.set()
+            self._on_change()
         if streak.evidence >= EVIDENCE and not streak.is_sick:
             log.warning(_trouble(held.job.name), worker=self._worker)
             streak.is_sick = True
-            self._wakeup.set()
+            self._on_change()
 
     def on_success(self, held: HeldJob) -> None:
         """Note that a function works here."""
         streak = self.streaks.pop((held.id.queue, held.job.name), None)
-        if streak is not None and streak.try_s:  # else it has not kept from any job
+        if streak is not None and streak.try_s:  # else it has left no job
             if streak.is_sick:
                 log.info("a function works again", worker=self._worker, name=held.job.name)
             self._on_change()
@@ -162,12 +160,7 @@ class CircuitBreaker:
     async def run(self) -> None:
         """Follow the other workers and the failed jobs while there are streaks, until cancelled."""
         while True:
-            if self.streaks:
-                tick_s = max(TICK_S, TICK_S_PER_WORKER * len(self._living))
-                await first_of(self._wakeup.wait(), asyncio.sleep(tick_s))
-            else:
-                await self._wakeup.wait()
-            self._wakeup.clear()
+            await self._has_streaks.wait()
             self._living = await until_answered(
                 partial(knowing_workers, self._client, self._places)
             )
@@ -178,6 +171,9 @@ class CircuitBreaker:
                 elif streak.is_failing and streak.evidence < EVIDENCE:
                     await self._seek_evidence(streak)
             self._on_change()
+            await asyncio.sleep(max(TICK_S, TICK_S_PER_WORKER * len(self._living)))
+            if not self.streaks:
+                self._has_streaks.clear()
 
     async def _seek_evidence(self, streak: _Streak) -> None:
         jobs = list(streak.watched)

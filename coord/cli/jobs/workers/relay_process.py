@@ -1,6 +1,7 @@
 """`coord worker start --relay`: a relay in a process of its own, which ends with the worker.
 
 The worker itself must not import the application, and its children may be killed for any job.
+With `--preload`, the relay is a further fork of the application.
 """
 
 import asyncio
@@ -11,6 +12,9 @@ from contextlib import suppress
 
 import click
 import structlog
+
+from coord.workers.worker.children.child_pool import ChildPool
+from coord.workers.worker.children.forked_program import ForkedProgram
 
 RESTART_S = 5.0
 
@@ -23,12 +27,14 @@ class RelayProcess:
     def __init__(self, database: str, options: Sequence[str]) -> None:
         self._database = database
         self._options = options
-        self._process: asyncio.subprocess.Process | None = None
+        self._process: asyncio.subprocess.Process | ForkedProgram | None = None
 
-    async def run(self) -> None:
+    async def run(self, pool: ChildPool) -> None:
         """Keep it running until cancelled."""
         while True:
-            code, _ = await self._run()
+            code = await self._run_forked(pool)
+            if code is None:
+                code, _ = await self._run()
             if code:
                 log.error("the relay has ended, and is started again", exit_code=code)
                 await asyncio.sleep(RESTART_S)
@@ -49,6 +55,21 @@ class RelayProcess:
         if self._process is not None:
             with suppress(ProcessLookupError):
                 self._process.terminate()
+
+    async def _run_forked(self, pool: ChildPool) -> int | None:
+        """Return the exit code of a fork; None if there can be none."""
+        variables = {"COORD_OUTBOX_DATABASE": self._database}
+        if home := os.environ.get("COORD_HOME"):  # the application may have named it
+            variables["COORD_HOME"] = home
+        command = ("coord.cli", "outbox", "relay", *self._options)
+        if (process := await pool.fork_program(command, variables)) is None:
+            return None
+        self._process = process
+        try:
+            return await process.wait()
+        finally:
+            process.kill()
+            await process.wait()
 
     async def _run(self, *more: str) -> tuple[int | None, bytes]:
         process = self._process = await asyncio.create_subprocess_exec(

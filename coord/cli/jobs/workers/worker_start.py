@@ -368,7 +368,7 @@ def run_worker(options: dict[str, Any], beside: Beside | None = None) -> int:
         allow_many_connections()  # 256 files are too few for the pipes of many children
     log = configure_log(options["log_level"], options["log_format"])
     if found := sources():
-        click.echo(f"coord: settings from {found}", err=True)
+        log.msg(_line(f"coord: settings from {found}"))  # which a full disk does not stop
     if options["endpoints"]:
         # Child processes inherit it, so that jobs enqueue further jobs in the same cluster.
         os.environ["COORD_ENDPOINTS"] = options["endpoints"]
@@ -536,7 +536,7 @@ async def _work(
                 )
             ]  # fmt: skip
         else:
-            tasks = [each.run() for each in relays]
+            tasks = [each.run(pool) for each in relays]
         if reload:
             tasks.append(call_on_change(Path.cwd(), lambda: _restart(worker, relays), saved))
         if applying:

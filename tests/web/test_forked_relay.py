@@ -1,0 +1,65 @@
+"""With `--preload`, the relay of a worker is a fork of the application."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import psutil
+import pytest
+
+from coord.testing.local_cluster import wait_for
+from tests import shifted_clock
+from tests.processes import is_gone
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.long,
+    pytest.mark.skipif(sys.platform != "linux", reason="this machine has no Linux, which forks"),
+]
+SHOP = """
+import os, sqlite3
+from coord.workers import App, Outbox
+with open("imports", "a") as file:
+    file.write(".")
+app = App(space=os.path.basename(os.getcwd()) + "/")
+outbox = Outbox(app)
+@app.job
+def ship() -> None:
+    with open("shipped", "a") as file:
+        file.write(".")
+def order() -> None:
+    with sqlite3.connect("shop.db") as connection:
+        outbox.add(connection, ship.call())
+    os._exit(0)  # so that only a relay can enqueue it
+"""
+
+
+def test_it_relays_without_an_import_of_its_own_also_if_the_log_is_on_a_full_disk(
+    endpoints: str, tmp_path: Path
+) -> None:
+    shifted_clock.skip_if_shifted(shifted_clock.FORKS)
+    (tmp_path / "shop.py").write_text(SHOP)
+    (tmp_path / "worker.toml").write_text('[worker]\napp = "shop"\npreload = true\n')
+    (tmp_path / "shop.db").touch()
+    environment = os.environ | {"COORD_ENDPOINTS": endpoints}
+    coord, database = [sys.executable, "-m", "coord.cli"], "sqlite:///shop.db"
+    for command in (
+        [*coord, "outbox", "create", "-A", "shop", database],
+        [sys.executable, "-c", "import shop; shop.order()"],
+    ):
+        subprocess.run(command, cwd=tmp_path, env=environment, check=True)
+    (tmp_path / "imports").unlink()
+    start = [*coord, "worker", "start", "--config", "worker.toml", "-c", "1", "--relay", database]
+    with (
+        Path("/dev/full").open("wb") as full,
+        subprocess.Popen(start, cwd=tmp_path, env=environment, stderr=full) as worker,
+    ):
+        try:
+            wait_for(lambda: (tmp_path / "shipped").exists() or bool(worker.poll()), 60, str)
+            family = [each.pid for each in psutil.Process(worker.pid).children(recursive=True)]
+        finally:
+            worker.terminate()
+    assert (worker.returncode, (tmp_path / "imports").read_text()) == (0, ".")
+    assert len(family) == 3  # the application, a child and the relay
+    wait_for(lambda: all(map(is_gone, family)), 10, str)
