@@ -34,6 +34,7 @@ CALLED_MS = 60_000  # ignore attempts to join that are older
 CLOCK_MS = 2_000.0
 ACCEPTED_ONLY = "connected, but no answer"  # in the error of a client: only the system answers
 BACKUP_AGE_MS = 300_000
+_DISK_WARNING_BYTES = 256 * 2**20  # before the alarm; twice what a snapshot of a full log needs
 FULL_SOON_S = 4 * 3_600
 
 
@@ -386,9 +387,9 @@ def _disks(ours: Sequence[StatusReply]) -> Iterator[Finding]:
         left_s = room / status.disk_shrinks_bytes_s if status.disk_shrinks_bytes_s > 0 else None
         if status.disk_free_bytes < 0 or status.node in short or is_full:
             pass
-        elif room < status.disk_reserve_bytes:
+        elif room < max(status.disk_reserve_bytes, _DISK_WARNING_BYTES):
             free, reserve = _mib(status.disk_free_bytes), _mib(status.disk_reserve_bytes)
-            text = f"has {free} of disk space left; below {reserve} it stores nothing more"
+            text = f"has {free} of disk space left; below {reserve} it refuses new data"
             yield warning(about, text)
         elif left_s is not None and left_s < FULL_SOON_S:
             free, left = _mib(status.disk_free_bytes), span_text(int(1000 * left_s))

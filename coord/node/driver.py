@@ -32,6 +32,7 @@ from coord.process.clock import Clock
 from coord.protocol.ids import LogIndex, NodeId
 from coord.protocol.limits import APPEND_INFLIGHT_BYTES_MAX
 from coord.protocol.parts import PartReaders
+from coord.protocol.requests import SetAlarm
 from coord.raft.core import RaftCore
 from coord.raft.messages import (
     Append,
@@ -380,7 +381,7 @@ class Node:
             self._last_slow_tick = self._ticks
             self._group.tick(before, self._ticks, now_ms)
             self._frontend.tick(before, self._ticks, now_ms)
-            self._see_to_alarms(now_ms)
+            self._see_to_space(now_ms)
         elif self._consensus.leads and abs(applied_bytes - self._checked_bytes) >= _CHECK_BYTES:
             self._checked_bytes = applied_bytes
             self._group.memory.check_store()
@@ -416,7 +417,8 @@ class Node:
         chores, writes = self._replica.chores, self._connections.writes
         if self._consensus.serves:
             memory = self._group.memory
-            compaction = chores.compaction_due(self.store, memory.plan, memory.alarm)
+            is_full = bool(self._group.directory.space_alarm)
+            compaction = chores.compaction_due(self.store, memory.plan, memory.alarm, is_full)
             if compaction is not None:
                 writes.take_internal(internal_frame(compaction))
             elif (
@@ -426,16 +428,16 @@ class Node:
             ):
                 chores.start_afresh()  # refused: try again at the next tick
 
-    def _see_to_alarms(self, now_ms: float) -> None:
-        """Write a change of a space alarm, or the entry that a new snapshot needs."""
+    def _see_to_space(self, now_ms: float) -> None:
+        """Write the entry that a new snapshot needs, and take over the alarms of an older leader.
+
+        An alarm in the store would also refuse the writes that drain a backlog.
+        """
         writes = self._connections.writes
         if self._replica.saving.entry_due(self._applier.index, now_ms):
             writes.take_internal(internal_frame(NOTHING))
-        alarm = self._group.alarm_due(now_ms)
-        if alarm is not None:
-            name = self._group.directory.name_of(alarm.member)
-            self._report("space alarm", {"member": name, "raised": alarm.raised})
-            writes.take_internal(internal_frame(alarm))
+        for member in self.store.alarms if self._consensus.serves else ():
+            writes.take_internal(internal_frame(SetAlarm(member, False)))
 
     def _apply_soft_state(self) -> None:
         consensus, directory = self._consensus, self._group.directory

@@ -16,8 +16,8 @@ _ERROR_SHARE = 0.15  # by which the estimate of the data may be too low
 _RESERVE_SHARE = 0.3  # of the memory for data: for the history, and for work that drains a backlog
 
 
-class MemoryAlarm(IntEnum):
-    """How short of memory a member or a cluster is."""
+class AlarmLevel(IntEnum):
+    """How short of memory, or of disk space, a member or a cluster is."""
 
     NONE = 0
     FULL = 1  #: growth is refused, unless it may use the reserve

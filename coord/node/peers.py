@@ -105,7 +105,11 @@ class Introduce(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=103)
     memory_limit_bytes: int = 0
     """The memory that the sender may take; 0: any, or unknown."""
     memory_alarm: int = 0
-    """What the size of its store calls for; see MemoryAlarm."""
+    """What the size of its store calls for; see AlarmLevel."""
+    has_disk_reserve: bool = False
+    """Whether its disk, if that is full, has room left for work that drains a backlog."""
+    short_of_space: tuple[int, ...] = ()
+    """The members with a space alarm; it counts if the sender leads."""
 
 
 class JoinRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=104):

@@ -97,7 +97,7 @@ SNAPSHOT_LOG_BYTES = 128 * MIB  # size of the log after which the next snapshot 
 SNAPSHOT_REPLAY_MS = 1_000  # or the time that a restart would need to apply the log
 DISK_RESERVE_BYTES = 64 * MIB  # with less free space, a member stores nothing more
 SLOW_SYNC_MS = 100.0  # a disk on which half of the log writes take longer is slow
-ALARM_SILENCE_MS = 60_000  # after this silence, the space alarm of a member is ignored
+ALARM_SILENCE_MS = 60_000  # for programs of 0.2.0; see Maintenance.alarm_to_lift
 
 assert KEY_BYTES_MAX < VALUE_BYTES_MAX < REQUEST_BYTES_MAX < FRAME_BYTES_MAX
 assert REPLY_BYTES_MAX < ANSWER_WINDOW_BYTES  # a single answer always fits

@@ -284,7 +284,7 @@ class Invalid(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=13):
 class SetAlarm(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=14):
     """Raise or clear a member's space alarm.
 
-    While there is any, writes that need space are refused.
+    While there is any, the store refuses all puts. Only leaders up to version 0.6.0 raise one.
     """
 
     member: Id
@@ -637,7 +637,7 @@ class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22
     """Whether it is receiving a snapshot from the leader, and applies nothing meanwhile."""
     disk_free_bytes: int = -1
     disk_reserve_bytes: int = 0
-    """With less free space the member raises its alarm."""
+    """With less free space, its disk is full: the reserve, and what its next snapshot needs."""
     disk_shrinks_bytes_s: float = 0.0
     """Decrease of free space in the last ten minutes."""
     sync_ms: float = 0.0

@@ -7,6 +7,7 @@ summed up in steps, which keeps this record small and tells how far to compact.
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, takewhile
+from operator import attrgetter
 
 import attrs
 
@@ -72,6 +73,10 @@ class Footprint:
         self._next_revision = max(space.history.first, 2)
         self.changes = 0
         """Number of changes counted so far."""
+        self.made_bytes = 0
+        """Size of their new keys and values."""
+        self.saved_totals = (0, 0)
+        """These two when the newest incremental snapshot began."""
 
     @property
     def live_bytes(self) -> int:
@@ -92,15 +97,18 @@ class Footprint:
         saved_bytes = packed.plain_bytes + _ROW_BYTES * packed.count
         return max(self.snapshot_bytes - saved_bytes, 0) + packed.stored_bytes + packed.saved_bytes
 
-    @property
-    def incremental_snapshot_bytes(self) -> int:
-        """Estimated size of the next incremental snapshot if all unpacked keys are new."""
-        has_changed = self._space.revision > self._space.archive.last
-        return self.least_increment_bytes + has_changed * self._unpacked_bytes(_ROW_BYTES)
+    def unsaved_keys_bytes(self, group_bytes: int = 0) -> int:
+        """Estimate the keys in the next incremental snapshot, if each change rewrites so much."""
+        size_bytes = self._unpacked_bytes(_ROW_BYTES)
+        if self._space.archive.last:
+            changes, made_bytes = self.saved_totals
+            rewritten_bytes = (self.changes - changes) * (_ROW_BYTES + group_bytes)
+            size_bytes = min(size_bytes, self.made_bytes - made_bytes + rewritten_bytes)
+        return self.unsaved_bytes + size_bytes
 
     @property
     def least_increment_bytes(self) -> int:
-        """The same if none of them is: the new history, and the newly packed keys."""
+        """Estimated size of the new history with its values, and of the newly packed keys."""
         return self.unsaved_bytes + sum(
             [
                 step.replaced_bytes + step.made_bytes + step.own_bytes // _MEMORY_PER_ROW
@@ -216,18 +224,19 @@ class Footprint:
             self._pinned.append((history.evicted_below, sum(evicted) - self._evicted_bytes))
         self._evicted_bytes = sum(evicted)
 
-    def compactable_to(self, past_bytes_max: int) -> int:
+    def compactable_to(self, past_bytes_max: int, *, with_new_values: bool = False) -> int:
         """Return the smallest revision from which the history has at most this size.
 
         This is the newest revision if that alone is larger.
         """
         self._refresh()
-        left_bytes = self._replaced_bytes + self._own_bytes
+        size_of = attrgetter("bound_bytes" if with_new_values else "size_bytes")
+        left_bytes = sum(map(size_of, self._steps))
         target = self._space.history.compact_revision
         for step in self._steps:
             if left_bytes <= past_bytes_max:
                 break
-            left_bytes -= step.size_bytes
+            left_bytes -= size_of(step)
             target = step.last + 1
         return min(target, self._space.revision)
 
@@ -380,6 +389,7 @@ class Footprint:
         step = _Step(revision, replaced_bytes, own_bytes, made_bytes)
         self._replaced_bytes += replaced_bytes
         self._own_bytes += own_bytes
+        self.made_bytes += made_bytes
         last, history = self._steps[-1] if self._steps else None, self._space.history
         if (
             last is None

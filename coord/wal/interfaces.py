@@ -68,6 +68,11 @@ class Storage(Protocol):
         ...
 
     @property
+    def removable_log_bytes(self) -> int:
+        """Bytes of log files that a snapshot of all entries would remove."""
+        ...
+
+    @property
     def saving_backlog_bytes(self) -> int:
         """Snapshot bytes not written yet, by which the node limits its speed."""
         ...

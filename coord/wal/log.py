@@ -26,6 +26,7 @@ from coord.wal.watermark import Watermark, WatermarkFile
 
 RESERVE_NAME = "reserve"
 _ROOM_BYTES = 1 * limits.KIB  # space for a hard state in a record of entries
+_EARLY_SHARE = 8  # of its size, from which a snapshot ends a segment, so that it can be removed
 
 
 @attrs.frozen
@@ -102,6 +103,8 @@ class Log:
         self._state = state
         self._segment = segment
         self._finished = deque(finished)
+        self._finished_sizes = deque([settings.segment_bytes] * len(finished))  # at most
+        self._finished_bytes = sum(self._finished_sizes)
         self._zeros = memoryview(bytes(settings.fill_bytes))
         self._reserved = RESERVE_NAME in disk.list()
         self.is_out_of_space = False
@@ -132,6 +135,15 @@ class Log:
     def uncovered_bytes(self) -> int:
         """Size of the entries written since the last snapshot."""
         return self._growth.uncovered_bytes
+
+    @property
+    def removable_bytes(self) -> int:
+        """Size of the segments that a snapshot of all entries would remove; for any thread."""
+        return self._finished_bytes + self._is_worth_ending * self._segment.end
+
+    @property
+    def _is_worth_ending(self) -> bool:
+        return self._segment.end - HEAD_BYTES >= self._settings.segment_bytes // _EARLY_SHARE
 
     def append(self, writes: Sequence[Write]) -> None:
         """Make all writes durable, in order, with one sync if they fit in one record.
@@ -189,6 +201,8 @@ class Log:
         assert old is None or old.meta.index <= mark.meta.index, (
             "a snapshot's index never decreases"
         )
+        if self._is_worth_ending and self._disk.free_bytes() >= 2 * self._settings.fill_bytes:
+            self._rotate()
         last_index = self._state.last_index
         if not keep_suffix or mark.meta.index > last_index:
             last_index = mark.meta.index
@@ -205,6 +219,7 @@ class Log:
         mark = self._state.mark
         while mark is not None and self._finished and self._finished[0][1] <= mark.meta.index:
             names.append(segment_name(self._finished.popleft()[0]))
+            self._finished_bytes -= self._finished_sizes.popleft()
         self.first_segment += len(names)
         return names
 
@@ -276,6 +291,8 @@ class Log:
                 raise
             self._start_segment()
         self._finished.append((old.number, self._state.last_index))
+        self._finished_sizes.append(old.end)
+        self._finished_bytes += old.end
         # A crash may lose the seal without harm: it only proves that there was a next segment.
         seal, _ = record.encode(items.SEAL_BODY, old_link)
         old.file.write_durable(old.end, seal)

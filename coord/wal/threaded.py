@@ -152,6 +152,11 @@ class ThreadedStorage:
         return self._failed.is_set()
 
     @property
+    def removable_log_bytes(self) -> int:
+        """Bytes of log files that a snapshot of all entries would remove."""
+        return self._wal.log.removable_bytes
+
+    @property
     def saving_backlog_bytes(self) -> int:
         """Snapshot bytes that are not written yet."""
         return self._saved_in_bytes - self._saved_out_bytes

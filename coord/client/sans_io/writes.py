@@ -271,7 +271,9 @@ class WriteLane:
         refusal = (frame.code, frame.detail)
         if not packet.rejected(address, refusal, is_unknown(frame.code)):
             return
-        if not is_passing(frame.code):
+        # Repeated, a frame refused for space gets an answer that also holds for earlier attempts.
+        is_unsettled = frame.code == ErrorCode.NO_SPACE and packet.maybe_done
+        if not (is_passing(frame.code) or is_unsettled):
             self._refuse(packet, refusal)
             return
         pause_ms = self._pacing.pause_ms(packet.attempts)

@@ -1,7 +1,7 @@
-"""Refuses writes that make the store grow, while the cluster is short of memory.
+"""Refuses writes that make the store grow, while the cluster is short of memory or of disk space.
 
-The leader replaces them by `Invalid` before it proposes them, so members of every version apply the
-same. What drains a backlog passes; docs/operations/memory.md has the rules as a table.
+The leader refuses them before it proposes anything, so they take no space, and members of every
+version apply the same. What drains a backlog passes; docs/operations/memory.md has the rules.
 """
 
 from collections.abc import Iterable
@@ -12,10 +12,11 @@ from msgspec.structs import replace
 from coord.auth.rules import touches_system
 from coord.errors import ErrorCode
 from coord.node.clients.writes import WriteBatch
-from coord.node.memory_plan import MemoryAlarm
+from coord.node.memory_plan import AlarmLevel
 from coord.protocol.codec import client_frames
 from coord.protocol.expansion import expand_all
-from coord.protocol.limits import KIB, MIB
+from coord.protocol.frames import WriteFrame
+from coord.protocol.limits import KIB
 from coord.protocol.requests import (
     Claim,
     DeleteRange,
@@ -29,6 +30,7 @@ from coord.protocol.requests import (
 from coord.store.machine import Store
 from coord.store.sizes import OBJECT_BYTES
 
+_REFUSED_MAX = 4096
 _SESSION_TTL_MS = 120_000  # a lease of at most this time to live counts as a session
 _SESSION_KEYS = 1024
 _SESSION_VALUE_BYTES = 4 * KIB
@@ -43,31 +45,54 @@ class GrowthFilter:
     """Judges writes by the applied state, during an alarm."""
 
     store: Store
-    alarm: MemoryAlarm
-    limit_bytes: int
+    alarm: AlarmLevel
+    detail: str = ""
+    """Tells the client what is short, and what helps."""
+    is_for_disk: bool = False
+    """On a disk, an overwrite takes as much as a new key, until a snapshot frees the old value."""
 
-    def screen(self, batch: WriteBatch) -> WriteBatch:
-        """Return the frames with a refusal in place of each operation that is not allowed."""
-        detail = (
-            f"the members are short of memory (limit {self.limit_bytes // MIB} MiB); writes "
-            "return when jobs are worked off, keys are deleted, or the limit is raised"
-        )
-        refusal, screened = Invalid(ErrorCode.NO_SPACE, detail), WriteBatch()
+    def screen(
+        self, batch: WriteBatch, refused: dict[tuple[int, int], None]
+    ) -> tuple[WriteBatch, WriteBatch]:
+        """Return the frames to propose, with refusals in place of operations, and those to reject.
+
+        `refused` has the writers and first numbers of the last rejected frames, and is updated. A
+        client repeats one only if it is unsure of an earlier attempt, which the store then settles.
+        """
+        refusal = Invalid(ErrorCode.NO_SPACE, self.detail)
+        screened, rejected = WriteBatch(), WriteBatch()
         for encoded, frame, origin, identity in batch.items():
-            ops = tuple(op if self.allows(op, frame.use_reserve) else refusal for op in frame.ops)
-            if ops != frame.ops:
-                frame = replace(frame, ops=ops)
+            allowed = [self.allows(op, frame.use_reserve) for op in frame.ops]
+            name = (frame.writer, frame.first_seq)
+            if not (any(allowed) or name in refused or self._needs_entry(frame)):
+                refused[name] = None
+                if len(refused) > _REFUSED_MAX:
+                    del refused[next(iter(refused))]
+                rejected.add(encoded, frame, origin, identity)
+                continue
+            if not all(allowed):
+                pairs = zip(frame.ops, allowed, strict=True)
+                frame = replace(frame, ops=tuple(op if passes else refusal for op, passes in pairs))
                 encoded = client_frames.encode(frame)
             screened.add(encoded, frame, origin, identity)
-        return screened
+        return screened, rejected
+
+    def _needs_entry(self, frame: WriteFrame) -> bool:
+        """Whether only the store can answer: with an earlier answer, or by closing a number.
+
+        A claimer must learn for certain that no other attempt of its claim takes keys.
+        """
+        numbers = range(frame.first_seq, frame.first_seq + len(frame.ops))
+        is_repeated = any(self.store.stored_answer(frame.writer, each) for each in numbers)
+        return is_repeated or any(map(_claims, frame.ops))
 
     def allows(self, op: WriteOp, use_reserve: bool) -> bool:
         """Whether an operation may be proposed."""
-        if (use_reserve and self.alarm is MemoryAlarm.FULL) or touches_system(op):
+        if (use_reserve and self.alarm is AlarmLevel.FULL) or touches_system(op):
             return True
         if use_reserve and self._only_marks_claims(op):
             return True
-        return self._growth((expand_all(op),), use_reserve or self.alarm is MemoryAlarm.FULL) <= 0
+        return self._growth((expand_all(op),), use_reserve or self.alarm is AlarmLevel.FULL) <= 0
 
     def _only_marks_claims(self, op: WriteOp | TxnOp) -> bool:
         """Whether it adds no more to claimed keys than the record without which no job starts."""
@@ -80,7 +105,7 @@ class GrowthFilter:
 
     def _growth(self, ops: Iterable[WriteOp | TxnOp], has_sessions: bool) -> int:
         """Return the most bytes that operations may add, apart from what is always allowed."""
-        has_reserve, growth = self.alarm is MemoryAlarm.FULL, 0
+        has_reserve, growth = self.alarm is AlarmLevel.FULL, 0
         for op in ops:
             if type(op) is Put:
                 growth += self._put_growth(op, has_sessions)
@@ -101,7 +126,7 @@ class GrowthFilter:
         size_bytes = OBJECT_BYTES + len(op.key) + len(op.value)
         if not has_sessions:
             return size_bytes  # even an overwrite adds history, which a backup may be pinning
-        most = _SESSION_VALUE_BYTES if self.alarm is MemoryAlarm.FULL else _WORKER_VALUE_BYTES
+        most = _SESSION_VALUE_BYTES if self.alarm is AlarmLevel.FULL else _WORKER_VALUE_BYTES
         is_session = 0 < self.store.lease_ttl_ms(op.lease) <= _SESSION_TTL_MS
         if (
             is_session
@@ -109,7 +134,9 @@ class GrowthFilter:
             and self.store.lease_key_count(op.lease) < _SESSION_KEYS
         ):
             return 0
-        is_new = op.sequence or op.same_sequence
+        # In alarm 2, only workers get here. Their overwrites are few, and needed to go on.
+        is_charged = self.is_for_disk and self.alarm is AlarmLevel.FULL
+        is_new = op.sequence or op.same_sequence or is_charged
         return size_bytes if is_new else max(size_bytes - self._size_of(op.key), 0)
 
     def _freed(self, op: DeleteRange) -> int:
@@ -121,3 +148,7 @@ class GrowthFilter:
     def _size_of(self, key: bytes) -> int:
         kv = self.store.current(key)
         return 0 if kv is None else OBJECT_BYTES + len(key) + len(kv.value)
+
+
+def _claims(op: WriteOp | TxnOp) -> bool:
+    return type(op) is Claim or (type(op) is Txn and any(map(_claims, (*op.success, *op.failure))))

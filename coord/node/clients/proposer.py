@@ -5,6 +5,7 @@ rejected frame had no effect, so the client can send it again with the same numb
 to an earlier process of this member has an unknown outcome, and is rejected with LOST_ANSWER.
 """
 
+from collections.abc import Iterator
 from sys import maxsize
 
 from coord.auth.places import STAMP, whose
@@ -28,6 +29,7 @@ from coord.node.state.applier import Applier
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import WriteFrame, only_renews
 from coord.protocol.ids import LogIndex, NodeId
+from coord.protocol.limits import MIB
 from coord.protocol.requests import (
     CompareTarget,
     DeleteRange,
@@ -111,6 +113,7 @@ class Proposer:
         self._report = report
         self._last_forward = first_forward
         self._seen: dict[Origin, None] = {}
+        self._refused: dict[tuple[int, int], None] = {}  # see GrowthFilter.screen
         self._guard = guard
         self._applier = applying
         self._directory = directory
@@ -185,21 +188,34 @@ class Proposer:
         drain, refused = self._admission.admit(self._writes.empty_drain(), applied)
         if refused is not None:
             self._reject(refused, ErrorCode.TOO_MANY_REQUESTS)
-        if (memory := self._memory).alarm:
-            growth = GrowthFilter(self._applier.store, memory.alarm, memory.plan.limit_bytes)
-            drain = growth.screen(drain)
+        if self._memory.alarm or self._directory.space_alarm:
+            for growth in self._growth_filters():
+                drain, refused = growth.screen(drain, self._refused)
+                self._reject(refused, ErrorCode.NO_SPACE, growth.detail)
         if self._unscreened.frames:
             self._unscreened.extend(drain)
             drain, self._unscreened = self._unscreened, WriteBatch()
-        if not drain.frames:
-            return
-        drain = self._readable(drain)
-        if self.screening.is_needed(drain, applied):
-            self._screen(drain, now_ms)
-        else:
-            for part in drain.parts():
-                self.propose(part, now_ms)
+        if drain.frames:
+            drain = self._readable(drain)
+            if self.screening.is_needed(drain, applied):
+                self._screen(drain, now_ms)
+            else:
+                for part in drain.parts():
+                    self.propose(part, now_ms)
         self._admission.proposed(self._consensus.core.last_index)
+
+    def _growth_filters(self) -> Iterator[GrowthFilter]:
+        store, memory, directory = self._applier.store, self._memory, self._directory
+        if directory.space_alarm:
+            names = sorted(map(directory.name_of, directory.short_of_space))
+            detail = f"no disk space on {', '.join(sorted(names, key=len))}; deletes still work"
+            yield GrowthFilter(store, directory.space_alarm, detail, is_for_disk=True)
+        if memory.alarm:
+            detail = (
+                f"the members are short of memory (limit {memory.plan.limit_bytes // MIB} MiB); "
+                "writes return when jobs are worked off, keys are deleted, or the limit is raised"
+            )
+            yield GrowthFilter(store, memory.alarm, detail)
 
     def _screen(self, drain: WriteBatch, now_ms: float) -> None:
         """Propose the permitted writes; those that cannot be checked yet wait, within limits."""

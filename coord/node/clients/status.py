@@ -28,6 +28,7 @@ def describe(
     store = applying.store
     soft_state = consensus.soft_state
     others = [node for node in directory.members if node != settings.node]
+    short = directory.short_of_space
     return StatusReply(
         cluster=settings.cluster,
         node=settings.node,
@@ -43,7 +44,7 @@ def describe(
         leases=store.lease_count,
         watches=watches,
         cluster_time_ms=cluster_time_ms,
-        alarms=tuple(f"no space on member {directory.name_of(node)}" for node in store.alarms),
+        alarms=tuple(f"no space on member {directory.name_of(node)}" for node in short),
         members=directory.for_status(applying.membership.voters),
         version=VERSION,
         longest_turn_ms=round(longest_turn_ms, 3),
@@ -51,10 +52,10 @@ def describe(
         applied_time_ms=store.time_ms,
         installs_snapshot=applying.is_loading,
         disk_free_bytes=vitals.free_bytes,
-        disk_reserve_bytes=settings.disk_reserve_bytes,
+        disk_reserve_bytes=settings.disk_reserve_bytes + vitals.next_snapshot_bytes,
         disk_shrinks_bytes_s=round(vitals.shrinks_bytes_s(now_ms), 3),
         sync_ms=vitals.sync_ms(),
-        short_of_space=store.alarms,
+        short_of_space=short,
         callers=callers,
         peers=tuple(
             replace(peer, ending=directory.endings.get(peer.node, ""))

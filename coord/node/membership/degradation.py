@@ -24,6 +24,8 @@ class DegradationDetector:
 
     def __init__(self, settings: NodeSettings) -> None:
         self.now = Degradation(0)
+        self.has_disk_reserve = True
+        """Whether the disk, if it is full, has room left for work that drains a backlog."""
         self._reserve_bytes = settings.disk_reserve_bytes
         timeout_ms = settings.election_ticks * settings.tick_ms
         self._patience_ms = timeout_ms / 2
@@ -37,15 +39,16 @@ class DegradationDetector:
         self._lossy_at_ms: float = -self._calm_ms
 
     def check_space(self, free_bytes: int) -> None:
-        """Compare the free disk space with the reserve.
+        """Compare the disk space that is free beside the next snapshot with the reserve.
 
-        It is low below twice the reserve, and exhausted below the reserve. Either ends when there
-        is one more reserve.
+        It is low below twice the reserve, and the disk is full below the reserve. Either ends when
+        there is one more reserve. Workers may use half of the reserve.
         """
         reserve = self._reserve_bytes
         is_low, is_full = Degradation.LOW_SPACE in self.now, Degradation.NO_SPACE in self.now
         self._set(Degradation.LOW_SPACE, free_bytes < (3 if is_low else 2) * reserve)
         self._set(Degradation.NO_SPACE, free_bytes < (2 if is_full else 1) * reserve)
+        self.has_disk_reserve = 8 * free_bytes >= (4 if self.has_disk_reserve else 5) * reserve
 
     def check_writes(self, requested: int, durable: int, now_ms: float) -> None:
         """Note the progress of the log; called every few ticks.

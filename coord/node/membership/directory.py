@@ -9,7 +9,7 @@ they must be able to answer.
 from collections.abc import Callable, Collection, Mapping
 
 from coord.node.membership.connectivity import Connectivity
-from coord.node.memory_plan import MemoryAlarm
+from coord.node.memory_plan import AlarmLevel
 from coord.node.peers import (
     BUDGET_LEVEL,
     DIRECTORY_LEVEL,
@@ -53,8 +53,16 @@ class Directory:
         self._versions = {self._own: VERSION}
         self.troubles: dict[int, Degradation] = {}
         """What the other members report."""
-        self.memory: dict[int, tuple[int, MemoryAlarm]] = {}
+        self.memory: dict[int, tuple[int, AlarmLevel]] = {}
         """Their memory limits in bytes, and their alarms."""
+        self.has_disk_reserve: dict[int, bool] = {}
+        """See Introduce."""
+        self.told_short_of_space: dict[int, frozenset[int]] = {}
+        """The members with a space alarm, according to each of the others."""
+        self.short_of_space: tuple[int, ...] = ()
+        """The members with a space alarm, ascending."""
+        self.space_alarm = AlarmLevel.NONE
+        """What their disks call for."""
         self.endings: dict[int, str] = {}
         """Why members have ended, if they said so and have not returned."""
         self.spared_by = 0
@@ -128,8 +136,10 @@ class Directory:
         self._levels[node] = introduce.level
         self._versions[node] = introduce.version
         self.troubles[node] = Degradation(introduce.troubles)
-        alarm = MemoryAlarm(min(max(introduce.memory_alarm, 0), max(MemoryAlarm)))
+        alarm = AlarmLevel(min(max(introduce.memory_alarm, 0), max(AlarmLevel)))
         self.memory[node] = (max(introduce.memory_limit_bytes, 0), alarm)
+        self.has_disk_reserve[node] = introduce.has_disk_reserve
+        self.told_short_of_space[node] = frozenset(introduce.short_of_space)
         if introduce.is_spared or self.spared_by == node:
             self._set_spared_by(node if introduce.is_spared else 0)
         if self._clients.get(node) != introduce.client_address:
@@ -144,10 +154,6 @@ class Directory:
         if leader != self.spared_by:
             self.spared_by = leader
             self.edition += 1
-
-    def was_heard(self, node: int) -> bool:
-        """Whether a member has introduced itself since this node started."""
-        return node in self._levels
 
     def set_etcd_urls(self, urls: tuple[str, ...]) -> None:
         """Note where clients of etcd reach the gateways beside this node."""

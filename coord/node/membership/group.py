@@ -10,17 +10,18 @@ from coord.node.membership.host_stats import HostStats
 from coord.node.membership.loop_latency import LoopLatency
 from coord.node.membership.members import Members
 from coord.node.membership.memory_policy import MemoryPolicy
+from coord.node.memory_plan import AlarmLevel
 from coord.node.peers import PACKED_LEVEL, PARTS_LEVEL, Degradation, Introduce, peer_frames
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.replica import Replica
-from coord.protocol.requests import SetAlarm
 from coord.transport.base import PeerTransport
 from coord.version import VERSION
 from coord.wal.interfaces import Storage
 
 _INTRODUCE_TICKS = 50
 _MEET_TICKS = 5  # while a member has not been heard from yet
+_CHECK_SHARE = 16  # of the reserve: when the log has grown by this, the disk is checked out of turn
 
 
 class Group:
@@ -62,6 +63,7 @@ class Group:
         self._hears: tuple[int, ...] = ()
         self._wants_to_stop = False
         self._announced_alarm = self.memory.own_alarm
+        self._checked_log_bytes = 0
 
     def follow(self) -> None:
         """Act on a new member list, and tell the others at once what they must know."""
@@ -90,18 +92,6 @@ class Group:
         self._replica.saving.all_read_packed = self.directory.all_support(PACKED_LEVEL)
         self._replica.saving.all_read_parts = self.directory.all_support(PARTS_LEVEL)
 
-    def alarm_due(self, now_ms: float) -> SetAlarm | None:
-        """Return the next change of a space alarm; only the leader decides."""
-        if not self._consensus.serves:
-            return None
-        chores, store = self._replica.chores, self._replica.applying.store
-        short = self.duties.short_of_space
-        alarm = chores.alarm_to_set(store, short, self.directory.was_heard, now_ms)
-        if alarm is not None or not store.alarms:
-            return alarm
-        followers = {int(peer.node): peer.is_responsive for peer in self._consensus.core.followers}
-        return chores.alarm_to_lift(store, followers, now_ms)
-
     def _update_connectivity(self, now_ms: float) -> bool:
         """Return whether the others must be told of a change."""
         connectivity, before = self.directory.connectivity, (self._hears, self._wants_to_stop)
@@ -113,20 +103,21 @@ class Group:
     def _check_health(self, now_ms: float) -> None:
         """Notice the troubles of this member, tell the others, and step back if necessary."""
         troubles, vitals, core = self._degradation, self.vitals, self._consensus.core
+        told = (self.duties.lagging, self.duties.short_of_space, troubles.has_disk_reserve)
+        grown_bytes = abs(self._storage.log_bytes - self._checked_log_bytes)
         if self._replica.chores.space_check_due(now_ms):
-            free_bytes = self._storage.free_bytes()
-            vitals.sample(now_ms, free_bytes)
+            vitals.sample(now_ms, self._check_space())
             vitals.record_store(self._replica.applying.store, now_ms)
             machine = vitals.machine()
             troubles.check_memory(machine.memory_bytes, machine.memory_left_bytes)
             troubles.check_links(core.membership, vitals.links.lossy, now_ms)
-            troubles.check_space(free_bytes)
-            self._replica.saving.is_short_of_space = Degradation.LOW_SPACE in troubles.now
             self._storage.check()  # last, because its thread competes for the interpreter lock
+        elif grown_bytes > self._settings.disk_reserve_bytes // _CHECK_SHARE:
+            self._check_space()
         troubles.check_writes(*core.writes, now_ms)
         troubles.check_connections(self._accepts(), now_ms)
-        lagging = self.duties.lagging
         self.duties.evaluate(troubles.now, now_ms)
+        self._follow_space_alarms()
         if troubles.now != self._announced_degradation:
             self._announced_degradation = troubles.now
             vitals.record_degradation(troubles.now, now_ms)
@@ -136,8 +127,34 @@ class Group:
             }
             self._report("troubles", fields)
             self._introduce()
-        elif lagging != self.duties.lagging:
+        elif told != (self.duties.lagging, self.duties.short_of_space, troubles.has_disk_reserve):
             self._introduce()
+
+    def _check_space(self) -> int:
+        """Judge the disk, on which the next snapshot counts as written; return its free space."""
+        saving, troubles = self._replica.saving, self._degradation
+        self._checked_log_bytes, free_bytes = self._storage.log_bytes, self._storage.free_bytes()
+        self.vitals.next_snapshot_bytes = saving.next_bytes(self._replica.applying.store)
+        troubles.check_space(max(free_bytes - self.vitals.next_snapshot_bytes, 0))
+        saving.free_bytes = free_bytes
+        saving.is_short_of_space = Degradation.LOW_SPACE in troubles.now
+        saving.is_out_of_space = Degradation.NO_SPACE in troubles.now
+        return free_bytes
+
+    def _follow_space_alarms(self) -> None:
+        """Publish the leader's alarms; one of version 0.6.0 has them in the store."""
+        directory, logged = self.directory, self._replica.applying.store.alarms
+        before, short = directory.short_of_space, self.duties.short_of_space.union(logged)
+        if not (before or short):
+            return
+        directory.short_of_space = tuple(sorted(short))
+        own = {int(self._settings.node): self._degradation.has_disk_reserve}
+        has_reserve = all(map((directory.has_disk_reserve | own).get, short))
+        level = AlarmLevel.FULL if has_reserve else AlarmLevel.EXHAUSTED
+        directory.space_alarm = level if short else AlarmLevel.NONE
+        for node in sorted(short.symmetric_difference(before)) if self._consensus.leads else ():
+            fields = {"member": directory.name_of(node), "raised": node in short}
+            self._report("space alarm", fields)
 
     def _introduce(self) -> None:
         own = self._settings
@@ -166,5 +183,7 @@ class Group:
                     wants_to_stop=self._wants_to_stop,
                     memory_limit_bytes=own.memory.limit_bytes,
                     memory_alarm=self.memory.own_alarm,
+                    has_disk_reserve=self._degradation.has_disk_reserve,
+                    short_of_space=tuple(sorted(self.duties.short_of_space)),
                 )
                 self._peers.send(peer, peer_frames.encode(frame))

@@ -3,7 +3,8 @@
 - A member in trouble hands over its leadership, and lets others stand for election first.
 - A member with a full disk gets no entries while the others are a quorum, and catches up later.
 - A member that does not keep up, for whatever reason, is told to send its clients to others.
-- Only if too few voters have space, the leader raises space alarms, and the store refuses to grow.
+- Only if too few voters have space, the leader raises space alarms, and refuses growth. Like the
+  memory alarm, they are not in the log: each leader finds them anew, and tells the others.
 
 The troubles are reported by each member itself (coord.node.membership.degradation).
 """
@@ -26,6 +27,8 @@ _PAUSE_MS_MAX = 120_000.0
 # While members are only silent, those with full disks fill in for them this long without an alarm:
 # they may just be restarting. The log's own reserve is enough for this time.
 _ALARM_DELAY_MS = 3_000.0
+# An alarm outlasts the shortage of the majority, so that a slower member can free its space too.
+_ALARM_GRACE_MS = 3_000.0
 _STALL_TIMEOUTS = 3
 _DELAYING = Degradation.SLOW_DISK | Degradation.LOSSY_LINKS
 
@@ -42,7 +45,7 @@ class HealthPolicy:
         """The followers whose clients would wait: those spared, and others that do not keep up."""
         self._awaited: dict[int, tuple[int, float]] = {}  # by follower: a commit index, its time
         self.short_of_space: frozenset[int] = frozenset()
-        """The members that must have a space alarm, as far as this leader knows."""
+        """The members with a space alarm, as the last leader has decided."""
         self._own = int(settings.node)
         self._consensus = consensus
         self._directory = directory
@@ -53,6 +56,7 @@ class HealthPolicy:
         self._last_leader = 0
         self._stands_back = False
         self._lacking_since_ms: float | None = None
+        self._alarm_until_ms = 0.0
         self._pause_ms = _PAUSE_MS
         self._hand_over_from_ms = 0.0
 
@@ -69,7 +73,9 @@ class HealthPolicy:
         if self._consensus.leads:
             self._lead(troubles, now_ms)
         else:
-            self.spared = self.lagging = self.short_of_space = frozenset()
+            self.spared = self.lagging = frozenset()
+            told, leader = self._directory.told_short_of_space, self._consensus.soft_state.leader
+            self.short_of_space = told.get(leader, self.short_of_space)
             self._awaited.clear()
             self._lacking_since_ms = None
             self._heard_ms.clear()
@@ -94,17 +100,7 @@ class HealthPolicy:
     def _lead(self, troubles: Mapping[int, Degradation], now_ms: float) -> None:
         members = self._consensus.core.membership
         alive = self._alive(now_ms)
-        full = frozenset(
-            node for node, its in troubles.items() if its and Degradation.NO_SPACE in its
-        )
-        full = full and full.intersection(all_nodes(members))
-        if has_quorum(members, alive - full):
-            self._lacking_since_ms = None
-            spared, self.short_of_space = full, frozenset()
-        else:
-            spared = full.difference(all_voters(members))
-            self._on_space_shortage(members, full - spared, now_ms)
-        self._spare(spared - {self._own})
+        self._spare(self._judge_space(members, troubles, alive, now_ms) - {self._own})
         self.lagging = self.spared | self._stalled(now_ms)
         if not any(troubles.values()):
             return
@@ -137,13 +133,39 @@ class HealthPolicy:
             {self._own, *(node for node, heard in self._heard_ms.items() if heard >= since_ms)}
         )
 
-    def _on_space_shortage(self, members: Membership, full: frozenset[int], now_ms: float) -> None:
-        """Too few living voters have space: those in `full` need an alarm, at once or soon."""
-        if self._lacking_since_ms is None:
+    def _judge_space(
+        self,
+        members: Membership,
+        troubles: Mapping[int, Degradation],
+        alive: frozenset[int],
+        now_ms: float,
+    ) -> frozenset[int]:
+        """Decide whose full disks raise an alarm; return the members to spare in place of one."""
+        full = _having(Degradation.NO_SPACE, troubles)
+        full = full and full.intersection(all_nodes(members))
+        voters = full and full.intersection(all_voters(members))
+        if has_quorum(members, alive - full):
+            self._lacking_since_ms = None
+        elif self._lacking_since_ms is None:
             self._lacking_since_ms = now_ms
-        is_lasting = now_ms - self._lacking_since_ms >= _ALARM_DELAY_MS
-        if is_lasting or not has_quorum(members, set(all_nodes(members)) - full):
-            self.short_of_space = full
+        # A spared member misses the deletes that would free its disk. So disks that fill up
+        # together stop together, and none is left behind for the little that the others can take.
+        following = (voters & alive) - self.spared
+        unfit = full | _having(Degradation.LOW_SPACE, troubles) if following else full
+        is_short = bool(voters) and not has_quorum(members, set(all_voters(members)) - unfit)
+        if is_short:
+            self._alarm_until_ms = now_ms + _ALARM_GRACE_MS
+        is_ending = bool(following) and now_ms < self._alarm_until_ms
+        since_ms = self._lacking_since_ms
+        is_lasting = since_ms is not None and now_ms - since_ms >= _ALARM_DELAY_MS
+        if is_short or is_ending or is_lasting:
+            self.short_of_space = voters
+        elif since_ms is None:
+            self.short_of_space = frozenset()
+            return full
+        else:
+            self.short_of_space &= voters
+        return full - voters
 
     def _spare(self, spared: frozenset[int]) -> None:
         if spared == self.spared:
@@ -186,6 +208,10 @@ class HealthPolicy:
             and is_caught_up(progress, core.commit)
         ]
         return max(ready, default=(0, 0))[1]
+
+
+def _having(trouble: Degradation, troubles: Mapping[int, Degradation]) -> frozenset[int]:
+    return frozenset(node for node, its in troubles.items() if its and trouble in its)
 
 
 _TEXTS = {

@@ -54,6 +54,8 @@ class HostStats:
         self.exposed_pages = ExposedPages()
         self.free_bytes = -1
         """Free disk space; -1 before the first check."""
+        self.next_snapshot_bytes = 0
+        """How much of that the next snapshot needs."""
         self.slow_since_ms: float | None = None
         """Since when the disk has been slow; None: it is not."""
         self.troubles_since_ms: Mapping[Degradation, float] = {}

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from coord.node.log.consensus import Consensus
 from coord.node.membership.directory import Directory
-from coord.node.memory_plan import MemoryAlarm, MemoryPlan
+from coord.node.memory_plan import AlarmLevel, MemoryPlan
 from coord.node.peers import BUDGET_LEVEL, Degradation
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
@@ -39,16 +39,16 @@ class MemoryPolicy:
         """That of the member with the smallest limit."""
         self.data_bytes = 0
         """The estimated memory of the store, without the usual amount of history."""
-        self.own_alarm = MemoryAlarm.NONE
+        self.own_alarm = AlarmLevel.NONE
         """What this member's store calls for."""
-        self.alarm = MemoryAlarm.NONE
+        self.alarm = AlarmLevel.NONE
         """The gravest alarm of all members."""
         self._settings = settings
         self._consensus = consensus
         self._applier = applier
         self._directory = directory
         self._report = report
-        self._reported = MemoryAlarm.NONE
+        self._reported = AlarmLevel.NONE
 
     @property
     def budget(self) -> Budget | None:
@@ -56,7 +56,7 @@ class MemoryPolicy:
         if not self._directory.all_support(BUDGET_LEVEL):
             return None
         # Expired keys enter the history.
-        if self.plan.budget and self.alarm is MemoryAlarm.EXHAUSTED:
+        if self.plan.budget and self.alarm is AlarmLevel.EXHAUSTED:
             return replace(self.plan.budget, expiry_keys=self.plan.budget.expiry_keys // 16 + 1)
         return self.plan.budget
 
@@ -85,9 +85,9 @@ class MemoryPolicy:
         alarms = [
             alarm for node, (_, alarm) in reports.items() if directory.spoke_ms[node] > since_ms
         ]
-        self._reported = max(alarms, default=MemoryAlarm.NONE)
+        self._reported = max(alarms, default=AlarmLevel.NONE)
         if self.data_bytes > _BLAME_SHARE * self.plan.full_bytes and self._is_quorum_low(own):
-            self._reported = MemoryAlarm.EXHAUSTED
+            self._reported = AlarmLevel.EXHAUSTED
         self.check_store()
 
     def _is_quorum_low(self, own: Degradation) -> bool:
@@ -102,17 +102,17 @@ class MemoryPolicy:
         plan, footprint = self.plan, self._applier.store.footprint
         held_bytes = footprint.held_bytes
         self.data_bytes = footprint.data_bytes(plan.history_bytes)
-        if self._reaches(MemoryAlarm.EXHAUSTED, held_bytes, plan.exhausted_bytes):
-            self.own_alarm = MemoryAlarm.EXHAUSTED
-        elif self._reaches(MemoryAlarm.FULL, self.data_bytes, plan.full_bytes):
-            self.own_alarm = MemoryAlarm.FULL
+        if self._reaches(AlarmLevel.EXHAUSTED, held_bytes, plan.exhausted_bytes):
+            self.own_alarm = AlarmLevel.EXHAUSTED
+        elif self._reaches(AlarmLevel.FULL, self.data_bytes, plan.full_bytes):
+            self.own_alarm = AlarmLevel.FULL
         else:
-            self.own_alarm = MemoryAlarm.NONE
+            self.own_alarm = AlarmLevel.NONE
         alarm = max(self.own_alarm, self._reported)
         if alarm is not self.alarm:
             self.alarm = alarm
             sizes = {"data_bytes": self.data_bytes, "limit_bytes": plan.limit_bytes}
             self._report("memory alarm", {"now": alarm.name.lower(), **sizes})
 
-    def _reaches(self, alarm: MemoryAlarm, size_bytes: int, threshold_bytes: int) -> bool:
+    def _reaches(self, alarm: AlarmLevel, size_bytes: int, threshold_bytes: int) -> bool:
         return size_bytes >= threshold_bytes * (_CLEAR_SHARE if self.own_alarm >= alarm else 1)

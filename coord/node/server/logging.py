@@ -18,10 +18,11 @@ from coord.process.terminal import escaped
 _NOISY = frozenset({"frame refused", "stranger refused", "peer message refused"})
 _NOISY_PER_SECOND_MAX = 5
 _WARNINGS = frozenset({
-    "troubles", "disk is slow", "space alarm", "snapshot not saved", "log repaired",
+    "troubles", "disk is slow", "space alarm", "snapshot not saved", "snapshot does not fit",
+    "log repaired",
     "member has ended", "member not reached", "backup spool failed", "backup interrupted",
     "backup has a gap", "backup position not stored", "old objects not deleted",
-    "snapshot does not fit", "backup is damaged", "backup has a second writer",
+    "backup is damaged", "backup has a second writer",
     "retention shortened", "retention is not recorded",
 })  # fmt: skip
 

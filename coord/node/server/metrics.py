@@ -311,7 +311,7 @@ METRICS: tuple[Metric[Watched], ...] = (
         "coord_space_alarms",
         GAUGE,
         "Members short of disk space; if there are any, the store refuses to grow.",
-        lambda it: len(it.node.store.alarms),
+        lambda it: len(it.node.parts.directory.short_of_space),
     ),
     Metric(
         "coord_memory_used_bytes",

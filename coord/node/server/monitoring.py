@@ -112,7 +112,7 @@ def health_pages(
     """Return /health, /livez, /readyz and /version, as etcd has them; `readiness` adds checks."""
 
     def find_fault(query: Mapping[str, Sequence[str]]) -> str:
-        if node.store.alarms and _SPACE_ALARM not in query.get("exclude", ()):
+        if node.parts.directory.space_alarm and _SPACE_ALARM not in query.get("exclude", ()):
             return f"ALARM {_SPACE_ALARM}"
         serializable = query.get("serializable", [""])[0] == "true"
         if not serializable and not node.leader:

@@ -1,11 +1,11 @@
-"""Automatic writes: lease expiry, compaction and space alarms.
+"""Automatic writes: lease expiry and compaction.
 
 Each becomes an ordinary log entry, so all members apply it at the same position.
 """
 
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Mapping
 
-from coord.node.memory_plan import MemoryAlarm, MemoryPlan
+from coord.node.memory_plan import AlarmLevel, MemoryPlan
 from coord.node.settings import NodeSettings
 from coord.protocol import limits
 from coord.protocol.frames import WriteFrame
@@ -62,7 +62,11 @@ class Maintenance:
         return True
 
     def compaction_due(
-        self, store: Store, plan: MemoryPlan | None = None, alarm: MemoryAlarm = MemoryAlarm.NONE
+        self,
+        store: Store,
+        plan: MemoryPlan | None = None,
+        alarm: AlarmLevel = AlarmLevel.NONE,
+        is_disk_full: bool = False,
     ) -> Compact | None:
         """Return a compaction if the history exceeds its limits.
 
@@ -70,10 +74,11 @@ class Maintenance:
         contain the history, and must fit before space can be freed. Less is kept too if the
         cluster's memory, given by `plan` and `alarm`, is small or short.
         """
-        beyond_bytes = self._beyond_bytes(store, plan or self._settings.memory, alarm)
+        if is_disk_full:
+            beyond_bytes = self._beyond_disk(store)
+        else:
+            beyond_bytes = self._beyond_bytes(store, plan or self._settings.memory, alarm)
         target = max(self._beyond_revisions(store), beyond_bytes)
-        if store.alarms and store.footprint.archive_bytes > limits.HISTORY_BYTES // _ALARM_SHARE:
-            target = max(target, min(store.archived_revision + 1, store.revision))
         if target <= max(store.compact_revision, self._compacting_to):
             return None
         self._compacting_to = target
@@ -86,18 +91,24 @@ class Maintenance:
             return 0
         return store.revision - keep
 
-    def _beyond_bytes(self, store: Store, plan: MemoryPlan, alarm: MemoryAlarm) -> int:
+    def _beyond_disk(self, store: Store) -> int:
+        usual = min(self._settings.history_bytes or limits.HISTORY_BYTES, limits.HISTORY_BYTES)
+        most, footprint = usual // _ALARM_SHARE, store.footprint
+        if footprint.archive_bytes + footprint.unarchived_bytes <= most:
+            return 0
+        unarchived = footprint.compactable_to(most // 2, with_new_values=True)
+        return max(unarchived, min(store.archived_revision + 1, store.revision))
+
+    def _beyond_bytes(self, store: Store, plan: MemoryPlan, alarm: AlarmLevel) -> int:
         most = self._settings.history_bytes
-        if store.alarms:
-            most = min(most or limits.HISTORY_BYTES, limits.HISTORY_BYTES) // _ALARM_SHARE
-        elif alarm:
+        if alarm:
             most = min(most or limits.HISTORY_BYTES, plan.history_bytes // _MEMORY_ALARM_SHARE)
         elif most == limits.HISTORY_BYTES:
             most = plan.history_bytes
         if most == 0 or store.footprint.past_bytes <= most:
             return 0
         target = store.footprint.compactable_to(most - most // _COMPACTION_SLACK)
-        if store.alarms or alarm:
+        if alarm:
             return target
         bulky = store.bulky_revision
         if bulky <= target <= bulky + 1:
@@ -107,31 +118,6 @@ class Maintenance:
                 return bulky - 1
         # Always keep the newest revision, for watches that are about to read it.
         return min(target, store.revision - 1)
-
-    def alarm_to_set(
-        self,
-        store: Store,
-        short_of_space: Set[int],
-        was_heard: Callable[[int], bool],
-        now_ms: float,
-    ) -> SetAlarm | None:
-        """Return the next alarm that a leader has to raise or clear, if any.
-
-        Args:
-            store: the store with the alarms.
-            short_of_space: the members that must have one.
-            was_heard: whether a member has reported its troubles; until then, its alarm stays.
-            now_ms: the node's clock.
-        """
-        alarms = store.alarms
-        if (not alarms and not short_of_space) or now_ms < self._alarm_sent_at_ms + _RESEND_MS:
-            return None
-        for member in sorted({*alarms, *short_of_space}):
-            wanted = member in short_of_space
-            if wanted != (member in alarms) and (wanted or was_heard(member)):
-                self._alarm_sent_at_ms = now_ms
-                return SetAlarm(member, wanted)
-        return None
 
     def alarm_due(self, store: Store, free_bytes: int, now_ms: float) -> SetAlarm | None:
         """Return the change of this node's alarm that its disk requires, if any.
@@ -152,8 +138,7 @@ class Maintenance:
     ) -> SetAlarm | None:
         """Clear the alarm of a member that was removed or has been silent for a minute.
 
-        Such a member cannot clear it itself. If it returns with a full disk, it raises the alarm
-        again.
+        No member calls it, because alarms are no longer logged; programs of 0.2.0 may.
 
         Args:
             store: the store with the alarms.

@@ -43,6 +43,7 @@ class Replica:
     ) -> None:
         self.applying = applying
         self.saving = Snapshotter(settings, storage, storage.recovered.snapshot)
+        self.saving.note_size(applying.store)
         self.chores = Maintenance(settings)
         self.time = ClusterTime(_TIMED_TICKS * settings.tick_ms)
         self.time.restart(applying.store.time_ms, clock.now_ms())
@@ -206,10 +207,10 @@ class Replica:
         if self.saving.busy:
             with self.applying.store.meter.pausing(self.applying.pause):
                 self.saving.go_on()
-            if room_bytes := self.saving.lacked_bytes:
-                self.saving.lacked_bytes = 0
-                helps = "free space on this disk, or delete more keys"
-                self._report("snapshot does not fit", {"room_bytes": room_bytes, "hint": helps})
+        if room_bytes := self.saving.lacked_bytes:
+            self.saving.lacked_bytes = 0
+            helps = "free space on this disk, or delete more keys, best whole ranges"
+            self._report("snapshot does not fit", {"room_bytes": room_bytes, "hint": helps})
         if self._more_to_tidy:
             self._tidy()
         if self._has_packing:

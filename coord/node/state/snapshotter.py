@@ -6,6 +6,9 @@ the storage's backlog. A snapshot that only shortens the next start is in no hur
 is busy, it takes a few slices per tick. One that keeps compacted history in memory takes a few in
 each iteration.
 
+Only a snapshot frees disk space, and it must first write what is new. So a member counts that as
+used (`next_bytes`), and on a disk that is nearly full it takes a snapshot whenever one frees space.
+
 A snapshot has the newest format that all members can read. If one turns out to be older, the
 snapshot is replaced by one that it can read; until then, that member refuses the file.
 """
@@ -15,12 +18,15 @@ from collections.abc import Iterator
 from enum import IntEnum
 from sys import maxsize
 
+import attrs
+
 from coord.node.settings import NodeSettings
 from coord.node.state.replay_time import BUSY_OPERATIONS_MS, ReplayTime
 from coord.protocol.ids import LogIndex
 from coord.protocol.parts import PartReaders, SnapshotChunk, chunk_bytes
 from coord.raft.messages import Membership, SnapshotAvailable, SnapshotMeta
 from coord.store.machine import Store
+from coord.store.snapshots import incremental
 from coord.store.snapshots.blocks import PACKED_MAGIC, PARTS_MAGIC
 from coord.store.snapshots.incremental import IncrementalSnapshot
 from coord.wal.interfaces import SnapshotSaved, Storage
@@ -28,7 +34,6 @@ from coord.wal.interfaces import SnapshotSaved, Storage
 _BACKLOG_BYTES_MAX = 8 * 1024 * 1024  # slices passed to the storage and not yet written
 _WORTHWHILE_BYTES = 8 * 1024 * 1024  # minimum space that a snapshot must free on a full disk
 _ALARM_SHARE = 8  # share of the reserve to keep free beside a snapshot while the disk is full
-_RETRY_LOG_BYTES = 8 * 1024 * 1024  # growth of the log before a failed snapshot is tried again
 _ENTRY_AGAIN_MS = 1_000.0
 _HURRIED_SLICES = 4  # per iteration
 _HURRIED_BYTES = 512 * 1024  # or fewer large ones, behind which requests would wait
@@ -37,7 +42,9 @@ _COPY_BYTES_MAX = 128 * 1024 * 1024  # by one snapshot, to empty part files
 _UNSAVED_BYTES = 16 * 1024 * 1024  # of packed keys in memory are worth a snapshot,
 _UNSAVED_KEY_BYTES = 100  # if that is so much for each unpacked key, all of which it has to visit
 _URGENT_SHARE = 32  # of the limit for data, which is worth a snapshot while memory is short
-_TRY_AGAIN_MS = 5_000  # after a snapshot has outgrown the free space
+_TRY_AGAIN_MS = 5_000  # after a snapshot has failed for lack of space; doubled each time
+_TRY_AGAIN_MS_MAX = 60_000
+_UNFIT_MS = 1_000  # before a snapshot that does not fit is reported: a compaction may be on its way
 _FREED_SHARE = 4  # a snapshot is due if it would free one such part of the space
 
 
@@ -49,6 +56,18 @@ class _Format(IntEnum):
     INCREMENTAL = 3
 
 
+@attrs.frozen
+class _Failure:
+    """A snapshot for which there was no space."""
+
+    slack_bytes: int
+    """See `Snapshotter._slack_bytes`; when it began."""
+    outgrown_bytes: int
+    """It needed more than this; 0: unknown."""
+    pause_ms: float
+    at_ms: float
+
+
 class Snapshotter:
     """At most one snapshot being written, and the newest one that is durable."""
 
@@ -56,11 +75,15 @@ class Snapshotter:
         self, settings: NodeSettings, storage: Storage, newest: SnapshotMeta | None
     ) -> None:
         self.is_short_of_space = False
-        """Whether to take snapshots early, because the log they replace takes more space."""
+        """Whether the disk is nearly full, so that a snapshot is due whenever it frees space."""
+        self.is_out_of_space = False
+        """Whether it is full, so that the reserve may be used to empty part files."""
+        self.free_bytes = maxsize
+        """The free space at the owner's last check."""
         self.short_of_bytes = 0
         """The limit for data while the store is close to it, and all is packed that can be."""
         self.lacked_bytes = 0
-        """The free space that the last snapshot has outgrown; the owner resets it."""
+        """The room into which a snapshot has not fitted; the owner reports and resets it."""
         self.all_read_packed: bool | None = None
         """Whether all members can load packed keys; None: not known."""
         self.all_read_parts: bool | None = None
@@ -73,7 +96,6 @@ class Snapshotter:
         self._begun_format = _Format.PLAIN
         self._increment: tuple[Store, IncrementalSnapshot] | None = None
         self._disk_bytes = 0  # the store's greatest estimate since the last snapshot began
-        self._waste_bytes: int | None = None  # in the newest one's part files; None: not counted
         self._needs_entry = False
         self._entry_at_ms = 0.0
         self._size_bytes = 0  # 0: unknown, as after a restart
@@ -85,12 +107,13 @@ class Snapshotter:
         self._slices_at_once = 1
         self._compact_revision = 0  # when the snapshot began
         self._yielded_ms = 0
-        self._retry_log_bytes = 0
-        # Expected sizes of the last snapshot, and of one that did not fit.
-        self._begun_bytes = self._refused_bytes = 0
         self._written_bytes = 0
-        self._tried = (0, 0)  # the revision and the room of the last one, unless it has ended
-        self._tried_at_ms = 0.0
+        # When the last one began: the room, the slack, and the size of the keys that it saves.
+        self._begun_room_bytes = self._begun_slack_bytes = self._begun_keys_bytes = 0
+        self._begun_disk_bytes = 0
+        self._copies = False  # whether it empties part files
+        self._failure: _Failure | None = None
+        self._report_at_ms: float | None = None  # while one is due and does not fit
 
     @property
     def is_under_way(self) -> bool:
@@ -176,24 +199,58 @@ class Snapshotter:
         """
         if self._meta is not None:
             return False
-        self._disk_bytes = max(self._disk_bytes, store.footprint.disk_bytes)
+        self.note_size(store)
         is_new = index > self._newest_index
         self._needs_entry = not is_new and self._frees_much(store)
-        if not (is_new and self._is_due(store) and self._fits(store) and store.footprint.follow()):
+        if not (is_new and self._is_due(store)):
+            self._report_at_ms = None
             return False
-        self._meta = SnapshotMeta(index, term, membership)
-        self._begun_bytes, self._begun_format = self._bytes_of(store), self._format_for(store)
-        self._tried, self._written_bytes = (store.revision, self._room_bytes()), 0
+        if not (store.footprint.follow() and self._may_try(store) and self._fits(store)):
+            return False
+        self._begun_keys_bytes, self._written_bytes = self._keys_bytes(store), 0
+        self._begun_room_bytes, self._begun_disk_bytes = (
+            self._room_bytes(),
+            store.footprint.disk_bytes,
+        )
+        self._begun_slack_bytes = self._slack_bytes(store)
+        self._meta, self._begun_format = (
+            SnapshotMeta(index, term, membership),
+            self._format_for(store),
+        )
         self._slices = self._begin(store)
         self._yielded_ms, self._compact_revision = 0, store.compact_revision
         self.replay.restart()
         return True
 
+    def note_size(self, store: Store) -> None:
+        """Remember the store's greatest size, by which the gain of later deletes is known."""
+        self._disk_bytes = max(self._disk_bytes, store.footprint.disk_bytes)
+
+    def next_bytes(self, store: Store) -> int:
+        """Return the space that the next snapshot still needs, once the history is given up."""
+        size_bytes = self._keys_bytes(store)
+        if self._failure is not None:
+            size_bytes = max(size_bytes, self._failure.outgrown_bytes)
+        if self.is_under_way:
+            size_bytes -= min(self._written_bytes, self._begun_keys_bytes)
+        return max(size_bytes, 0)
+
+    def _keys_bytes(self, store: Store) -> int:
+        footprint, chosen = store.footprint, self._format_for(store)
+        if chosen is _Format.INCREMENTAL:
+            return footprint.unsaved_keys_bytes()
+        if chosen is _Format.PACKED:
+            return footprint.disk_bytes - footprint.archive_bytes
+        return footprint.live_bytes
+
     def _begin(self, store: Store) -> Iterator[SnapshotChunk]:
         storage, size_bytes = self._storage, self._settings.snapshot_chunk_bytes
         if self._begun_format is not _Format.INCREMENTAL:
+            self._copies = False
             return store.snapshot(size_bytes, is_packed=self._begun_format is _Format.PACKED)
-        kept = store.ledger.files_to_keep(storage.open_parts(), self._copy_bytes(store))
+        files = storage.open_parts()
+        kept = store.ledger.files_to_keep(files, self._copy_bytes(store), self.is_short_of_space)
+        self._copies = len(kept) < len(files)
         begun = store.incremental_snapshot(kept, storage.token(), size_bytes)
         self._increment = (store, begun)
         return begun.chunks()
@@ -203,16 +260,19 @@ class Snapshotter:
         if self.busy and self._slices_left <= 0:
             self._yielded_ms += self._settings.tick_ms
         is_loaded = operations >= BUSY_OPERATIONS_MS * self._settings.tick_ms
-        is_patient = is_loaded and self.busy and not (self.short_of_bytes or self._is_needed(store))
+        is_short = self.short_of_bytes or self.is_short_of_space
+        is_patient = is_loaded and self.busy and not (is_short or self._is_needed(store))
         self._slices_left = _PATIENT_SLICES if is_patient else math.inf
         holds_history = store.compact_revision > self._compact_revision
         self._slices_at_once = _HURRIED_SLICES if holds_history and not is_patient else 1
 
     def _bytes_of(self, store: Store) -> int:
+        """Estimate the next snapshot. Only writing an incremental one tells if it takes more."""
         footprint = store.footprint
         chosen = self._format_for(store)
         if chosen is _Format.INCREMENTAL:
-            return footprint.incremental_snapshot_bytes
+            least_bytes = footprint.least_increment_bytes
+            return least_bytes if self.is_incremental else max(least_bytes, self._keys_bytes(store))
         return (
             footprint.packed_snapshot_bytes
             if chosen is _Format.PACKED
@@ -220,11 +280,6 @@ class Snapshotter:
         )
 
     def _is_due(self, store: Store) -> bool:
-        if self._wanted_index > self._newest_index:
-            return True
-        is_early = self._storage.log_bytes < self._retry_log_bytes
-        if is_early and 2 * self._bytes_of(store) > self._refused_bytes:
-            return False
         if self._is_needed(store) or self._frees_much(store):
             return True
         chosen = self._format_for(store)
@@ -250,33 +305,40 @@ class Snapshotter:
         return freed_bytes >= self.short_of_bytes // _URGENT_SHARE
 
     def _frees_much(self, store: Store) -> bool:
-        """Whether an incremental snapshot would free much memory, or much space."""
-        if self._best_format is not _Format.INCREMENTAL:
-            return False
-        footprint = store.footprint
+        """Whether a snapshot would free much memory, or much space."""
+        footprint, is_short = store.footprint, self.is_short_of_space
         if footprint.unsaved_bytes >= self.unsaved_bytes_max(store) or self._makes_room(store):
             return True
-        if not (self.replay.is_quiet or self.is_short_of_space):
+        if is_short and self._storage.removable_log_bytes >= self._worthwhile_bytes:
+            return True
+        if not (is_short or (self.replay.is_quiet and self._best_format is _Format.INCREMENTAL)):
             return False
-        if self._waste_bytes is None:
-            self._waste_bytes = store.ledger.waste_bytes(
-                self._storage.open_parts(), self._copy_bytes(store)
-            )
-        disk_bytes = footprint.disk_bytes
-        freed_bytes = self._disk_bytes - disk_bytes + self._waste_bytes
-        least_bytes = 0 if self.is_short_of_space else disk_bytes // _FREED_SHARE
-        return freed_bytes >= max(least_bytes, _WORTHWHILE_BYTES)
+        disk_bytes, files = footprint.disk_bytes, self._storage.open_parts()
+        waste_bytes = store.ledger.waste_bytes(files, self._copy_bytes(store), is_short)
+        least_bytes = max(disk_bytes // _FREED_SHARE, _WORTHWHILE_BYTES)
+        freed_bytes = self._disk_bytes - disk_bytes + waste_bytes
+        return freed_bytes >= (self._worthwhile_bytes if is_short else least_bytes)
+
+    @property
+    def _worthwhile_bytes(self) -> int:
+        return min(_WORTHWHILE_BYTES, self._settings.disk_reserve_bytes // _ALARM_SHARE + 1)
 
     def _is_needed(self, store: Store) -> bool:
         """Whether a peer, the disk or the format calls for a snapshot."""
-        log_bytes = self._storage.log_bytes
         if self._wanted_index > self._newest_index or self._has_wrong_format(store):
             return True
-        if log_bytes >= self._settings.snapshot_log_bytes:
+        if self._storage.log_bytes >= self._settings.snapshot_log_bytes:
             return True
-        if not self.is_short_of_space:
+        if self._failure is not None and self._failure.outgrown_bytes:
+            return True
+        return self._may_outgrow(store)
+
+    def _may_outgrow(self, store: Store) -> bool:
+        """Whether scattered changes, each of which rewrites a group, might soon not fit."""
+        if not self.is_incremental or self._best_format is not _Format.INCREMENTAL:
             return False
-        return log_bytes >= self._bytes_of(store) + _WORTHWHILE_BYTES
+        most_bytes = store.footprint.unsaved_keys_bytes(incremental.GROUP_BYTES)
+        return most_bytes > max(self.free_bytes // 2, _WORTHWHILE_BYTES)
 
     def _has_wrong_format(self, store: Store) -> bool:
         """Whether the newest snapshot is too new for a member, or would load faster if packed."""
@@ -284,24 +346,46 @@ class Snapshotter:
             return self._must_be_replaced
         return store.packed_count > self._settings.packing.unpacked_keys
 
+    def _may_try(self, store: Store) -> bool:
+        """After a failure, wait for more space or less data, or pause: a quota is not visible."""
+        failure = self._failure
+        if failure is None or (
+            self._wanted_index > self._newest_index and not failure.outgrown_bytes
+        ):
+            return True
+        if self.replay.now_ms >= failure.at_ms + failure.pause_ms:
+            return True
+        return self._slack_bytes(store) >= failure.slack_bytes + self._worthwhile_bytes
+
+    def _slack_bytes(self, store: Store) -> int:
+        """Return a number that grows with the free space, and when keys or history go."""
+        footprint = store.footprint
+        return self._room_bytes() - footprint.disk_bytes - footprint.least_increment_bytes
+
     def _fits(self, store: Store) -> bool:
-        """Whether there is enough space for a snapshot and the growth of the log meanwhile."""
-        room_bytes = self._room_bytes()
-        if self._format_for(store) is not _Format.INCREMENTAL:
-            return self._bytes_of(store) <= room_bytes
-        revision, tried_bytes = self._tried
-        is_soon = (
-            revision == store.revision or self.replay.now_ms < self._tried_at_ms + _TRY_AGAIN_MS
-        )
-        if revision and is_soon and room_bytes < tried_bytes + _WORTHWHILE_BYTES:
-            return False
-        # Only writing it tells how many unpacked keys are saved already. `go_on` ends it in time.
-        if self.is_incremental:
-            return store.footprint.least_increment_bytes <= room_bytes
-        return self._bytes_of(store) <= room_bytes
+        """Whether there is room for a snapshot; a lasting lack is reported once."""
+        room_bytes, now_ms = self._room_bytes(), self.replay.now_ms
+        if self._bytes_of(store) <= room_bytes:
+            self._report_at_ms = None
+            return True
+        if self._report_at_ms is None:
+            self._report_at_ms = now_ms + _UNFIT_MS
+        elif now_ms >= self._report_at_ms:
+            self._report_at_ms, self.lacked_bytes = math.inf, max(room_bytes, 1)
+        return False
 
     def _copy_bytes(self, store: Store) -> int:
-        return min(self._room_bytes() - self._bytes_of(store), _COPY_BYTES_MAX)
+        """Return how much a snapshot may copy to empty part files, without raising an alarm."""
+        failure = self._failure
+        if failure and (
+            failure.outgrown_bytes or self.replay.now_ms < failure.at_ms + _TRY_AGAIN_MS
+        ):
+            return 0
+        reserve_bytes = self._settings.disk_reserve_bytes
+        if self.is_out_of_space:
+            reserve_bytes //= _ALARM_SHARE
+        own_bytes = store.footprint.least_increment_bytes + self._keys_bytes(store)
+        return min(self.free_bytes - reserve_bytes - own_bytes, _COPY_BYTES_MAX)
 
     def _room_bytes(self) -> int:
         reserve_bytes = self._settings.disk_reserve_bytes
@@ -319,10 +403,21 @@ class Snapshotter:
                 break
             size_bytes += self._pass_slice()
         self._written_bytes += size_bytes
-        if self.busy and self._increment is not None and self._written_bytes > self._tried[1]:
-            tried = self._tried
+        room_bytes = self._begun_room_bytes
+        if self.busy and self._increment is not None and self._written_bytes > room_bytes:
             self.abandon()
-            self._tried, self._tried_at_ms, self.lacked_bytes = tried, self.replay.now_ms, tried[1]
+            if self._copies:  # the next one does not, and may fit
+                self._failure = _Failure(0, 0, 0.0, self.replay.now_ms)
+            else:
+                self._fail(outgrown_bytes=room_bytes)
+                self.lacked_bytes = max(room_bytes, 1)
+
+    def _fail(self, outgrown_bytes: int) -> None:
+        doubled_ms = 2 * self._failure.pause_ms if self._failure else 0
+        pause_ms = min(max(doubled_ms, _TRY_AGAIN_MS), _TRY_AGAIN_MS_MAX)
+        self._failure = _Failure(
+            self._begun_slack_bytes, outgrown_bytes, pause_ms, self.replay.now_ms
+        )
 
     def _pass_slice(self) -> int:
         """Take the next slice from the store; return its size."""
@@ -348,15 +443,12 @@ class Snapshotter:
         if saved.meta != self._meta:
             return
         increment, self._meta, self._increment = self._increment, None, None
-        self._tried = (0, 0)
         self.replay.ended(self._yielded_ms)
         if saved.size_bytes == 0:
-            # On a full disk, retry only when the log has grown or the store has shrunk.
-            self._refused_bytes = self._begun_bytes
-            self._retry_log_bytes = self._storage.log_bytes + _RETRY_LOG_BYTES
+            self._fail(outgrown_bytes=0)
             self._wanted_index = 0
             return
-        self._retry_log_bytes = 0
+        self._failure, self._disk_bytes = None, self._begun_disk_bytes
         self._newest, self._size_bytes = saved.meta, saved.size_bytes
         self._format = self._begun_format
         if increment is not None:
@@ -364,7 +456,7 @@ class Snapshotter:
 
     def _adopt(self, store: Store, saved: IncrementalSnapshot, files: PartReaders) -> None:
         store.adopt(saved, files, self._settings.packing.hot_history_bytes)
-        self._disk_bytes, self._waste_bytes = saved.disk_bytes, None
+        self._disk_bytes = saved.disk_bytes
 
     def abandon(self) -> None:
         """Abandon the current snapshot, because its store was replaced."""
@@ -374,13 +466,12 @@ class Snapshotter:
         self._slices = None
         self._held = None
         self._increment = None
-        self._tried = (0, 0)
 
     def replaced(self, meta: SnapshotMeta) -> None:
         """Note that a snapshot from the leader has replaced the state."""
         self._newest, self._size_bytes = meta, 0
         self._format = _format_of(self._storage)
-        self._disk_bytes = self._waste_bytes = 0
+        self._disk_bytes, self._failure = 0, None
         self._wanted_index = 0
         self.replay.restart()
 

@@ -70,6 +70,7 @@ class IncrementalSnapshot:
         self._sizes = HistorySizes(footprint.steps(), state.space.history.bulky_revision)
         self.disk_bytes = footprint.disk_bytes - state.space.archive.size_bytes
         """After `adopt`: what the footprint would estimate if nothing had changed meanwhile."""
+        self._totals = (footprint.changes, footprint.made_bytes)
         self._previous, self._ledger = previous, Ledger()
         self._kept_files = kept_files
         self._chunk_bytes = chunk_bytes
@@ -111,6 +112,7 @@ class IncrementalSnapshot:
         self.disk_bytes += space.archive.size_bytes
         space.archive.cache.expire()
         self._footprint.evict_history(revision, hot_history_bytes)
+        self._footprint.saved_totals = self._totals
         return self._ledger
 
     def _relocated(self, page: Page) -> Page:

@@ -2,7 +2,7 @@
 
 A file is removed when no snapshot uses it. Most die whole, because data of one kind and age is
 written together. From the others, the parts in use are copied once they are less than half, which
-at most doubles the writes.
+at most doubles the writes. On a disk that is nearly full, space counts for more than writes.
 """
 
 from collections import Counter
@@ -15,6 +15,7 @@ from coord.store.packed.page import Page
 from coord.store.part import Part
 
 SMALL_FILES_MAX = 24  # of more, the smaller half is merged: each takes a file descriptor
+_SPARSE_SHARE, _TIGHT_SHARE = 0.5, 0.85  # a file is emptied if less of it is in use
 
 
 @attrs.frozen
@@ -59,22 +60,27 @@ class Ledger:
         self.add(saved.part)
         self.used_bytes.update(saved.block_bytes)
 
-    def waste_bytes(self, files: PartReaders, copy_bytes_max: int) -> int:
+    def waste_bytes(self, files: PartReaders, copy_bytes_max: int, is_tight: bool = False) -> int:
         """Return the space that can be freed by snapshots that each copy at most so much."""
-        sparse = [each for each in self._sparse(files) if self.used_bytes[each] <= copy_bytes_max]
+        sparse = self._sparse(files, is_tight)
+        sparse = [each for each in sparse if self.used_bytes[each] <= copy_bytes_max]
         return sum([files[each].size_bytes - self.used_bytes[each] for each in sparse])
 
-    def files_to_keep(self, files: PartReaders, copy_bytes_max: int) -> set[int]:
+    def files_to_keep(
+        self, files: PartReaders, copy_bytes_max: int, is_tight: bool = False
+    ) -> set[int]:
         """Return the files that the next snapshot may use; it copies its parts from the others."""
         small = [each for each in files if 4 * files[each].size_bytes < part.FILE_BYTES]
         small.sort(key=self.used_bytes.__getitem__)
         merged = small[: len(small) - SMALL_FILES_MAX // 2] if len(small) > SMALL_FILES_MAX else []
         kept = set(files)
-        for each in sorted({*self._sparse(files), *merged}, key=lambda n: (self.used_bytes[n], n)):
+        emptied = {*self._sparse(files, is_tight), *merged}
+        for each in sorted(emptied, key=lambda n: (self.used_bytes[n], n)):
             copy_bytes_max -= self.used_bytes[each]
             if copy_bytes_max >= 0:
                 kept.remove(each)
         return kept
 
-    def _sparse(self, files: PartReaders) -> list[int]:
-        return [each for each in files if 2 * self.used_bytes[each] < files[each].size_bytes]
+    def _sparse(self, files: PartReaders, is_tight: bool) -> list[int]:
+        share = _TIGHT_SHARE if is_tight else _SPARSE_SHARE
+        return [each for each in files if self.used_bytes[each] < share * files[each].size_bytes]

@@ -204,7 +204,7 @@ def test_what_was_too_much_to_compare_is_a_note() -> None:
          "error member n3: is short of disk space: no member accepts anything that grows until"
          " there is room on it"),
         ({"disk_free_bytes": 100 * 2**20, "disk_reserve_bytes": 64 * 2**20},
-         "warning member n3: has 100 MiB of disk space left; below 64 MiB it stores nothing more"),
+         "warning member n3: has 100 MiB of disk space left; below 64 MiB it refuses new data"),
         ({"disk_free_bytes": 7 * GIB, "disk_shrinks_bytes_s": GIB / 1000},
          "warning member n3: has 7,168 MiB of disk space left: enough for 1 h 56 min at this pace"),
         ({"machine": MachineStatus(data_bytes=GIB, data_limit_bytes=GIB, memory_alarm=1)},

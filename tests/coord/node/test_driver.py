@@ -401,12 +401,12 @@ def test_no_more_reads_wait_for_a_leader_than_memory_is_set_aside_for() -> None:
     assert len(_read(lone, Range(b"k"))) == 1  # those before were answered, so there is room
 
 
-def test_the_full_disk_of_a_dead_member_holds_up_the_others_for_a_minute_only() -> None:
+def test_a_leader_takes_the_alarms_of_an_older_one_out_of_the_store() -> None:
     lone = LoneNode()
     lone.node.parts.writes.take_internal(internal_frame(SetAlarm(2, True)))
     lone.settle()
     assert _code(lone.write(Put(b"k"))[0]) == ErrorCode.NO_SPACE
-    lone.pass_ms(limits.ALARM_SILENCE_MS + 3_000)
+    lone.pass_ms(2_500)
     assert isinstance(lone.write(Put(b"k"))[0], PutReply)
 
 

@@ -267,3 +267,12 @@ def test_the_space_of_large_records_is_not_filled_in_advance() -> None:
     assert len(disk.peek(segment_name(1))) == 2 * TINY_FILES.fill_bytes
     wal.close()
     assert len(reopen(disk).entries) == 2
+
+
+def test_a_snapshot_frees_the_segment_that_is_being_written() -> None:
+    disk = SimulatedDisk()
+    filled(disk, 5)
+    wal = opened(disk)
+    assert wal.log.removable_bytes > 500
+    save_snapshot(wal, meta(5), b"state")
+    assert (segments(disk), wal.log.removable_bytes) == ([segment_name(2)], 0)

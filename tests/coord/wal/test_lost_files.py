@@ -101,9 +101,9 @@ def test_damage_before_the_mark_of_a_snapshot_is_called_damage_and_costs_nothing
     disk = SimulatedDisk()
     wal = Wal.open(disk, OWNER, TINY_FILES)
     append(wal, 14)
-    save_snapshot(wal, meta(14), b"state")
+    save_snapshot(wal, meta(13), b"state")
     append(wal, 1)
-    assert segment_numbers(disk) == [2]
+    assert segment_numbers(disk) == [2, 3]
     disk.flip(segment_name(2), 8 * 250)
     with pytest.raises(Corruption, match=r"2\.wal at 144: record \d+ is damaged"):
         reopen(disk)

@@ -8,7 +8,7 @@ import pytest
 
 from coord.errors import ErrorCode
 from coord.node.clients.growth import GrowthFilter
-from coord.node.memory_plan import MemoryAlarm, MemoryPlan
+from coord.node.memory_plan import AlarmLevel, MemoryPlan
 from coord.protocol.frames import Batch
 from coord.protocol.limits import MIB
 from coord.protocol.requests import ErrorReply, Reply, WriteOp
@@ -34,7 +34,7 @@ class Exhausted(LocalCluster):
     has_alarm = use_reserve = False
 
     def write(self, op: WriteOp) -> Reply:
-        growth = GrowthFilter(self.store, MemoryAlarm.EXHAUSTED, 0)
+        growth = GrowthFilter(self.store, AlarmLevel.EXHAUSTED)
         if self.has_alarm and not growth.allows(op, self.use_reserve):
             return ErrorReply(ErrorCode.NO_SPACE)
         return super().write(op)

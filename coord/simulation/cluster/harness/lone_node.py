@@ -6,14 +6,22 @@ Its disk answers at once, it has no peers, and its clock stands still until it i
 from collections.abc import Iterator
 from typing import Any
 
+from coord.errors import ErrorCode
 from coord.node.driver import Node
 from coord.node.settings import NodeSettings
 from coord.process.clock import ManualClock
 from coord.protocol.codec import client_frames
-from coord.protocol.frames import ClientFrame, HelloReply, NodeFrame, WriteFrame, WriteReply
+from coord.protocol.frames import (
+    ClientFrame,
+    HelloReply,
+    NodeFrame,
+    WriteFrame,
+    WriteRejected,
+    WriteReply,
+)
 from coord.protocol.ids import ClusterId, NodeId
 from coord.protocol.parts import NewParts, PartReaders, SnapshotChunk, UsedFiles
-from coord.protocol.requests import OpenWriter, Reply, WriteOp
+from coord.protocol.requests import ErrorReply, OpenWriter, Reply, WriteOp
 from coord.raft.messages import (
     ChunkReceived,
     ChunkWanted,
@@ -47,6 +55,11 @@ class InstantStorage:
         self._parts: PartReaders = {}
         self._saving: SnapshotMeta | None = None
         self._answers: list[Completion] = []
+
+    @property
+    def removable_log_bytes(self) -> int:
+        """All of the log."""
+        return self.log_bytes
 
     def write(self, write: Write) -> None:
         """Store nothing; answer Written."""
@@ -199,5 +212,7 @@ class LoneNode:
         self.next_seq += len(ops)
         frames = self.ask(WriteFrame(WRITER, first_seq, first_seq, ops))
         (reply,) = [frame for frame in frames if not isinstance(frame, HelloReply)]
+        if isinstance(reply, WriteRejected) and reply.code == ErrorCode.NO_SPACE:
+            return (ErrorReply(reply.code, reply.detail),) * len(ops)
         assert isinstance(reply, WriteReply), reply
         return reply.replies

@@ -154,6 +154,11 @@ class PlainStorage:
         return self._log_bytes
 
     @property
+    def removable_log_bytes(self) -> int:
+        """Bytes of log files that a snapshot of all entries would remove."""
+        return self._log_bytes
+
+    @property
     def saving_backlog_bytes(self) -> int:
         """See Storage."""
         return 0

@@ -81,6 +81,11 @@ class SimulatedStorage:
         return self._wal.log.uncovered_bytes
 
     @property
+    def removable_log_bytes(self) -> int:
+        """Bytes of log files that a snapshot of all entries would remove."""
+        return self._wal.log.removable_bytes
+
+    @property
     def saving_backlog_bytes(self) -> int:
         """Snapshot bytes not written yet."""
         return self._backlog_bytes

@@ -185,6 +185,11 @@ class TappedStorage:
         return self._inner.log_bytes
 
     @property
+    def removable_log_bytes(self) -> int:
+        """Bytes of log files that a snapshot of all entries would remove."""
+        return self._inner.removable_log_bytes
+
+    @property
     def saving_backlog_bytes(self) -> int:
         """See Storage."""
         return self._inner.saving_backlog_bytes

@@ -291,3 +291,17 @@ def test_a_registration_that_is_lost_again_and_again_holds_no_write_up_for_long(
     for _ in range(6):
         bench.write(Put(b"k"))
         assert sent_within(bench, 2.2 * bench.settings.attempt_ms)[1].ops == (OpenWriter(),)
+
+
+def test_a_write_refused_for_space_is_repeated_only_if_an_earlier_attempt_is_open() -> None:
+    bench = writing(A, B)
+    (sure,) = bench.write(Put(b"k"))
+    ((_, frame),) = bench.writes()
+    bench.receive(A, refusal(frame, ErrorCode.NO_SPACE, leader=1))
+    assert isinstance(sure.error, Unavailable)
+    (unsure,) = bench.write(Put(b"k"))
+    ((_, frame),) = bench.writes()
+    second, _ = sent_within(bench, 2_000)
+    bench.receive(second, refusal(frame, ErrorCode.NO_SPACE, leader=1))
+    assert not unsure.done()
+    assert sent_within(bench, 2_000)[1] == frame

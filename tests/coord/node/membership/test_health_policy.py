@@ -35,13 +35,18 @@ def _propose(leader: Leader) -> set[int]:
     return {append.to for append in sent}
 
 
+def _alarms(member: Leader | Follower) -> tuple[int, ...]:
+    assert not member.node.store.alarms
+    return member.node.parts.directory.short_of_space
+
+
 def test_a_member_with_a_full_disk_gets_no_entries_and_nobody_an_alarm() -> None:
     leader = Leader()
     leader.troubles[3] = _FULL
     leader.pass_ms(2 * _SECOND_MS)
     assert _propose(leader) == {2}
     leader.pass_ms(5 * _SECOND_MS)
-    assert leader.node.store.alarms == ()
+    assert _alarms(leader) == ()
     leader.troubles.clear()
     leader.pass_ms(2 * _SECOND_MS)
     assert _propose(leader) == {2, 3}
@@ -51,12 +56,31 @@ def test_with_two_full_disks_of_three_the_alarm_is_raised_at_once_and_all_get_en
     leader = Leader()
     leader.troubles = {2: _FULL, 3: _FULL}
     leader.pass_ms(3 * _SECOND_MS)
-    assert leader.node.store.alarms == (2, 3)
+    assert _alarms(leader) == (2, 3)
     assert _propose(leader) == {2, 3}
     leader.troubles = {3: _FULL}
-    leader.pass_ms(4 * _SECOND_MS)
-    assert leader.node.store.alarms == ()
+    leader.pass_ms(2 * _SECOND_MS)
+    assert _alarms(leader) == (3,), "it gets a moment to free its space too"
+    leader.pass_ms(3 * _SECOND_MS)
+    assert _alarms(leader) == ()
     assert _propose(leader) == {2}
+
+
+def test_of_disks_that_fill_up_together_none_is_left_behind() -> None:
+    leader = Leader()
+    leader.troubles = {2: Degradation.LOW_SPACE, 3: _FULL}
+    leader.pass_ms(2 * _SECOND_MS)
+    assert _alarms(leader) == (3,)
+    assert _propose(leader) == {2, 3}
+
+
+def test_a_member_that_is_spared_already_raises_no_alarm_while_the_others_have_space() -> None:
+    leader = Leader()
+    leader.troubles = {3: _FULL}
+    leader.pass_ms(2 * _SECOND_MS)
+    leader.troubles[2] = Degradation.LOW_SPACE
+    leader.pass_ms(5 * _SECOND_MS)
+    assert _alarms(leader) == ()
 
 
 def test_a_full_member_fills_in_for_a_silent_one_and_only_later_raises_the_alarm() -> None:
@@ -67,12 +91,12 @@ def test_a_full_member_fills_in_for_a_silent_one_and_only_later_raises_the_alarm
     leader.pass_ms(2 * _SECOND_MS)
     assert leader.node.serves
     assert _propose(leader) >= {3}
-    assert leader.node.store.alarms == ()
+    assert _alarms(leader) == ()
     leader.pass_ms(4 * _SECOND_MS)
-    assert leader.node.store.alarms == (3,)
+    assert _alarms(leader) == (3,)
     leader.silent = set()
     leader.pass_ms(2 * _SECOND_MS)
-    assert leader.node.store.alarms == ()
+    assert _alarms(leader) == ()
 
 
 def _handed_to(leader: Leader, for_ms: int) -> list[int]:
@@ -155,6 +179,15 @@ def test_a_follower_of_another_leader_is_not_spared_any_more() -> None:
     assert follower.node.core.role is Role.FOLLOWER
     assert not follower.node.is_spared
     assert _greeting(follower).leader == 3
+
+
+def test_a_follower_shows_the_alarms_of_its_leader() -> None:
+    follower = Follower()
+    for short in [(2, 3), ()]:
+        _introduce(follower, short_of_space=short)
+        follower.clock.advance(5 * follower.settings.tick_ms)
+        follower.node.turn()
+        assert _alarms(follower) == short
 
 
 def test_a_follower_leaves_its_alarm_to_the_leader() -> None:

@@ -10,12 +10,19 @@ import pytest
 from coord import ops
 from coord.config import NodeConfig
 from coord.errors import ErrorCode
-from coord.node.memory_plan import MemoryAlarm, MemoryPlan
+from coord.node.memory_plan import AlarmLevel, MemoryPlan
 from coord.node.peers import FEATURE_LEVEL, PACKED_LEVEL, Degradation, Introduce
 from coord.node.serve import settings_from
 from coord.node.state.maintenance import internal_frame
 from coord.protocol.codec import client_frames, encode_batch
-from coord.protocol.frames import Budget, ReadFrame, ReadReply, WriteFrame, WriteReply
+from coord.protocol.frames import (
+    Budget,
+    ReadFrame,
+    ReadReply,
+    WriteFrame,
+    WriteRejected,
+    WriteReply,
+)
 from coord.protocol.limits import MIB
 from coord.protocol.requests import (
     Claim,
@@ -61,16 +68,18 @@ class Cluster(Leader):
         answers: list[Any] = []
         for _ in range(60):  # it waits while the member tries to make room
             self.pass_ms(40)
-            if answers := [each for each in self.clients.take(ROUTE) if type(each) is WriteReply]:
+            frames = self.clients.take(ROUTE)
+            if answers := [each for each in frames if type(each) in (WriteReply, WriteRejected)]:
                 break
-        ((reply,),) = [each.replies for each in answers]
+        (answer,) = answers
+        (reply,) = answer.replies if type(answer) is WriteReply else (ErrorReply(answer.code),)
         assert type(reply) is not ErrorReply or reply.code == ErrorCode.NO_SPACE
         return type(reply) is not ErrorReply
 
     def fill(self, use_reserve: bool = False) -> int:
         return sum(self.writes(Put(b"big/", VALUE, sequence=True), use_reserve) for _ in range(24))
 
-    def hear_memory(self, limit_bytes: int, alarm: MemoryAlarm) -> None:
+    def hear_memory(self, limit_bytes: int, alarm: AlarmLevel) -> None:
         """Let member 3 report its memory, and then fall silent."""
         self.silent.add(3)
         self.hear(
@@ -128,19 +137,19 @@ def test_new_values_go_to_the_disk_without_an_alarm() -> None:
 def test_what_passes_an_alarm(
     op: WriteOp, when_full: bool, without_reserve: bool, for_workers_then: bool
 ) -> None:
-    def passes(alarm: MemoryAlarm, use_reserve: bool) -> bool:
+    def passes(alarm: AlarmLevel, use_reserve: bool) -> bool:
         cluster = Cluster()
         cluster.hear_memory(0, alarm)
         return cluster.writes(op, use_reserve)
 
-    assert passes(MemoryAlarm.FULL, False) is when_full
-    assert passes(MemoryAlarm.EXHAUSTED, False) is without_reserve
-    assert passes(MemoryAlarm.EXHAUSTED, True) is for_workers_then
+    assert passes(AlarmLevel.FULL, False) is when_full
+    assert passes(AlarmLevel.EXHAUSTED, False) is without_reserve
+    assert passes(AlarmLevel.EXHAUSTED, True) is for_workers_then
 
 
 def test_the_limit_of_a_silent_member_counts_but_its_alarm_ends() -> None:
     cluster = Cluster()
-    cluster.hear_memory(150 * MIB, MemoryAlarm.FULL)
+    cluster.hear_memory(150 * MIB, AlarmLevel.FULL)
     cluster.pass_ms(6000)
     assert cluster.writes(Put(b"new"))
     assert cluster.memory.budget == MemoryPlan.of(150 * MIB).budget

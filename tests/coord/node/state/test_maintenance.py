@@ -80,8 +80,7 @@ def test_without_a_bound_in_bytes_only_revisions_count() -> None:
 def test_while_a_disk_is_full_little_history_is_kept() -> None:
     chores, feed = _maintenance(), Feed()
     assert _most_kept_bytes(chores, feed, 100, 500_000) > 49_000_000
-    feed.do(SetAlarm(1, True))
-    compaction = chores.compaction_due(feed.store)
+    compaction = chores.compaction_due(feed.store, is_disk_full=True)
     assert compaction is not None
     feed.do(compaction)
     assert feed.store.footprint.past_bytes < 5_000_000

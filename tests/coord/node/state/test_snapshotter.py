@@ -109,6 +109,55 @@ def test_a_snapshot_refused_for_want_of_room_is_tried_again_when_the_store_has_s
     assert _starts(saving, feed)
 
 
+def test_a_refused_snapshot_is_tried_again_without_a_write() -> None:
+    storage, feed = InstantStorage(), Feed()
+    feed.do(Put(b"k", bytes(1000)))
+    saving = _snapshotter(storage, snapshot_log_bytes=1_000)
+
+    def fails_again() -> bool:
+        storage.log_bytes = 1_000
+        if starts := _starts(saving, feed):
+            _finish(saving)
+            saving.saved(SnapshotSaved(SnapshotMeta(9, _TERM, _MEMBERS), 0))
+        return starts
+
+    assert [fails_again(), fails_again()] == [True, False]
+    storage.free += 10_000_000
+    assert [fails_again(), fails_again()] == [True, False]
+    saving.replay.tick(10_000.0)  # a quota does not show in the free space
+    assert [fails_again(), fails_again()] == [True, False]
+
+
+def test_a_snapshot_that_does_not_fit_for_a_second_is_reported_once() -> None:
+    storage, feed = InstantStorage(), Feed()
+    feed.do(Put(b"k", bytes(100_000)))
+    saving = _snapshotter(storage, disk_reserve_bytes=10_000, snapshot_log_bytes=1_000)
+    storage.log_bytes, storage.free, reported = 1_000, 60_000, []
+    for now_ms in (0.0, 500.0, 1_000.0, 9_000.0):
+        saving.replay.tick(now_ms)
+        assert not _starts(saving, feed)
+        reported.append(saving.lacked_bytes)
+        saving.lacked_bytes = 0
+    assert reported == [0, 0, 50_000, 0]
+
+
+def test_the_next_snapshot_needs_the_new_values_also_after_a_compaction() -> None:
+    storage, feed = InstantStorage(), Feed()
+    saving = _snapshotter(storage)
+    saving.all_read_packed = saving.all_read_parts = True
+    feed.many(*(Put(b"old%d" % number, bytes(100_000)) for number in range(5)))
+    saving.want(LogIndex(9))
+    assert _starts(saving, feed)
+    _finish(saving)
+    (saved,) = storage.poll()
+    assert isinstance(saved, SnapshotSaved)
+    saving.saved(saved)
+    assert saving.next_bytes(feed.store) == 0
+    feed.many(*(Put(b"new%d" % number, bytes(100_000)) for number in range(3)))
+    feed.do(Compact(feed.store.revision))
+    assert saving.next_bytes(feed.store) == pytest.approx(300_000, rel=0.01)
+
+
 def test_a_snapshot_that_a_peer_needs_is_tried_again_at_its_next_wish() -> None:
     storage, feed = InstantStorage(), Feed()
     feed.do(Put(b"k", bytes(1000)))

@@ -13,7 +13,7 @@ from coord.auth.rights import Rights
 from coord.auth.rules import missing
 from coord.errors import ErrorCode
 from coord.node.clients.growth import GrowthFilter
-from coord.node.memory_plan import MemoryAlarm
+from coord.node.memory_plan import AlarmLevel
 from coord.node.peers import FOR_EACH_LEVEL
 from coord.node.refusals import explain_write
 from coord.protocol import limits
@@ -46,7 +46,7 @@ def meaning(op: Any, reply: Any) -> Any:
 
 
 def verdicts(feed: Feed, op: Any) -> list[object]:
-    alarms = (GrowthFilter(feed.store, each, 0).allows(op, False) for each in MemoryAlarm)
+    alarms = (GrowthFilter(feed.store, each).allows(op, False) for each in AlarmLevel)
     return [check_write(op), missing(RIGHTS, op, feed.store.lease_keys), *alarms]
 
 
