@@ -18,7 +18,8 @@ BUDGET_LEVEL = 5  # entries with a budget
 PARTS_LEVEL = 6  # incremental snapshots
 FOR_EACH_LEVEL = 6  # the operation ForEach
 COUNT_LEVEL = 7  # compares of the number of keys
-FEATURE_LEVEL = COUNT_LEVEL
+LEAN_LEVEL = 8  # snapshots that store a value once
+FEATURE_LEVEL = LEAN_LEVEL
 """The protocol edition of this version."""
 
 

@@ -184,7 +184,7 @@ class Footprint:
 
     @property
     def archive_bytes(self) -> int:
-        """Size of the history on disk, which also has the new value of each change."""
+        """Size of the history on disk."""
         return self._space.archive.size_bytes
 
     @property

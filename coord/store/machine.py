@@ -57,7 +57,9 @@ from coord.store.dedup import INTERNAL_WRITER, LARGE_BYTES, Writer
 from coord.store.footprint import Footprint
 from coord.store.lookahead import Lookahead
 from coord.store.meter import no_pause
+from coord.store.mvcc.archive import ArchivedChange
 from coord.store.mvcc.changes_by_key import ChangesByKey
+from coord.store.mvcc.history import Change
 from coord.store.mvcc.packer import Packer, PackingSettings
 from coord.store.operations.claims import claim, end_lease, give_back
 from coord.store.operations.content import content_at
@@ -182,6 +184,11 @@ class Store:
     def has_evicted_history(self) -> bool:
         """Whether this member has some of the history only on disk."""
         return self._space.history.has_evicted
+
+    @property
+    def has_lean_archive(self) -> bool:
+        """Whether its incremental snapshots must have format 4."""
+        return self._space.archive.is_lean
 
     @property
     def archived_revision(self) -> int:
@@ -520,7 +527,7 @@ class Store:
             return [history.events(revision, starts) for revision in revisions]
         archive = self._space.archive
         chunks = archive.chunks(revisions.start, min(last_revision, history.evicted_below - 1))
-        events = (archive.event(each, history.compact_revision) for some in chunks for each in some)
+        events = map(self._archived_event, chain.from_iterable(chunks))
         evicted = [list(some) for _, some in groupby(events, lambda event: event.kv.mod_revision)]
         return evicted + self.events(history.evicted_below, last_revision, starts)
 
@@ -562,8 +569,20 @@ class Store:
         """Return a change of a kept revision by its position, as an event."""
         history, archive = self._space.history, self._space.archive
         if revision < history.evicted_below:
-            return archive.event(archive.change(revision, place), history.compact_revision)
+            return self._archived_event(archive.change(revision, place))
         return history.event(revision, place)
+
+    def _archived_event(self, archived: ArchivedChange) -> Event:
+        space, archive = self._space, self._space.archive
+        change: Change = archived
+        if archived.lacks_value:
+            key, revision = archived.kv.key, archived.kv.mod_revision
+            kv = space.current(key)
+            if kv is None or kv.mod_revision != revision:
+                kv = archive.value_at(key, revision, None) or space.value_at(key, archive.last)
+            assert kv is not None, "a value is current, or the change that replaced it is kept"
+            change = Change(kv, archived.before, archived.cause)
+        return archive.event(change, space.history.compact_revision)
 
     def snapshot(
         self, chunk_bytes: int = CHUNK_BYTES, *, is_packed: bool = False, has_history: bool = True
@@ -582,7 +601,12 @@ class Store:
         return Snapshot(self._state, chunk_bytes, is_packed, has_history)
 
     def incremental_snapshot(
-        self, kept: Container[int], first_id: int, chunk_bytes: int = CHUNK_BYTES
+        self,
+        kept: Container[int],
+        first_id: int,
+        chunk_bytes: int = CHUNK_BYTES,
+        *,
+        is_lean: bool = False,
     ) -> IncrementalSnapshot:
         """Start a snapshot that writes only what has changed; `adopt` it once it is durable.
 
@@ -590,11 +614,12 @@ class Store:
             kept: the part files that it may use again; see `Ledger.files_to_keep`.
             first_id: new files count up from this random number.
             chunk_bytes: target size of a chunk.
+            is_lean: store each value once, in format 4. After one such snapshot, all are.
         """
         while not self.footprint.follow():
             pass
         return IncrementalSnapshot(
-            self._state, self.footprint, self.ledger, kept, first_id, chunk_bytes
+            self._state, self.footprint, self.ledger, kept, first_id, chunk_bytes, is_lean
         )
 
     def adopt(self, saved: IncrementalSnapshot, files: PartReaders, hot_history_bytes: int) -> None:

@@ -10,8 +10,8 @@ All numbers little-endian:
 
 The version is 1, or 2 if the content has packed keys. The layout is the same; but a member that
 could not load such content then refuses the file, before it replaces its own data by it.
-In version 3, the content refers to part files, and the header has a pair in place of SnapshotMeta:
-that, and the id and size of each file.
+In versions 3 and 4, the content refers to part files, and the header has a pair in place of
+SnapshotMeta: that, and the id and size of each file.
 
 The writer syncs every few MiB, so that the log need not wait long for the disk.
 """
@@ -34,6 +34,7 @@ MAGIC = b"coordsnp"
 FORMAT_VERSION = 1
 PACKED_VERSION = 2
 PARTS_VERSION = 3
+LEAN_VERSION = 4
 CHUNK_BYTES_MAX = 16 * limits.MIB
 SYNC_STEP_BYTES = 4 * limits.MIB
 DIGEST_BYTES = 32
@@ -65,7 +66,7 @@ def encode_header(
     cluster: int, meta: SnapshotMeta, version: int = FORMAT_VERSION, parts: PartSizes = ()
 ) -> bytes:
     """Return the header of a snapshot file."""
-    encoded = msgspec.msgpack.encode((meta, parts) if version == PARTS_VERSION else meta)
+    encoded = msgspec.msgpack.encode((meta, parts) if version >= PARTS_VERSION else meta)
     assert len(encoded) <= _META_BYTES_MAX
     packed = _HEADER.pack(MAGIC, version, len(encoded), cluster) + encoded
     return packed + zlib.crc32(packed).to_bytes(_CHECKSUM_BYTES, "little")
@@ -146,8 +147,8 @@ def read_head(file: ReadableFile) -> SnapshotHead:
     magic, version, meta_bytes, cluster = _HEADER.unpack(fixed)
     if magic != MAGIC:
         raise Corruption("this is no snapshot file")
-    if version not in (FORMAT_VERSION, PACKED_VERSION, PARTS_VERSION):
-        raise Corruption(f"snapshot format {version}; this build reads {PARTS_VERSION}")
+    if not FORMAT_VERSION <= version <= LEAN_VERSION:
+        raise Corruption(f"snapshot format {version}; this build reads {LEAN_VERSION}")
     if meta_bytes > _META_BYTES_MAX:
         raise Corruption("snapshot header is damaged")
     rest = file.read(_HEADER.size, meta_bytes + _CHECKSUM_BYTES)
@@ -157,7 +158,7 @@ def read_head(file: ReadableFile) -> SnapshotHead:
     if zlib.crc32(encoded, zlib.crc32(fixed)) != int.from_bytes(rest[meta_bytes:], "little"):
         raise Corruption("snapshot header is damaged")
     try:
-        if version == PARTS_VERSION:
+        if version >= PARTS_VERSION:
             meta, parts = _parts_decoder.decode(encoded)
         else:
             meta, parts = _meta_decoder.decode(encoded), ()

@@ -37,6 +37,7 @@ from coord.wal.part_files import (
     verify_files,
 )
 from coord.wal.snapshot import (
+    LEAN_VERSION,
     PARTS_VERSION,
     SYNC_STEP_BYTES,
     PartSizes,
@@ -191,7 +192,8 @@ class SnapshotFiles:
         if isinstance(chunk, UsedFiles):
             saving.parts = {each: usable[each] for each in used}
             sizes = _sizes(saving.parts)
-            saving.writer = SnapshotWriter(saving.file, cluster, meta, PARTS_VERSION, sizes)
+            version = LEAN_VERSION if chunk.is_lean else PARTS_VERSION
+            saving.writer = SnapshotWriter(saving.file, cluster, meta, version, sizes)
             return None
         if saving.writer is None:
             saving.writer = SnapshotWriter(saving.file, cluster, meta, version_for(chunk))

@@ -58,6 +58,7 @@ FORMATS = {
     "snapshot": snapshot.FORMAT_VERSION,
     "packed-snapshot": snapshot.PACKED_VERSION,
     "incremental-snapshot": snapshot.PARTS_VERSION,
+    "lean-snapshot": snapshot.LEAN_VERSION,
     "watermark": watermark.FORMAT_VERSION,
     "store": blocks.VERSION,
     "entry": codec.BATCH_VERSION,

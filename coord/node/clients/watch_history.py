@@ -7,9 +7,11 @@ import attrs
 from coord.node.clients.watch_frames import events_bytes
 from coord.protocol.model import Event, EventKind
 from coord.store.machine import Store
+from coord.store.mvcc import archive
 from coord.store.watches import WatchSpec, strip_prev_kv
 
 _CHANGES_MAX = 2048  # changes processed per part, including filtered ones: a few milliseconds
+_LOOK_UP_CHANGES = 31  # take as long as to find a value that the archive has left out
 
 
 @attrs.frozen
@@ -74,6 +76,8 @@ def _gather(
             return Part(events, revision, Position(revision, place), True, looked_at)
         looked_at += 1
         event = store.event(revision, place)
+        if revision <= store.archived_revision and len(event.kv.value) >= archive.LEAN_BYTES:
+            looked_at += _LOOK_UP_CHANGES
         is_unwanted = spec.no_put if event.kind is EventKind.PUT else spec.no_delete
         if is_unwanted or (spec.subfolder and not spec.passes(event.kv.key)):
             continue

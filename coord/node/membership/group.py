@@ -11,7 +11,14 @@ from coord.node.membership.loop_latency import LoopLatency
 from coord.node.membership.members import Members
 from coord.node.membership.memory_policy import MemoryPolicy
 from coord.node.memory_plan import AlarmLevel
-from coord.node.peers import PACKED_LEVEL, PARTS_LEVEL, Degradation, Introduce, peer_frames
+from coord.node.peers import (
+    LEAN_LEVEL,
+    PACKED_LEVEL,
+    PARTS_LEVEL,
+    Degradation,
+    Introduce,
+    peer_frames,
+)
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.replica import Replica
@@ -91,6 +98,7 @@ class Group:
         self.members.tick(now_ms)
         self._replica.saving.all_read_packed = self.directory.all_support(PACKED_LEVEL)
         self._replica.saving.all_read_parts = self.directory.all_support(PARTS_LEVEL)
+        self._replica.saving.all_read_lean = self.directory.all_support(LEAN_LEVEL)
 
     def _update_connectivity(self, now_ms: float) -> bool:
         """Return whether the others must be told of a change."""

@@ -5,7 +5,7 @@ from sys import maxsize
 from coord.auth.places import STAMP
 from coord.node.log.cluster_time import ClusterTime
 from coord.node.log.consensus import Consensus
-from coord.node.peers import BUDGET_LEVEL, PARTS_LEVEL
+from coord.node.peers import BUDGET_LEVEL, LEAN_LEVEL, PARTS_LEVEL
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.applier import Applier
@@ -100,7 +100,7 @@ class Replica:
     def used_level(self) -> int:
         """Return the feature level of the snapshot and the log; 0 if 0.3.0 can read both."""
         if self.saving.is_incremental:
-            return PARTS_LEVEL
+            return LEAN_LEVEL if self.saving.is_lean else PARTS_LEVEL
         return BUDGET_LEVEL if self.applying.has_budgets else 0
 
     def needs_ticks(self, until_ms: float) -> bool:

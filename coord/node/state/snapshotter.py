@@ -27,7 +27,7 @@ from coord.protocol.parts import PartReaders, SnapshotChunk, chunk_bytes
 from coord.raft.messages import Membership, SnapshotAvailable, SnapshotMeta
 from coord.store.machine import Store
 from coord.store.snapshots import incremental
-from coord.store.snapshots.blocks import PACKED_MAGIC, PARTS_MAGIC
+from coord.store.snapshots.blocks import LEAN_MAGIC, PACKED_MAGIC, PARTS_MAGIC
 from coord.store.snapshots.incremental import IncrementalSnapshot
 from coord.wal.interfaces import SnapshotSaved, Storage
 
@@ -54,6 +54,7 @@ class _Format(IntEnum):
     PLAIN = 1
     PACKED = 2
     INCREMENTAL = 3
+    LEAN = 4
 
 
 @attrs.frozen
@@ -88,6 +89,8 @@ class Snapshotter:
         """Whether all members can load packed keys; None: not known."""
         self.all_read_parts: bool | None = None
         """The same for incremental snapshots."""
+        self.all_read_lean: bool | None = None
+        """The same for those that store a value once."""
         self.replay = ReplayTime(settings.snapshot_replay_ms)
         self._settings = settings
         self._storage = storage
@@ -139,7 +142,12 @@ class Snapshotter:
     @property
     def is_incremental(self) -> bool:
         """Whether the newest snapshot has part files."""
-        return self._format is _Format.INCREMENTAL
+        return self._format >= _Format.INCREMENTAL
+
+    @property
+    def is_lean(self) -> bool:
+        """Whether the newest snapshot stores each value once."""
+        return self._format is _Format.LEAN
 
     @property
     def _newest_index(self) -> int:
@@ -149,17 +157,19 @@ class Snapshotter:
     def _best_format(self) -> _Format:
         """The newest format that the next snapshot may have; a silent member changes nothing."""
         if self._settings.packing.unpacked_keys > 0:
-            for each in (_Format.INCREMENTAL, _Format.PACKED):
+            for each in (_Format.LEAN, _Format.INCREMENTAL, _Format.PACKED):
                 all_read = self._all_read(each)
                 if self._format >= each if all_read is None else all_read:
                     return each
         return _Format.PLAIN
 
     def _all_read(self, wanted: _Format) -> bool | None:
-        return (True, self.all_read_packed, self.all_read_parts)[wanted - 1]
+        return (True, self.all_read_packed, self.all_read_parts, self.all_read_lean)[wanted - 1]
 
     def _format_for(self, store: Store) -> _Format:
         best = self._best_format
+        if best is _Format.INCREMENTAL and store.has_lean_archive:
+            return _Format.PLAIN  # until a restart has loaded the history from that
         if best is _Format.PACKED and (store.has_evicted_history or not store.packed_count):
             return _Format.PLAIN
         return best
@@ -237,7 +247,7 @@ class Snapshotter:
 
     def _keys_bytes(self, store: Store) -> int:
         footprint, chosen = store.footprint, self._format_for(store)
-        if chosen is _Format.INCREMENTAL:
+        if chosen >= _Format.INCREMENTAL:
             return footprint.unsaved_keys_bytes()
         if chosen is _Format.PACKED:
             return footprint.disk_bytes - footprint.archive_bytes
@@ -245,13 +255,14 @@ class Snapshotter:
 
     def _begin(self, store: Store) -> Iterator[SnapshotChunk]:
         storage, size_bytes = self._storage, self._settings.snapshot_chunk_bytes
-        if self._begun_format is not _Format.INCREMENTAL:
+        if self._begun_format < _Format.INCREMENTAL:
             self._copies = False
             return store.snapshot(size_bytes, is_packed=self._begun_format is _Format.PACKED)
         files = storage.open_parts()
         kept = store.ledger.files_to_keep(files, self._copy_bytes(store), self.is_short_of_space)
         self._copies = len(kept) < len(files)
-        begun = store.incremental_snapshot(kept, storage.token(), size_bytes)
+        is_lean = self._begun_format is _Format.LEAN
+        begun = store.incremental_snapshot(kept, storage.token(), size_bytes, is_lean=is_lean)
         self._increment = (store, begun)
         return begun.chunks()
 
@@ -270,7 +281,7 @@ class Snapshotter:
         """Estimate the next snapshot. Only writing an incremental one tells if it takes more."""
         footprint = store.footprint
         chosen = self._format_for(store)
-        if chosen is _Format.INCREMENTAL:
+        if chosen >= _Format.INCREMENTAL:
             least_bytes = footprint.least_increment_bytes
             return least_bytes if self.is_incremental else max(least_bytes, self._keys_bytes(store))
         return (
@@ -283,13 +294,13 @@ class Snapshotter:
         if self._is_needed(store) or self._frees_much(store):
             return True
         chosen = self._format_for(store)
-        if chosen is _Format.INCREMENTAL:
+        if chosen >= _Format.INCREMENTAL:
             return self.replay.is_increment_due(store.key_count - store.packed_count)
         return self.replay.is_due(store.footprint, chosen is _Format.PACKED)
 
     def unsaved_bytes_max(self, store: Store) -> int:
         """Return how much of packed keys in memory is worth a snapshot, and fits into one."""
-        if self._best_format is not _Format.INCREMENTAL:
+        if self._format_for(store) < _Format.INCREMENTAL:
             return maxsize
         unpacked_keys = store.key_count - store.packed_count
         most = self._settings.memory.share(
@@ -299,7 +310,7 @@ class Snapshotter:
 
     def _makes_room(self, store: Store) -> bool:
         """Whether memory is short, and a snapshot would let a good part of it go to the disk."""
-        if not self.short_of_bytes or self._best_format is not _Format.INCREMENTAL:
+        if not self.short_of_bytes or self._format_for(store) < _Format.INCREMENTAL:
             return False
         freed_bytes = store.footprint.unarchived_bytes + store.footprint.unsaved_bytes
         return freed_bytes >= self.short_of_bytes // _URGENT_SHARE
@@ -311,7 +322,9 @@ class Snapshotter:
             return True
         if is_short and self._storage.removable_log_bytes >= self._worthwhile_bytes:
             return True
-        if not (is_short or (self.replay.is_quiet and self._best_format is _Format.INCREMENTAL)):
+        if not (
+            is_short or (self.replay.is_quiet and self._format_for(store) >= _Format.INCREMENTAL)
+        ):
             return False
         disk_bytes, files = footprint.disk_bytes, self._storage.open_parts()
         waste_bytes = store.ledger.waste_bytes(files, self._copy_bytes(store), is_short)
@@ -335,7 +348,7 @@ class Snapshotter:
 
     def _may_outgrow(self, store: Store) -> bool:
         """Whether scattered changes, each of which rewrites a group, might soon not fit."""
-        if not self.is_incremental or self._best_format is not _Format.INCREMENTAL:
+        if not self.is_incremental or self._format_for(store) < _Format.INCREMENTAL:
             return False
         most_bytes = store.footprint.unsaved_keys_bytes(incremental.GROUP_BYTES)
         return most_bytes > max(self.free_bytes // 2, _WORTHWHILE_BYTES)
@@ -479,6 +492,9 @@ class Snapshotter:
 def _format_of(storage: Storage) -> _Format:
     """Return the format of the newest durable snapshot."""
     magic = next(storage.open_snapshot(), b"")[: len(PACKED_MAGIC)]
-    return {PACKED_MAGIC: _Format.PACKED, PARTS_MAGIC: _Format.INCREMENTAL}.get(
-        magic, _Format.PLAIN
-    )
+    formats = {
+        PACKED_MAGIC: _Format.PACKED,
+        PARTS_MAGIC: _Format.INCREMENTAL,
+        LEAN_MAGIC: _Format.LEAN,
+    }
+    return formats.get(magic, _Format.PLAIN)

@@ -24,6 +24,7 @@ from coord.store.packed.page import page_of, pages_of
 from coord.store.packed.table import PackedKeys
 from coord.store.part import Part, PartFile, PartWriter, bytes_of, decoder
 from coord.store.snapshots.blocks import (
+    LEAN_MAGIC,
     PARTS_MAGIC,
     Block,
     Head,
@@ -241,13 +242,14 @@ class SnapshotLoader:
         self._reader.finish()
         assert self._head is not None
         leases = _restored_leases(self._leases)
-        has_parts = self._reader.magic == PARTS_MAGIC
+        has_parts = self._reader.magic in (PARTS_MAGIC, LEAN_MAGIC)
         below = self._head.revision + 1 if has_parts else self._head.compact_revision
         packed = self._packed_keys(below, leases)
         history = self._evicted_history(self._head) if has_parts else self._history().history()
         space = Keyspace(history, leases, self._latest, packed)
         if has_parts:
-            space.archive = Archive(space.archive.cache, self._segments, history.revision)
+            cache, is_lean = space.archive.cache, self._reader.magic == LEAN_MAGIC
+            space.archive = Archive(cache, self._segments, history.revision, is_lean=is_lean)
         self._fill(space)
         _check_ascending([row.writer for row in self._writers], "writers")
         state = State(space, Writers.restored(self._writers))

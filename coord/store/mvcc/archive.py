@@ -4,6 +4,9 @@ A few changes form a chunk, which is one part: a byte that tells whether the res
 a list of `Change`. A few chunks form a segment. To find changes by key, a segment is read once and
 indexed in memory. Most segments are never read, so no index is written.
 
+In a lean archive, a change leaves out its new value unless that is small. The value is stored
+anyway: with the key while it is current, and afterwards with the change that replaces it.
+
 A key at an archived revision is what its next change replaced. Without such a change, it is the
 same as at the end of the archive, which the store in memory can still read.
 """
@@ -21,6 +24,7 @@ from typing import Any
 
 import attrs
 import msgspec
+from msgspec.structs import replace
 
 from coord.protocol import limits
 from coord.protocol.model import Event, EventKind, KeyValue
@@ -32,17 +36,34 @@ from coord.store.scan import next_bytes
 CHUNK_CHANGES = 64
 CHUNK_BYTES = 32 * limits.KIB
 SEGMENT_CHUNKS = 16
+LEAN_BYTES = 512  # a smaller value is not worth the search for it
 _PLAIN, _COMPRESSED = b"\0", b"\1"
 _RETRY_CHUNKS = 32  # left as they are after one that did not compress well
 _CACHED_CHUNKS = 8
 _SLICE_KEYS = 16  # of a read; each may cost a chunk
 _INDEXED_BYTES = 64  # overhead of a change in an index
 
-_decode = msgspec.msgpack.Decoder(list[Change]).decode
 _start, _last = attrgetter("start"), attrgetter("last")
 
 Position = tuple[int, int]
 """A revision, and the number of a change within it."""
+
+
+class ArchivedChange(Change, frozen=True, array_like=True, gc=False):
+    """A change as it is read from the archive."""
+
+    lacks_value: bool = False
+    """Whether the value of `kv` was left out. It is then the key's value at that revision."""
+
+
+_decode = msgspec.msgpack.Decoder(list[ArchivedChange]).decode
+
+
+def lean(change: Change) -> Change:
+    """Return the last change of a key in its revision, as a lean archive stores it."""
+    if len(change.kv.value) < LEAN_BYTES:
+        return change
+    return ArchivedChange(replace(change.kv, value=b""), change.before, change.cause, True)
 
 
 class Chunk(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -81,7 +102,7 @@ class ChunkEncoder:
         return _COMPRESSED + compressed
 
 
-def _open(meter: Meter, part: Part) -> list[Change]:
+def _open(meter: Meter, part: Part) -> list[ArchivedChange]:
     data = memoryview(bytes_of(part))
     changes = _decode(zlib.decompress(data[1:]) if data[:1] == _COMPRESSED else data[1:])
     meter.spend(len(changes) + len(data) // limits.KIB)
@@ -175,6 +196,8 @@ class Archive:
     last: int = 0
     size_bytes: int = attrs.field()
     """On disk."""
+    is_lean: bool = attrs.field(default=False, kw_only=True)
+    """Whether changes may lack their values."""
 
     @size_bytes.default
     def _count_bytes(self) -> int:
@@ -192,11 +215,15 @@ class Archive:
         for segment in dropped:
             self.cache.drop(segment.start)
         size_bytes = self.size_bytes - _disk_bytes(dropped)
-        return Archive(self.cache, self.since(revision), self.last, size_bytes)
+        return Archive(
+            self.cache, self.since(revision), self.last, size_bytes, is_lean=self.is_lean
+        )
 
     # --- by position ------------------------------------------------------------------------
 
-    def chunks(self, first: int, last: int, *, backwards: bool = False) -> Iterator[list[Change]]:
+    def chunks(
+        self, first: int, last: int, *, backwards: bool = False
+    ) -> Iterator[list[ArchivedChange]]:
         """Yield the changes of the revisions from first to last, some at a time."""
         step = -1 if backwards else 1
         for segment in self.since(first)[::step]:
@@ -205,12 +232,12 @@ class Archive:
                     changes = self.cache.open(chunk.part)[::step]
                     yield [each for each in changes if first <= each.kv.mod_revision <= last]
 
-    def change(self, revision: int, place: int) -> Change:
+    def change(self, revision: int, place: int) -> ArchivedChange:
         """Return the change at a position."""
         segments, position = self.segments, (revision, place)
         chunks = segments[bisect_right(segments, position, key=_start) - 1].chunks
         chunk = chunks[bisect_right(chunks, position, key=_start) - 1]
-        changes: list[Change] = self.cache.open(chunk.part)
+        changes: list[ArchivedChange] = self.cache.open(chunk.part)
         if revision == chunk.start[0]:
             return changes[place - chunk.start[1]]
         return changes[bisect_left(changes, revision, key=_revision_of) + place]

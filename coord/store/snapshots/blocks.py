@@ -15,6 +15,7 @@ snapshot files of members. Its end block hashes only the block headers, with the
 
 Format 3 is like format 2, but has only the places of keys and history, which are in part files:
 PageParts for PackedRows, KeyParts for KeyRows, and HistoryParts with one HistorySizes for UndoRows.
+Format 4 has the same blocks, and a lean archive (coord.store.mvcc.archive).
 """
 
 from struct import Struct
@@ -32,6 +33,7 @@ VERSION = 1
 MAGIC = b"coordsnp" + bytes((VERSION,))
 PACKED_MAGIC = MAGIC[:-1] + b"\x02"
 PARTS_MAGIC = MAGIC[:-1] + b"\x03"
+LEAN_MAGIC = MAGIC[:-1] + b"\x04"
 BLOCK_HEADER = Struct("<II")
 BLOCK_BYTES_MAX = 256 * 1024 * 1024  # a longer length means that the file is damaged
 

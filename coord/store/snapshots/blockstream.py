@@ -16,6 +16,7 @@ from coord.store.part import PartFile, decoder, encode
 from coord.store.snapshots.blocks import (
     BLOCK_BYTES_MAX,
     BLOCK_HEADER,
+    LEAN_MAGIC,
     MAGIC,
     PACKED_MAGIC,
     PARTS_MAGIC,
@@ -39,6 +40,7 @@ _FOREIGN_BLOCKS: dict[bytes, tuple[type, ...]] = {
     MAGIC: (PackedRows, PackedLeases, *_OF_PARTS),
     PACKED_MAGIC: _OF_PARTS,
     PARTS_MAGIC: (PackedRows, KeyRows, UndoRows),
+    LEAN_MAGIC: (PackedRows, KeyRows, UndoRows),
 }
 _PIECE_BYTES = 4 * 1024 * 1024  # a block of stored answers can exceed what files and messages take
 
@@ -118,7 +120,7 @@ class BlockReader:
         self, *, allows_packed: bool = False, files: Mapping[int, PartFile] | None = None
     ) -> None:
         self.is_packed = False
-        """Whether the snapshot has format 2 or 3."""
+        """Whether the snapshot has format 2 or a later one."""
         self.magic = b""
         self._decoder = decoder(Block, files) if files else _decoder
         self._magics = tuple(_FOREIGN_BLOCKS) if allows_packed else (MAGIC,)

@@ -1,4 +1,4 @@
-"""Writes a snapshot of format 3: the parts that are new, and a list of all that are in use.
+"""Writes a snapshot of format 3 or 4: the parts that are new, and a list of all that are in use.
 
 History, packed blocks and the rest each go to files of their own, because they live for different
 times. The store is unchanged until `adopt`, so a snapshot that fails leaves no trace in it.
@@ -22,6 +22,7 @@ from coord.store.packed.block import PackedBlock
 from coord.store.packed.page import Page
 from coord.store.part import Part, PartWriter, encode
 from coord.store.snapshots.blocks import (
+    LEAN_MAGIC,
     PARTS_MAGIC,
     Block,
     HistoryParts,
@@ -54,6 +55,7 @@ class IncrementalSnapshot:
         kept_files: the files that may be used again. Parts in any other are copied.
         first_id: new files count up from this random number.
         chunk_bytes: target size of a chunk.
+        is_lean: whether to write format 4, as it must if the archive is lean already.
     """
 
     def __init__(
@@ -64,7 +66,9 @@ class IncrementalSnapshot:
         kept_files: Container[int],
         first_id: int,
         chunk_bytes: int,
+        is_lean: bool = False,
     ) -> None:
+        self._is_lean = is_lean or state.space.archive.is_lean
         self._space, self._footprint = state.space, footprint
         self._contents = Contents(state, chunk_bytes)
         self._sizes = HistorySizes(footprint.steps(), state.space.history.bulky_revision)
@@ -92,8 +96,10 @@ class IncrementalSnapshot:
                 work = 0
                 yield b""
         yield from writer.take()
-        yield UsedFiles(tuple(sorted(self._ledger.used_bytes)))
-        yield from BlockWriter(magic=PARTS_MAGIC).pieces(self._list())
+        yield UsedFiles(tuple(sorted(self._ledger.used_bytes)), self._is_lean)
+        yield from BlockWriter(magic=LEAN_MAGIC if self._is_lean else PARTS_MAGIC).pieces(
+            self._list()
+        )
         self._contents.close()
 
     def __del__(self) -> None:
@@ -108,7 +114,9 @@ class IncrementalSnapshot:
             if id(page) not in self._ledger.pages:
                 space.packed.relocate(at, self._pages.get(id(page)) or self._relocated(page))
         space.packed.cache.clear()
-        space.archive = Archive(space.archive.cache, self._segments, revision)
+        space.archive = Archive(
+            space.archive.cache, self._segments, revision, is_lean=self._is_lean
+        )
         self.disk_bytes += space.archive.size_bytes
         space.archive.cache.expire()
         self._footprint.evict_history(revision, hot_history_bytes)
@@ -163,7 +171,9 @@ class IncrementalSnapshot:
 
     def _write_history(self) -> Iterator[int]:
         encoder, chunks, last = ChunkEncoder(), list[Chunk](), 0
-        for start, changes, size_bytes in _chunked(self._contents.unarchived_changes()):
+        for start, changes, size_bytes in _chunked(
+            self._contents.unarchived_changes(self._is_lean)
+        ):
             if len(chunks) == archive.SEGMENT_CHUNKS:
                 self._segments.append(Segment(chunks, last))
                 chunks = []

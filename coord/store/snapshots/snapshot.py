@@ -6,7 +6,7 @@ one block: at most BLOCK_ROWS rows, or as many as reach the chunk size.
 """
 
 from bisect import bisect_left
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import accumulate, chain, islice, pairwise
 from typing import TypeVar, cast
 
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from coord.protocol.model import Cause, KeyValue
 from coord.store.dedup import WriterState
+from coord.store.mvcc.archive import lean
 from coord.store.mvcc.history import (
     CHUNK_REVISIONS,
     Change,
@@ -48,6 +49,7 @@ from coord.store.state import State
 CHUNK_BYTES = 256 * 1024
 BLOCK_ROWS = 500  # limits the time for small rows
 _SLICE_ROWS = 256
+_LEAN_CHANGES_MAX = 16_384  # looked through in one slice; a request has fewer large values
 _LINKED_CHUNKS = 32  # of the archive, searched for deletes in one slice
 
 K = TypeVar("K", bytes, int)
@@ -183,8 +185,8 @@ class Contents:
             else:  # some have been unpacked meanwhile
                 yield [kv for kv in kvs if kv.mod_revision >= first or not packed.get(kv.key)]
 
-    def unarchived_changes(self) -> Iterator[Change]:
-        """Yield the kept changes after the end of the archive, oldest first."""
+    def unarchived_changes(self, is_lean: bool = False) -> Iterator[Change]:
+        """Yield the kept changes after the end of the archive, oldest first; see archive.py."""
         written, deleted = Cause.WRITTEN, Cause.DELETED
         first, compacted = max(self._first, self.archive.last + 1), self.head.compact_revision
         entries, befores = (
@@ -195,7 +197,8 @@ class Contents:
         for revision, entry, before in zip(revisions, entries, befores, strict=False):
             if type(entry) is KeyValue:
                 lasting = None if revision == compacted else before
-                yield Change(entry, lasting, written if entry.version else deleted)
+                change = Change(entry, lasting, written if entry.version else deleted)
+                yield lean(change) if is_lean else change
                 continue
             assert type(entry) is Record, "history is whole from its first revision on"
             if revision == compacted:  # the old values of its runs need not be read
@@ -205,7 +208,8 @@ class Contents:
             elif entry.runs:
                 yield from (as_change(each, revision, entry.removed_by) for each in entry.each())
             else:
-                yield from cast("list[Change]", entry.changes)
+                changes = cast("list[Change]", entry.changes)
+                yield from _lean_changes(changes, revision) if is_lean else changes
 
     def _grouped(
         self, slices: Iterator[list[V]], sizes_of: Callable[[list[V]], list[int]]
@@ -326,6 +330,15 @@ class Contents:
         if before.mod_revision < compacted and (revision == compacted or not before.version):
             return None
         return before
+
+
+def _lean_changes(changes: list[Change], revision: int) -> Iterable[Change]:
+    """A value that its own revision replaces again cannot be looked up by revision, and stays."""
+    if len(changes) > _LEAN_CHANGES_MAX:
+        return changes
+    befores = [change.before for change in changes]
+    again = {kv.key for kv in befores if kv is not None and kv.mod_revision == revision}
+    return (change if change.kv.key in again else lean(change) for change in changes)
 
 
 def _slices(scan: FrozenScan[K, T, V]) -> Iterator[list[V]]:

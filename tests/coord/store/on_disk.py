@@ -32,6 +32,7 @@ def scale_down(monkeypatch: pytest.MonkeyPatch) -> None:
         "footprint._STEP_BYTES": 1_500,
         "packed.page.PAGE_BLOCKS": 2,
         "archive.CHUNK_CHANGES": 3,
+        "archive.LEAN_BYTES": 1,
         "archive.SEGMENT_CHUNKS": 3,
         "archive._SLICE_KEYS": 3,
         "incremental.GROUP_BYTES": 200,
@@ -53,7 +54,8 @@ def pack_all(store: Store, block_keys: int = 64) -> None:
 
 
 class OnDisk:
-    def __init__(self, disk: SimulatedDisk | None = None) -> None:
+    def __init__(self, disk: SimulatedDisk | None = None, *, is_lean: bool = False) -> None:
+        self.is_lean = is_lean
         self.disk = disk or SimulatedDisk()
         self.storage = SimulatedStorage(self.disk, OWNER, lambda: None)
         self.written_bytes = 0
@@ -75,7 +77,7 @@ class OnDisk:
         """Save step by step; the last step tells whether it has succeeded."""
         storage, meta = self.storage, meta_of(store)
         kept = store.ledger.files_to_keep(storage.open_parts(), 2**40)
-        begun = store.incremental_snapshot(kept, storage.token(), size_bytes)
+        begun = store.incremental_snapshot(kept, storage.token(), size_bytes, is_lean=self.is_lean)
         for chunk in filter(None, begun.chunks()):
             self.written_bytes += chunk_bytes(chunk)
             storage.save_chunk(meta, chunk, last=False)

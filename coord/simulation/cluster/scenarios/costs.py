@@ -21,6 +21,7 @@ _UNPACKED_KEYS_MAX = 6 * REPLY_KEYS  # held at once: a few answers, and blocks t
 _WORK_MS = 0.25  # for a unit of the store's meter, which really is a microsecond
 _THRESHOLDS = {
     "node.clients.watch_history._CHANGES_MAX": 8,
+    "node.clients.watch_history._LOOK_UP_CHANGES": 1,
     "protocol.limits.RANGE_LIMIT_MAX": REPLY_KEYS,
     "protocol.limits.SNAPSHOT_CHUNK_BYTES_MIN": 1_000,
     "store.mvcc.by_number.WALK_CHANGES": 8,
@@ -39,6 +40,7 @@ _THRESHOLDS = {
     "store.packed.table._NAMES_WORK": 4,
     "store.mvcc.packer.SORTED_KEYS": 64,
     "store.mvcc.archive.CHUNK_CHANGES": 4,
+    "store.mvcc.archive.LEAN_BYTES": 4,
     "store.mvcc.archive.SEGMENT_CHUNKS": 4,
     "store.snapshots.incremental.GROUP_BYTES": 512,
     "store.snapshots.incremental.SLICE_WORK": 32,

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import attrs
 import pytest
 
-from coord.node.peers import PACKED_LEVEL, PARTS_LEVEL
+from coord.node.peers import LEAN_LEVEL, PACKED_LEVEL, PARTS_LEVEL
 from coord.node.settings import NodeSettings
 from coord.node.state.packing_pace import PackingPace
 from coord.node.state.snapshotter import Snapshotter
@@ -17,7 +17,7 @@ from coord.simulation.cluster.harness.feed import Feed, load
 from coord.simulation.cluster.harness.lone_node import InstantStorage
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.mvcc.packer import PackingSettings
-from coord.store.snapshots.blocks import MAGIC, PACKED_MAGIC, PARTS_MAGIC
+from coord.store.snapshots.blocks import LEAN_MAGIC, MAGIC, PACKED_MAGIC, PARTS_MAGIC
 from tests.coord.node.one_of_three import Leader, OneOfThree
 
 _PUTS = tuple(Put(b"k%04d" % number, b"v") for number in range(2_000))
@@ -115,6 +115,22 @@ def test_snapshots_are_incremental_only_while_all_members_can_read_them() -> Non
     leader.level = PACKED_LEVEL
     leader.pass_ms(1_500)
     assert leader.storage.saved[0].startswith(MAGIC)
+    assert load(b"".join(leader.storage.saved)).digest() == leader.node.store.digest()
+
+
+def test_snapshots_are_lean_only_while_all_members_can_read_them() -> None:
+    leader = _saving_leader(LEAN_LEVEL - 1)
+    large = [Put(b"large%d" % number, bytes(1_000)) for number in range(20)]
+    for level, magic in [(LEAN_LEVEL - 1, PARTS_MAGIC), (LEAN_LEVEL, LEAN_MAGIC)]:
+        leader.level = level
+        leader.pass_ms(1_100)
+        _write(leader, *large)
+        assert leader.storage.saved[0].startswith(magic)
+    leader.level = LEAN_LEVEL - 1
+    leader.pass_ms(1_500)
+    assert leader.storage.saved[0].startswith(MAGIC)
+    _write(leader, *large)
+    assert leader.storage.saved[0].startswith(MAGIC), "its archive still lacks values"
     assert load(b"".join(leader.storage.saved)).digest() == leader.node.store.digest()
 
 

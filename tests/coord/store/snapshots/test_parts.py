@@ -19,7 +19,16 @@ from coord.protocol.codec import client_frames, encode_batch
 from coord.protocol.frames import WriteFrame
 from coord.protocol.model import KeyValue
 from coord.protocol.parts import DamagedPart
-from coord.protocol.requests import Compact, DeleteRange, LeaseGrant, Put, Range, RangeReply, Txn
+from coord.protocol.requests import (
+    Claim,
+    Compact,
+    DeleteRange,
+    LeaseGrant,
+    Put,
+    Range,
+    RangeReply,
+    Txn,
+)
 from coord.raft.messages import Entry, EntryKind, HardState, Write
 from coord.simulation.cluster.harness.feed import Feed, load
 from coord.simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
@@ -339,3 +348,45 @@ def test_the_golden_snapshot_is_read() -> None:
     assert loaded.packed_count == 79
     assert loaded.digest() == feed.store.digest()
     assert loaded.events(2, 100) == feed.restored().store.events(2, 100)
+
+
+@pytest.mark.parametrize("size_bytes", [1_000, 20_000])
+def test_a_lean_snapshot_stores_a_value_once(size_bytes: int) -> None:
+    feed, folder = Feed(), OnDisk(is_lean=True)
+    _add(feed, b"doc", 100, size_bytes)
+    feed.do(Txn((), tuple(Put(b"doc%05d" % n, Random(n).randbytes(size_bytes)) for n in range(50))))
+    events = feed.store.events(2, 1_000)
+    folder.save(feed.store)
+    assert folder.part_bytes == pytest.approx(150 * size_bytes, rel=0.07)
+    assert folder.load().events(2, 1_000) == events
+
+
+def _lean() -> tuple[Feed, OnDisk]:
+    """Return a store whose values are current, replaced, deleted, and moved within a revision."""
+    feed, folder = Feed(), OnDisk(is_lean=True)
+    _add(feed, b"k", 4, 600)
+    feed.many(Put(b"k00000", b"a" * 600), DeleteRange(b"k00001"), LeaseGrant(60_000, 7))
+    feed.do(Claim(b"k00002", b"held/", 7))
+    feed.do(Txn((), (Claim(b"k00003", b"own/", 7), DeleteRange(b"own/", b"own0"))))
+    return feed, folder
+
+
+def test_values_left_out_of_the_archive_are_found_after_later_changes() -> None:
+    feed, folder = _lean()
+    last = feed.store.revision
+    events = feed.store.events(2, last)
+    folder.save(feed.store)
+    for op in (Put(b"k00000", b"b" * 600), DeleteRange(b"a", b"z"), Compact(2)):
+        feed.do(op)
+        assert feed.store.events(2, last) == events
+        folder.save(feed.store)
+        assert folder.load().events(2, last) == events
+
+
+def test_the_golden_lean_snapshot_is_read() -> None:
+    (feed, _), folder = _lean(), OnDisk(SimulatedDisk(2))
+    assert folder.receive(meta_of(feed.store), GOLDEN.with_name("store-4.snapshot").read_bytes())
+    loaded = folder.load()
+    assert loaded.has_lean_archive
+    assert loaded.digest() == feed.store.digest()
+    assert loaded.events(2, 100) == feed.store.events(2, 100)
