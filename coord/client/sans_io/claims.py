@@ -187,6 +187,10 @@ class ClaimLane:
         if address == self._address and self.step_at_ms < self._renew_at_ms:
             self._address, self._is_owed, self.step_at_ms = "", False, 0.0
 
+    def leader_changed(self) -> None:
+        """Repeat the open claim at the new leader."""
+        self.link_lost(self._address)
+
     def close(self) -> None:
         """End the open claim; what it may have taken returns when its lease ends."""
         self._renew_at_ms = NEVER_MS

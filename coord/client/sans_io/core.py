@@ -163,8 +163,8 @@ class ClientCore:
                 if is_own and self.log_ins.is_due(address, frame):
                     self.routes.lock(address)
                     self.log_ins.wanted(address, now_ms)
-                elif self.routes.greeted(address, frame, now_ms):
-                    self._node_ready(now_ms)
+                else:
+                    self._greeted(address, frame, now_ms)
             case Challenge() | LoggedIn() | LogInRefused():
                 self.log_ins.received(address, frame, now_ms)
             case WriteRejected():
@@ -183,6 +183,16 @@ class ClientCore:
                 self.routes.refused(address, frame.code, now_ms)
             case _:
                 raise AssertionError(frame)
+
+    def _greeted(self, address: str, frame: HelloReply, now_ms: float) -> None:
+        term = self.routes.term
+        became_ready = self.routes.greeted(address, frame, now_ms)
+        if 0 < term < self.routes.term:
+            self.writes.leader_changed(now_ms)
+            for lane in self.claims:
+                lane.leader_changed()
+        if became_ready:
+            self._node_ready(now_ms)
 
     def _claimer(self, writer: int) -> ClaimLane | None:
         for lane in self.claims:

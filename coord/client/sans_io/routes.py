@@ -114,6 +114,11 @@ class Routes:
         """The cluster id; 0 until a node of a cluster that has had an election has greeted."""
         return self._cluster
 
+    @property
+    def term(self) -> int:
+        """The newest term for which a node has named a leader; 0: none."""
+        return self._term
+
     def addresses(self) -> list[str]:
         """Every known address, given ones first."""
         return list(self._endpoints)

@@ -305,6 +305,13 @@ class WriteLane:
             if packet.link_lost(address):
                 self._send(packet, now_ms)
 
+    def leader_changed(self, now_ms: float) -> None:
+        """Repeat all open writes at once: the old leader may have taken them along."""
+        for packet in self._under_way():
+            if self._is_wanted(packet):
+                packet.address = packet.last_address = ""
+                self._send(packet, now_ms)
+
     def node_ready(self, now_ms: float) -> None:
         """Send the writes for which no node was available before."""
         for packet in self._under_way():

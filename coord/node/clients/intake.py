@@ -86,7 +86,7 @@ class Intake:
         self.read_count = 0
         self._guard = guard
         self._time = time or ClusterTime()
-        self._members_announced, self._users_announced = directory.edition, guard.edition
+        self._announced = (directory.edition, guard.edition, 0)  # and the last term with a leader
         self._to_notify: list[bytes] = []
         self._log_refusal_at_ms = 0.0
         self.deferred: list[tuple[bytes, bytes]] = []
@@ -275,14 +275,15 @@ class Intake:
         return node_frames.encode(reply)
 
     def broadcast_changes(self, store: Store) -> None:
-        """Greet all clients again after changes of members or users, some per iteration.
+        """Greet all clients again after changes of members, users or leader, some per iteration.
 
         Otherwise, a client that uses only one node would not learn of new members, and could find
-        none when that node fails.
+        none when that node fails. And its writes would wait for a leader that is gone.
         """
         members, users = self._directory.edition, self._guard.edition
-        if self._members_announced != members or self._users_announced != users:
-            self._members_announced, self._users_announced = members, users
+        term = self.term if self.leader else self._announced[2]
+        if self._announced != (members, users, term):
+            self._announced = (members, users, term)
             self._to_notify = self._outbox.routes()
         if self._to_notify:
             for route in self._to_notify[-_NOTIFIED_PER_TURN:]:

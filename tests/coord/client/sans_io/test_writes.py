@@ -305,3 +305,16 @@ def test_a_write_refused_for_space_is_repeated_only_if_an_earlier_attempt_is_ope
     bench.receive(second, refusal(frame, ErrorCode.NO_SPACE, leader=1))
     assert not unsure.done()
     assert sent_within(bench, 2_000)[1] == frame
+
+
+@pytest.mark.parametrize("elected_ms", [700, 1_200])
+def test_a_write_follows_a_new_leader_at_once(elected_ms: int) -> None:
+    bench = writing(A, B, C)
+    bench.write(Put(b"k"))
+    ((_, frame),) = bench.writes()
+    bench.pass_ms(elected_ms)
+    bench.wire.take()
+    bench.greet(B, 2, leader=3, term=2)
+    assert bench.writes() == [(C, frame)]
+    bench.greet(C, 3, leader=3, term=2)
+    assert bench.writes() == []

@@ -181,6 +181,15 @@ def test_a_follower_of_another_leader_is_not_spared_any_more() -> None:
     assert _greeting(follower).leader == 3
 
 
+def test_a_follower_tells_its_clients_of_a_new_leader_unasked() -> None:
+    follower = Follower()
+    assert _greeting(follower).leader == 2
+    follower.hear(Heartbeat(7, 1, 3, 2, 0, 0))
+    (greeting,) = follower.clients.take(ROUTE)
+    assert isinstance(greeting, HelloReply)
+    assert (greeting.leader, greeting.term) == (3, 2)
+
+
 def test_a_follower_shows_the_alarms_of_its_leader() -> None:
     follower = Follower()
     for short in [(2, 3), ()]:
