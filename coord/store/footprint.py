@@ -26,6 +26,7 @@ _ENCODED_BYTES_MS = 150_000  # of objects in memory, written to a snapshot in a 
 _COPIED_BYTES_MS = 500_000  # the same for packed blocks
 _ROW_BYTES = 50  # overhead of a key in a snapshot
 _MEMORY_PER_ROW = 4  # ratio of a change's size in memory to that in a snapshot
+_MEMORY_PER_ARCHIVED = 32  # the same for the archive, where it is compressed
 _PORTION_CHANGES = 2048  # changes counted by one call of follow(): a few milliseconds
 _CHANGE_BYTES = 50  # overhead of a change in a revision with several
 _LEASE_BYTES = 500  # with its set of keys
@@ -111,7 +112,7 @@ class Footprint:
         """Estimated size of the new history with its values, and of the newly packed keys."""
         return self.unsaved_bytes + sum(
             [
-                step.replaced_bytes + step.made_bytes + step.own_bytes // _MEMORY_PER_ROW
+                step.replaced_bytes + step.made_bytes + step.own_bytes // _MEMORY_PER_ARCHIVED
                 for step in self._unarchived_steps()
             ]
         )

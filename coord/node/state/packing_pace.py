@@ -25,6 +25,7 @@ class PackingPace:
             packing, unpacked_keys=min(packing.unpacked_keys, 1), lease_lead_ms=0
         )
         self._early = attrs.evolve(packing, unpacked_keys=-(-packing.unpacked_keys // _EARLY_SHARE))
+        self._never = attrs.evolve(packing, unpacked_keys=0)
         self._samples: deque[tuple[float, int, int]] = deque()  # time, revision, number of keys
         self.has_begun = False
         """Whether the store has ever been large enough; most are not."""
@@ -33,12 +34,19 @@ class PackingPace:
         self._idle_revision = 0  # this one and all before are old enough
         self._packable_below = 0
 
-    def tick(self, store: Store, now_ms: float, is_tight: bool = False) -> None:
-        """Allow the steps of one tick. While memory is tight, all that can be packed is."""
+    def tick(
+        self, store: Store, now_ms: float, is_tight: bool = False, lacks_disk: bool = False
+    ) -> None:
+        """Allow the steps of one tick. While memory is tight, all that can be packed is.
+
+        Otherwise nothing is if the disk is nearly full: packing writes a key a second time.
+        """
         self._packing = self._eager if is_tight else self._usual
         is_crowded = self._packing.is_crowded(store.key_count - store.packed_count)
         if store.ledger.used_bytes and not (is_tight or is_crowded):
             self._packing = self._early
+        if lacks_disk and not is_tight:
+            self._packing = self._never
         self._sample(store, now_ms)
         most, packed = self._packing.unpacked_keys, store.packed_count
         excess = max(store.key_count - packed - most, 0) if most else 0

@@ -171,7 +171,7 @@ class Replica:
         is_tight = held_bytes > _TIGHT_SHARE * self.plan.full_bytes
         if is_tight and self.saving.is_incremental:
             applying.store.evict_saved_history()
-        self._packing.tick(applying.store, now_ms, is_tight)
+        self._packing.tick(applying.store, now_ms, is_tight, self.saving.is_short_of_space)
         is_short = is_tight and (
             footprint.data_bytes(plan.history_bytes) > _SHORT_SHARE * self.plan.full_bytes
         )

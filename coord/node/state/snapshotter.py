@@ -306,7 +306,7 @@ class Snapshotter:
         most = self._settings.memory.share(
             32, max(_UNSAVED_BYTES, _UNSAVED_KEY_BYTES * unpacked_keys)
         )
-        return min(most, self._room_bytes() // 2) if self.is_short_of_space else most
+        return min(most, self._room_bytes() // 4) if self.is_short_of_space else most
 
     def _makes_room(self, store: Store) -> bool:
         """Whether memory is short, and a snapshot would let a good part of it go to the disk."""

@@ -19,12 +19,14 @@ from coord.simulation.cluster.checks.linearizability import SearchResult
 from coord.simulation.cluster.checks.member_checks import count_changes
 from coord.simulation.cluster.checks.minority import draw_minority_run
 from coord.simulation.cluster.faults import (
+    Load,
     Run,
     draw_damages,
     draw_plan,
     draw_swarm,
     draw_user_changes,
 )
+from coord.simulation.cluster.scenarios.filling import FillingWorld, draw_filling_run
 from coord.simulation.cluster.scenarios.gray_failures import SICKNESSES, draw_sick_run
 from coord.simulation.cluster.scenarios.overload import (
     OverloadWorld,
@@ -43,7 +45,8 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.world import World
 
 KINDS = {
-    "short": 73,
+    "short": 72,
+    "filling": 1,
     "disks": 12,
     "ranges": 5,
     "restore": 3,
@@ -59,6 +62,7 @@ MIXED = "mixed"
 _DRAWS = {
     "short": draw_short_run,
     "disks": draw_disks_run,
+    "filling": draw_filling_run,
     "ranges": draw_ranges_run,
     "backlog": draw_backlog_run,
     "transfer": draw_transfer_run,
@@ -122,6 +126,7 @@ SOMETIMES = (
     "restores",
     "computing time in ms",
     "writes refused for memory",
+    "ways out of full disks",
     "members upgraded",
     "losses of all initial disks",
 )
@@ -186,6 +191,7 @@ def run_seed(
     swarm = attrs.evolve(swarm, packs=packs)
     started = time.monotonic()
     make_world = RestoreWorld if swarm.restores_ms else OverloadWorld if swarm.load else World
+    make_world = FillingWorld if swarm.load is Load.FILLING else make_world
     world = make_world(seed, swarm, Trace(show))
     failure = ""
     try:
@@ -233,7 +239,7 @@ def count(world: World) -> dict[str, int]:
         "writes carried out at once": sum(host.machine.hurried for host in world.hosts),
         "disk errors": sum(host.machine.disk_errors for host in world.hosts),
         "crashes in recovery": sum(host.machine.failed_starts for host in world.hosts),
-        "space alarms": replay.alarms,
+        "space alarms": sum(host.space_alarms for host in world.hosts),
         "client restarts": sum(client.restarts for client in world.clients),
         "writers closed by others": sum(client.forgeries for client in world.clients),
         "watches": len(watches),
@@ -274,6 +280,7 @@ def count(world: World) -> dict[str, int]:
         "second clusters": world.operator.second_clusters,
         "computing time in ms": world.counts["computing time in ms"],
         "writes refused for memory": world.counts["writes refused for memory"],
+        "ways out of full disks": world.counts["ways out of full disks"],
         "members upgraded": len(world.swarm.old_machines) - sum(h.is_old for h in world.hosts),
         "steps": world.schedule.steps,
     }

@@ -230,6 +230,7 @@ class Load(Enum):
     RANGES = "ranges"  #: reads, compares and deletes of many packed keys
     BACKLOG = "backlog"  #: new keys without end
     TRANSFER = "transfer"  #: a large snapshot, and writes that make it old
+    FILLING = "filling"  #: new keys until the disks are full; see `filling`
 
 
 @attrs.frozen(kw_only=True)

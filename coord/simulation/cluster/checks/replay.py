@@ -23,7 +23,6 @@ from coord.protocol.requests import (
     Range,
     RangeReply,
     Reply,
-    SetAlarm,
     WriteOp,
     WriterReply,
 )
@@ -69,8 +68,6 @@ class Replay:
         self.repeated = 0
         """Repeated writes that were answered from the record."""
         self.compactions: set[int] = set()
-        self.alarms = 0
-        """How often an alarm was raised."""
         self.refused_late = 0
         """Repeated writes whose record had already been deleted."""
         self.chosen: int = 0
@@ -158,7 +155,6 @@ class Replay:
             reply = store.apply(op, self._choose(op))
         if isinstance(op, Compact) and not isinstance(reply, ErrorReply):
             self.compactions.add(op.revision)
-        self.alarms += isinstance(op, SetAlarm) and op.raised
         self._collect(before)
         effect = Effect(self._index, op, reply, before, store.revision, store.time_ms)
         self.effects.setdefault((writer, number), []).append(effect)

@@ -29,6 +29,7 @@ class HastyStorage(SimulatedStorage):
     """Sometimes makes a single write durable at once, like the real storage."""
 
     hurries: Callable[[], bool] = staticmethod(lambda: False)
+    on_error: Callable[[], None] = staticmethod(lambda: None)
 
     def flush(self) -> bool:
         """See Storage."""
@@ -37,6 +38,7 @@ class HastyStorage(SimulatedStorage):
         try:
             self.complete(1)
         except OSError as error:
+            self.on_error()
             raise Crashed from error  # a storage that fails to write ends the process
         return True
 
@@ -95,7 +97,7 @@ class WalMachine:
             storage = folder.open(
                 lambda identity: HastyStorage(self.disk, identity, wake, self._later), SMALL_FILES
             )
-        storage.hurries = self._hurries
+        storage.hurries, storage.on_error = self._hurries, self._count_error
         self._storage = storage
         return storage
 
@@ -142,6 +144,9 @@ class WalMachine:
         """See Machine."""
         self.slow_ms = sync_ms
 
+    def _count_error(self) -> None:
+        self.disk_errors += 1
+
     def _hurries(self) -> bool:
         hurries = not self.slow_ms and self._luck.random() < self._hurry
         self.hurried += hurries
@@ -167,7 +172,7 @@ class WalMachine:
                 step()
             except OSError as error:
                 self._schedule.note(f"disk error: {error}")
-                self.disk_errors += 1
+                self._count_error()
                 self.broken()
             except Corruption as damage:
                 self.damaged(damage)

@@ -68,7 +68,7 @@ class MemberHost(Host[Node, WalMachine]):
         self.is_damaged = False
         """Whether a file was harmed since its member last read all of them."""
         self.damages_found = self.damaged_parts_found = 0
-        self.failed_snapshots = 0
+        self.failed_snapshots = self.space_alarms = 0
         self.is_old = False
         """Whether its member acts as version 0.3.0."""
         self.on_poll: Callable[[MemberHost], None] | None = None
@@ -260,6 +260,7 @@ class MemberHost(Host[Node, WalMachine]):
     def _report(self, event: str, fields: Mapping[str, object]) -> None:
         super()._report(event, fields)
         self.failed_snapshots += event == "snapshot not saved"
+        self.space_alarms += event == "space alarm" and bool(fields["raised"])
         if event == "waits without a vote":
             self._schedule.after(0.0, lambda: self._waits(self))
 

@@ -19,7 +19,7 @@ from coord.store.packed.block import BlockCache, PackedBlock
 REPLY_KEYS = 32
 _UNPACKED_KEYS_MAX = 6 * REPLY_KEYS  # held at once: a few answers, and blocks that are rewritten
 _WORK_MS = 0.25  # for a unit of the store's meter, which really is a microsecond
-_THRESHOLDS = {
+THRESHOLDS = {
     "node.clients.watch_history._CHANGES_MAX": 8,
     "node.clients.watch_history._LOOK_UP_CHANGES": 1,
     "protocol.limits.RANGE_LIMIT_MAX": REPLY_KEYS,
@@ -84,7 +84,7 @@ class Costs:
             return found
 
         with ExitStack() as patches:
-            for name, value in _THRESHOLDS.items():
+            for name, value in THRESHOLDS.items():
                 patches.enter_context(patch(f"coord.{name}", value))
             patches.enter_context(patch.object(Meter, "spend", timed_spend))
             patches.enter_context(patch.object(BlockCache, "rows", counted_rows))

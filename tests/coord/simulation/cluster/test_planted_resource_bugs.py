@@ -52,6 +52,13 @@ PLANTED = {
     "growth is never refused": (
         "backlog", "is killed", "node.clients.growth.GrowthFilter.allows", lambda *_: True,
     ),
+    "a full disk refuses nothing": (
+        "filling", "disk: ", "node.clients.growth.GrowthFilter.allows", lambda *_: True,
+    ),
+    "deletes call for no snapshot": (
+        "filling", "do not return", "node.state.snapshotter.Snapshotter._frees_much",
+        lambda *_: False,
+    ),
     "a restore counts on from its file": (
         "restore", "revision went back", "store.restart.start_revision", lambda *_: 0,
     ),

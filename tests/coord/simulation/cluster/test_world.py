@@ -51,5 +51,5 @@ def test_only_a_majority_out_of_space_raises_alarms_and_they_are_cleared_again(
 ) -> None:
     world = World(5, Swarm(fault_ms=5_000.0))
     world.run((Fault(800.0, DiskFull(0, 1_500.0, more=more)),))
-    assert (world.replay.alarms > 0) is raised
-    assert world.replay.store.alarms == set()
+    assert any(host.space_alarms for host in world.hosts) is raised
+    assert not any(host.process.parts.directory.space_alarm for host in world.hosts if host.process)
