@@ -12,6 +12,7 @@ from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
 
 T = TypeVar("T")
 RETRY_S = 0.2  # avoids a busy loop where a request fails at once
+_NO_SPACE_S = 1.0  # room comes back slowly, and each repetition sends all its bytes again
 OUTAGE = (Unavailable, MaybeDone)
 
 OnError: TypeAlias = Callable[[CoordError], object]
@@ -50,7 +51,13 @@ async def pause_before_retry(error: CoordError, pause_s: float = RETRY_S) -> Non
     """Wait after an error that may pass; raise it again if the client was closed."""
     if is_closed(error):
         raise error
-    await asyncio.sleep(pause_s)
+    await asyncio.sleep(pause_after(error, pause_s))
+
+
+def pause_after(error: BaseException, pause_s: float = RETRY_S) -> float:
+    """Return the seconds to wait after an error; more than `pause_s` if the cluster is full."""
+    is_full = isinstance(error, CoordError) and error.code is ErrorCode.NO_SPACE
+    return max(pause_s, _NO_SPACE_S) if is_full else pause_s
 
 
 def is_closed(error: CoordError) -> bool:

@@ -58,3 +58,8 @@ def test_a_step_runs_again_after_its_end_and_after_an_outage(pauses):
     with pytest.raises(Refused):
         asyncio.run(keep_running(answering(1, Unavailable("away"), 2, Refused("no"))))
     assert len(pauses) == 1
+
+
+def test_a_full_cluster_is_asked_again_only_after_a_second() -> None:
+    assert retrying.pause_after(error_from(ErrorCode.NO_SPACE)) == 1.0
+    assert retrying.pause_after(error_from(ErrorCode.NO_LEADER)) == retrying.RETRY_S

@@ -20,7 +20,7 @@ from attrs import define
 from msgspec.structs import replace
 
 from coord.client.concurrency.tasks import join
-from coord.client.retrying import RETRY_S
+from coord.client.retrying import RETRY_S, pause_after
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.old_names.renamed import add_old_names
 from coord.protocol.expansion import expansion_bytes
@@ -417,7 +417,7 @@ class Committer:
     def _pause(self, why: str, error: BaseException) -> None:
         log.warning(why, worker=self._worker, error=str(error))
         self._paused = True
-        asyncio.get_running_loop().call_later(RETRY_S, self._go_on)
+        asyncio.get_running_loop().call_later(pause_after(error, RETRY_S), self._go_on)
 
     def _go_on(self) -> None:
         self._paused = False
