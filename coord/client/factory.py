@@ -44,8 +44,9 @@ def connect(
         timeout: default timeout of requests.
         read_from: "any" uses one randomly chosen node, "leader" the leader.
         max_blocked: how long sessions outlast a blocked event loop; see `Client.session`.
-        use_reserve: go on writing while the cluster refuses growth for lack of memory. For programs
-            that drain a backlog, such as workers; a producer would use up their reserve.
+        use_reserve: go on writing while the cluster refuses growth for lack of memory or disk
+            space. For programs that drain a backlog, such as workers; a producer would use up their
+            reserve.
         access: `user` and `password`, or `token`, for clusters that require a log-in; `cacert`,
             `cert` and `key`, paths of PEM files, and `verify`, for tls:// addresses. Defaults come
             from the URL, and then from the environment: COORD_USER, COORD_PASSWORD or

@@ -1,4 +1,4 @@
-"""Lets single transactions of any client use the members' reserve of memory.
+"""Lets single transactions of any client use the members' reserve of memory or disk space.
 
 A producer must be refused during a memory alarm, but the same program may have to release the
 backlog, as by opening a gate.
@@ -13,7 +13,7 @@ may_use_reserve = ContextVar("coord_may_use_reserve", default=False)
 
 @contextmanager
 def using_reserve() -> Iterator[None]:
-    """Repeat the transactions of a block with `use_reserve` if a memory alarm refuses them.
+    """Repeat the transactions of a block with `use_reserve` if an alarm refuses them.
 
     Only for writes that add no more data when they are made over and over.
     """

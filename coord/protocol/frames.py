@@ -59,7 +59,7 @@ class WriteFrame(msgspec.Struct, frozen=True, array_like=True, tag=2):
     first_seq: Id
     ops: Annotated[tuple[WriteOp, ...], Meta(min_length=1, max_length=limits.FRAME_OPS_MAX)]
     use_reserve: bool = False
-    """Whether the writer drains a backlog, and may use the memory that is reserved for that."""
+    """Whether the writer drains a backlog, and may use the room that is reserved for that."""
 
 
 class ReadFrame(msgspec.Struct, frozen=True, array_like=True, tag=3):

@@ -51,7 +51,7 @@ _NUMBERS: tuple[tuple[str, int, str], ...] = (
     (
         "disk-reserve-bytes",
         limits.DISK_RESERVE_BYTES,
-        "Free disk space in bytes below which a member stores nothing more.",
+        "Free disk space in bytes that a member keeps beside its next snapshot.",
     ),
 )
 

@@ -68,7 +68,7 @@ class Settings:
             0 starts no thread, as a simulator needs it.
         credentials: user and password for nodes that require a log-in.
         always_logs_in: log in even if it is not required, in a cluster that has users.
-        use_reserve: writes may use the memory that members reserve for draining a backlog.
+        use_reserve: writes may use the room that members reserve for draining a backlog.
         exposed_page: see Hello.
         make_dialer: creates the transport when the client is first used.
         draw: returns a random int between two bounds, both included.

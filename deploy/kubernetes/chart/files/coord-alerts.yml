@@ -94,7 +94,7 @@ groups:
         expr: coord_space_alarms > 0
         labels: {severity: critical}
         annotations:
-          summary: "A member is short of disk space: only reads and deletes are served"
+          summary: "A member is short of disk space: new data are refused"
 
       - alert: CoordDiskFillsUp
         expr: predict_linear(coord_disk_free_bytes[4h], 4 * 3600) < 0
