@@ -382,9 +382,11 @@ class Node:
             self._group.tick(before, self._ticks, now_ms)
             self._frontend.tick(before, self._ticks, now_ms)
             self._see_to_space(now_ms)
-        elif self._consensus.leads and abs(applied_bytes - self._checked_bytes) >= _CHECK_BYTES:
-            self._checked_bytes = applied_bytes
-            self._group.memory.check_store()
+        else:
+            self._group.check_growth(now_ms)
+            if self._consensus.leads and abs(applied_bytes - self._checked_bytes) >= _CHECK_BYTES:
+                self._checked_bytes = applied_bytes
+                self._group.memory.check_store()
         self._do_chores(now_ms)
         self._replica.tick(now_ms, is_slow_tick, self._frontend.served)
 

@@ -265,7 +265,7 @@ class ThreadedStorage:
             self._file_jobs.put(CheckFolder())
 
     def free_bytes(self) -> int:
-        """Free disk space of the log, without its reserve; 0 while the reserve is missing."""
+        """Free disk space of the log, without its reserve; see `Wal.free_bytes`."""
         if self._wal.log.is_out_of_space and self._file_jobs.empty():
             self._file_jobs.put(RegainReserve())
         return self._wal.free_bytes()

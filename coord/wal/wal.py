@@ -102,8 +102,14 @@ class Wal:
         )
 
     def free_bytes(self) -> int:
-        """Free space for this process; 0 while the log's reserve is missing."""
-        return 0 if self.log.is_out_of_space else self.disk.free_bytes()
+        """Free space for this process. While the log's reserve is missing, half is kept for that.
+
+        If the reserve does not fit although the system reports enough, a quota hides the space.
+        """
+        free_bytes = self.disk.free_bytes()
+        if not self.log.is_out_of_space:
+            return free_bytes
+        return free_bytes // 2 if free_bytes < 2 * self.settings.reserve_bytes else 0
 
     def regain_reserve(self) -> None:
         """Create the log's reserve file again if it was deleted and there is space."""

@@ -100,6 +100,16 @@ class Group:
         self._replica.saving.all_read_parts = self.directory.all_support(PARTS_LEVEL)
         self._replica.saving.all_read_lean = self.directory.all_support(LEAN_LEVEL)
 
+    def check_growth(self, now_ms: float) -> None:
+        """Between slow ticks, keep a fast writer from using up the disk's reserve unnoticed."""
+        if self._has_log_grown:
+            self._check_health(now_ms)
+
+    @property
+    def _has_log_grown(self) -> bool:
+        grown_bytes = abs(self._storage.log_bytes - self._checked_log_bytes)
+        return grown_bytes > self._settings.disk_reserve_bytes // _CHECK_SHARE
+
     def _update_connectivity(self, now_ms: float) -> bool:
         """Return whether the others must be told of a change."""
         connectivity, before = self.directory.connectivity, (self._hears, self._wants_to_stop)
@@ -112,7 +122,6 @@ class Group:
         """Notice the troubles of this member, tell the others, and step back if necessary."""
         troubles, vitals, core = self._degradation, self.vitals, self._consensus.core
         told = (self.duties.lagging, self.duties.short_of_space, troubles.has_disk_reserve)
-        grown_bytes = abs(self._storage.log_bytes - self._checked_log_bytes)
         if self._replica.chores.space_check_due(now_ms):
             vitals.sample(now_ms, self._check_space())
             vitals.record_store(self._replica.applying.store, now_ms)
@@ -120,7 +129,7 @@ class Group:
             troubles.check_memory(machine.memory_bytes, machine.memory_left_bytes)
             troubles.check_links(core.membership, vitals.links.lossy, now_ms)
             self._storage.check()  # last, because its thread competes for the interpreter lock
-        elif grown_bytes > self._settings.disk_reserve_bytes // _CHECK_SHARE:
+        elif self._has_log_grown:
             self._check_space()
         troubles.check_writes(*core.writes, now_ms)
         troubles.check_connections(self._accepts(), now_ms)

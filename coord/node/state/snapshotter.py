@@ -114,6 +114,7 @@ class Snapshotter:
         # When the last one began: the room, the slack, and the size of the keys that it saves.
         self._begun_room_bytes = self._begun_slack_bytes = self._begun_keys_bytes = 0
         self._begun_disk_bytes = 0
+        self._list_bytes = 0  # of the newest incremental one: leases, claims and stored answers
         self._copies = False  # whether it empties part files
         self._failure: _Failure | None = None
         self._report_at_ms: float | None = None  # while one is due and does not fit
@@ -238,7 +239,7 @@ class Snapshotter:
 
     def next_bytes(self, store: Store) -> int:
         """Return the space that the next snapshot still needs, once the history is given up."""
-        size_bytes = self._keys_bytes(store)
+        size_bytes = self._keys_bytes(store) + self._list_bytes
         if self._failure is not None:
             size_bytes = max(size_bytes, self._failure.outgrown_bytes)
         if self.is_under_way:
@@ -466,6 +467,8 @@ class Snapshotter:
         self._format = self._begun_format
         if increment is not None:
             self._adopt(*increment, saved.parts)
+            parts_bytes = sum([file.size_bytes for file in saved.parts.values()])
+            self._list_bytes = max(saved.size_bytes - parts_bytes, 0)
 
     def _adopt(self, store: Store, saved: IncrementalSnapshot, files: PartReaders) -> None:
         store.adopt(saved, files, self._settings.packing.hot_history_bytes)
