@@ -419,7 +419,7 @@ class Node:
         chores, writes = self._replica.chores, self._connections.writes
         if self._consensus.serves:
             memory = self._group.memory
-            is_full = bool(self._group.directory.space_alarm)
+            is_full = self._replica.has_space_alarm
             compaction = chores.compaction_due(self.store, memory.plan, memory.alarm, is_full)
             if compaction is not None:
                 writes.take_internal(internal_frame(compaction))

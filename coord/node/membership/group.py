@@ -169,6 +169,7 @@ class Group:
         has_reserve = all(map((directory.has_disk_reserve | own).get, short))
         level = AlarmLevel.FULL if has_reserve else AlarmLevel.EXHAUSTED
         directory.space_alarm = level if short else AlarmLevel.NONE
+        self._replica.has_space_alarm = bool(short)
         for node in sorted(short.symmetric_difference(before)) if self._consensus.leads else ():
             fields = {"member": directory.name_of(node), "raised": node in short}
             self._report("space alarm", fields)

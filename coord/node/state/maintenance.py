@@ -91,10 +91,15 @@ class Maintenance:
             return 0
         return store.revision - keep
 
+    def exceeds_full_disk(self, store: Store) -> bool:
+        """Whether a leader of any version compacts this history during a space alarm."""
+        is_large = store.footprint.past_bytes > limits.HISTORY_BYTES // _ALARM_SHARE
+        return is_large and store.compact_revision < store.revision
+
     def _beyond_disk(self, store: Store) -> int:
         usual = min(self._settings.history_bytes or limits.HISTORY_BYTES, limits.HISTORY_BYTES)
         most, footprint = usual // _ALARM_SHARE, store.footprint
-        if footprint.archive_bytes + footprint.unarchived_bytes <= most:
+        if max(footprint.past_bytes, footprint.archive_bytes + footprint.unarchived_bytes) <= most:
             return 0
         unarchived = footprint.compactable_to(most // 2, with_new_values=True)
         return max(unarchived, min(store.archived_revision + 1, store.revision))

@@ -53,6 +53,8 @@ class Replica:
         """Whether new data should wait, because memory is short and about to be freed."""
         self.plan = settings.memory
         """That of the member with the smallest limit, by which the alarm is raised."""
+        self.has_space_alarm = False
+        """Whether the cluster has one, so that its leader keeps the history short."""
         self.expiring_index = 0
         """Entries up to here are the next to leave the log, in memory or on disk."""
         self._settings = settings
@@ -183,6 +185,8 @@ class Replica:
             held_bytes > plan.exhausted_bytes + plan.history_bytes
             and footprint.past_memory_bytes > plan.full_bytes
         )
+        # Deleted values would be written once more, into the little room that is left.
+        awaits_compaction |= self.has_space_alarm and self.chores.exceeds_full_disk(applying.store)
         # A snapshot would keep all that the replay of the log adds in memory, and be old at once.
         is_replaying = self._consensus.committed and applying.index < self._replayed_index
         if not (is_replaying or awaits_compaction) and self.saving.maybe_start(

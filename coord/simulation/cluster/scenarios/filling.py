@@ -35,6 +35,7 @@ _THINK_MS = 50.0
 _SCALED = {
     **{name: value for name, value in THRESHOLDS.items() if "snapshots." in name},
     "node.state.snapshotter._WORTHWHILE_BYTES": _RESERVE_BYTES // 8,
+    "protocol.limits.HISTORY_BYTES": 4 * _RESERVE_BYTES,
     "store.footprint._STEP_BYTES": KIB,
     "store.mvcc.archive.CHUNK_BYTES": KIB,
     "store.mvcc.archive.SEGMENT_CHUNKS": 2,

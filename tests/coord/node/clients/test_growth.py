@@ -1,6 +1,7 @@
 """What a member with a full disk refuses, and how it gets out."""
 
 from coord.errors import ErrorCode
+from coord.node.state.maintenance import Maintenance
 from coord.protocol.frames import WriteFrame, WriteRejected, WriteReply
 from coord.protocol.limits import DISK_RESERVE_BYTES, MIB
 from coord.protocol.requests import (
@@ -61,6 +62,16 @@ def test_a_rejected_write_that_comes_again_is_refused_for_all_its_attempts() -> 
     settled = [WriteReply(WRITER, 1, 1, (_REFUSAL,))]
     assert lone.ask(frame) == settled
     assert _leave(lone, 500 * MIB).ask(frame) == settled
+
+
+def test_deleted_values_are_compacted_before_a_snapshot_would_write_them_again() -> None:
+    lone = LoneNode()
+    lone.write(*[Put(b"doc%d" % number, bytes(500_000)) for number in range(10)])
+    chores, store = Maintenance(lone.node.parts.settings), lone.node.store
+    _leave(lone, 60 * MIB).write(DeleteRange(b"doc", b"dod"))
+    assert chores.exceeds_full_disk(store)
+    lone.pass_ms(100)
+    assert not chores.exceeds_full_disk(store)
 
 
 def test_workers_use_half_of_the_reserve_and_then_only_finish_jobs() -> None:

@@ -114,3 +114,8 @@ def test_a_log_that_is_exchanged_on_a_slow_disk_is_found_by_its_mark() -> None:
 
 def test_a_member_that_frees_memory_while_it_catches_up_answers_heartbeats() -> None:
     assert run_seed(10009449).failure == ""
+
+
+@pytest.mark.parametrize("seed", [98, 182, 222])
+def test_packing_bursts_and_history_leave_room_for_the_way_out_of_a_full_disk(seed: int) -> None:
+    assert run_seed(seed, kind="filling").failure == ""
