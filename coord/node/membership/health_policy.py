@@ -100,8 +100,10 @@ class HealthPolicy:
     def _lead(self, troubles: Mapping[int, Degradation], now_ms: float) -> None:
         members = self._consensus.core.membership
         alive = self._alive(now_ms)
-        self._spare(self._judge_space(members, troubles, alive, now_ms) - {self._own})
-        self.lagging = self.spared | self._stalled(now_ms)
+        # One that is stalled, as by a snapshot that does not fit, cannot replace a full one.
+        stalled = self._stalled(now_ms)
+        self._spare(self._judge_space(members, troubles, alive - stalled, now_ms) - {self._own})
+        self.lagging = self.spared | stalled
         if not any(troubles.values()):
             return
         fit = {node for node in alive if not troubles.get(node)}

@@ -116,6 +116,7 @@ def test_a_member_that_frees_memory_while_it_catches_up_answers_heartbeats() -> 
     assert run_seed(10009449).failure == ""
 
 
-@pytest.mark.parametrize("seed", [98, 182, 222])
-def test_packing_bursts_and_history_leave_room_for_the_way_out_of_a_full_disk(seed: int) -> None:
+@pytest.mark.parametrize("seed", [98, 182, 222, 494])
+def test_a_full_disk_has_a_way_out(seed: int) -> None:
+    """Packing, a burst and history took its room; a member was spared beside a stalled one."""
     assert run_seed(seed, kind="filling").failure == ""
