@@ -56,7 +56,7 @@ class Directory:
         self.memory: dict[int, tuple[int, AlarmLevel]] = {}
         """Their memory limits in bytes, and their alarms."""
         self.has_disk_reserve: dict[int, bool] = {}
-        """See Introduce."""
+        """Of all members; see Introduce."""
         self.told_short_of_space: dict[int, frozenset[int]] = {}
         """The members with a space alarm, according to each of the others."""
         self.short_of_space: tuple[int, ...] = ()

@@ -153,6 +153,7 @@ class Group:
         self._checked_log_bytes, free_bytes = self._storage.log_bytes, self._storage.free_bytes()
         self.vitals.next_snapshot_bytes = saving.next_bytes(self._replica.applying.store)
         troubles.check_space(max(free_bytes - self.vitals.next_snapshot_bytes, 0))
+        self.directory.has_disk_reserve[self._settings.node] = troubles.has_disk_reserve
         saving.free_bytes = free_bytes
         saving.is_short_of_space = Degradation.LOW_SPACE in troubles.now
         saving.is_out_of_space = Degradation.NO_SPACE in troubles.now
@@ -165,8 +166,7 @@ class Group:
         if not (before or short):
             return
         directory.short_of_space = tuple(sorted(short))
-        own = {int(self._settings.node): self._degradation.has_disk_reserve}
-        has_reserve = all(map((directory.has_disk_reserve | own).get, short))
+        has_reserve = all(map(directory.has_disk_reserve.get, short))
         level = AlarmLevel.FULL if has_reserve else AlarmLevel.EXHAUSTED
         directory.space_alarm = level if short else AlarmLevel.NONE
         self._replica.has_space_alarm = bool(short)

@@ -25,7 +25,7 @@ from coord.raft.quorum import has_quorum
 _PAUSE_MS = 2_000.0  # between attempts to hand over, doubled each time: writes wait meanwhile
 _PAUSE_MS_MAX = 120_000.0
 # While members are only silent, those with full disks fill in for them this long without an alarm:
-# they may just be restarting. The log's own reserve is enough for this time.
+# they may just be restarting. With less than half of the reserve, it is one election timeout.
 _ALARM_DELAY_MS = 3_000.0
 # An alarm outlasts the shortage of the majority, so that a slower member can free its space too.
 _ALARM_GRACE_MS = 3_000.0
@@ -159,7 +159,9 @@ class HealthPolicy:
             self._alarm_until_ms = now_ms + _ALARM_GRACE_MS
         is_ending = bool(following) and now_ms < self._alarm_until_ms
         since_ms = self._lacking_since_ms
-        is_lasting = since_ms is not None and now_ms - since_ms >= _ALARM_DELAY_MS
+        has_reserve = all(map(self._directory.has_disk_reserve.get, voters))
+        delay_ms = _ALARM_DELAY_MS if has_reserve else self._patience_ms
+        is_lasting = since_ms is not None and now_ms - since_ms >= delay_ms
         if is_short or is_ending or is_lasting:
             self.short_of_space = voters
         elif since_ms is None:

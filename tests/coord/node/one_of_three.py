@@ -128,6 +128,7 @@ class Leader(OneOfThree):
         self.troubles: dict[int, Degradation] = {}
         """What the others report."""
         self.level = FEATURE_LEVEL
+        self.has_disk_reserve = True
         self._unanswered: list[Append] = []
         self.pass_ms(3000)
         assert self.node.serves
@@ -166,7 +167,8 @@ class Leader(OneOfThree):
                 addresses = f"tcp://h:1{to}", f"tcp://h:{to}"
                 names = f"n{to}", *addresses
                 troubles = self.troubles.get(to, 0)
-                return Introduce(*_head(message), *names, self.level, VERSION, True, troubles)
+                fields = (*_head(message), *names, self.level, VERSION, True, troubles)
+                return Introduce(*fields, has_disk_reserve=self.has_disk_reserve)
             case PreVote():
                 return PreVoteReply(*_head(message), True)
             case Vote():

@@ -99,6 +99,15 @@ def test_a_full_member_fills_in_for_a_silent_one_and_only_later_raises_the_alarm
     assert _alarms(leader) == ()
 
 
+def test_a_member_that_has_used_half_of_its_reserve_fills_in_only_briefly() -> None:
+    leader = Leader()
+    leader.troubles, leader.has_disk_reserve = {3: _FULL}, False
+    leader.pass_ms(2 * _SECOND_MS)
+    leader.silent = {2}
+    leader.pass_ms(2_500)
+    assert _alarms(leader) == (3,)
+
+
 def _handed_to(leader: Leader, for_ms: int) -> list[int]:
     """Return to whom the leadership was offered; nobody takes it."""
     offered = []
