@@ -12,6 +12,9 @@ from coord.client.concurrency.loop_caller import LoopCaller
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
+# A future cannot hold the first. The others would stop the event loop, or pass for a cancellation.
+_NOT_FOR_FUTURES = (StopIteration, SystemExit, KeyboardInterrupt, asyncio.CancelledError)
+
 calling_thread = contextvars.ContextVar[threading.Thread | None]("calling_thread", default=None)
 """The thread that waits for the running call of a blocking recipe."""
 
@@ -37,14 +40,15 @@ def thread_safe(method: F) -> F:
 def in_thread(function: Callable[[], T]) -> asyncio.Future[T]:
     """Call a function on a new thread, for which the program does not wait when it ends.
 
-    A thread cannot be cancelled, so await the future with `outlasting`.
+    A thread cannot be cancelled, so await the future with `outlasting`. Whatever the function
+    raises ends only that call: `sys.exit`, for example, becomes a RuntimeError.
     """
 
     def call() -> T:
         try:
             return function()
-        except StopIteration as error:  # a future cannot hold it
-            raise RuntimeError("the function raised StopIteration") from error
+        except _NOT_FOR_FUTURES as error:
+            raise RuntimeError(f"the function raised {error!r}") from error
 
     if under_gevent():  # the executor of a blocking client runs it among the program's greenlets
         return asyncio.ensure_future(asyncio.to_thread(call))

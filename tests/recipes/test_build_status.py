@@ -121,6 +121,22 @@ async def test_after_three_crashes_only_a_new_wish_starts_another_computation() 
         await restarted.until(lambda: restarted.error is None and restarted.current.version == 4)
 
 
+@pytest.mark.parametrize("raised", [SystemExit, KeyboardInterrupt, asyncio.CancelledError])
+@in_loop
+async def test_a_function_that_exits_fails_alone(raised, tmp_path) -> None:
+    def leave(_) -> str:
+        raise raised("no source")
+
+    site, said = Site(), f"{raised.__name__}('no source')"
+    await site.wish("work")
+    async with site.build().follow(leave) as view:
+        await view.until(lambda: said in str(view.error))
+    assert (await site.status()).crashes == 0
+    await site.client.delete("b/result/wanted")
+    async with site.build().follow(into=tmp_path / "index", load=leave) as view:
+        await view.until(lambda: "loading the newest version has failed" in str(view.error))
+
+
 @in_loop
 async def test_a_builder_that_is_stopped_has_not_crashed() -> None:
     site = Site()
@@ -211,7 +227,9 @@ async def test_any_error_and_any_damaged_record_can_be_stored_over(said: str) ->
 @in_loop
 async def test_the_stored_form_stays() -> None:
     site, stored = Site(), json.loads(GOLDEN.read_text())
-    await site.wish("fail")
+    await site.build().take_part(None, lambda _: "old")
+    site.how = "fail"
+    await site.client.put("b/result/wanted")
     async with site.follow("a") as view:
         await view.until(lambda: "no catalogue" in str(view.error))
     kvs = (await site.client.get("", prefix=True)).kvs
