@@ -14,8 +14,9 @@ from coord.cli.nodes.processes import STOP_DEADLINE_S
 from coord.cli.security.auth_set_up import require_log_ins
 from coord.errors import NotDone, Unavailable
 from coord.machine.layout import PROGRAMS_ROLE, USERS, Machine
+from coord.recipes.builds.status import LISTED
 
-_CELERY = ("celery/", "celery.")
+_OF_PROGRAMS = ("celery/", "celery.", LISTED.decode())
 _TIMEOUT_MS = 30_000
 _PROBE_MS = 1_000
 _PROBES_MAX = 900  # a large store takes minutes to load
@@ -33,7 +34,7 @@ def add_users(machine: Machine, name: str, peer: str, folder: Path, space: str =
     passwords = machine.passwords()
     with _private_member(machine, name, peer, folder) as address:
         connect = partial(coord.connect, address, timeout_ms=_TIMEOUT_MS, user="", password="")
-        require_log_ins(connect, passwords, space, USERS, {PROGRAMS_ROLE: _CELERY})
+        require_log_ins(connect, passwords, space, USERS, {PROGRAMS_ROLE: _OF_PROGRAMS})
 
 
 @contextmanager

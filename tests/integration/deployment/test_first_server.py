@@ -265,6 +265,18 @@ def test_a_repetition_changes_nothing_and_finds_the_worker(server):
     assert ("write " in done.stdout, "no worker" in done.stderr) == (False, False)
 
 
+def test_programs_list_their_builds_for_the_doctor(server):
+    program = """if True:
+        import coord
+        from coord.recipes import blocking
+        with coord.connect() as client:
+            blocking.Build(client, "celery/index/").rebuild()
+            print(client.get("coord.builds/", prefix=True).count)
+            client.delete("celery/index/", prefix=True)
+    """
+    assert server.python(program) == "1"
+
+
 def test_jobs_enqueue_with_the_connection_of_their_worker(server):
     job = server.python("import shop; print(shop.chain.enqueue().result(timeout=120))")
     assert server.python(WAIT.format(job)) == "42"
