@@ -108,6 +108,7 @@ class Build:
         computation fulfils all wishes before it. It ends the pause after a failure, and lets a
         build that was given up begin again.
         """
+        await self._versions.enlist()  # there may never have been a builder to do so
         await self._client.put(self._versions.wanted_key)
 
     async def roll_back(self) -> int:
@@ -202,7 +203,8 @@ class Build:
             Misuse: the result has another type, or is too large for a build without `blobs`; or
                 the cluster has not reached the revision `after`. Nothing was published.
             StorageUnavailable: the blob store is not set up, or cannot be used now.
-            Exception: any error of `compute`; the next in line then tries.
+            Exception: any error of `compute`; the next in line then tries. The SystemExit of a
+                plain `def` is the cause of a RuntimeError.
         """
         ops.natural(after=after)
         check_callback("compute", compute, may_be_async=True)

@@ -7,6 +7,7 @@ because two results do not fit into one request. `status.py` has the keys below 
 
 import asyncio
 import logging
+import shlex
 import threading
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
@@ -54,6 +55,10 @@ _NAMES = (b"result", b"blob", b"folder")
 _SHOWN_BYTES = 200
 _STORAGE_ERRORS = (StorageUnavailable.__name__, StorageMisconfigured.__name__)
 _NOT_DELETED = "old results of a build were not deleted; its next leader tries again: %s"
+_NOT_LISTED = (
+    "coord doctor and the metrics may not find this build: %s; "
+    "as root, run coord role grant ROLE readwrite %s"
+)
 
 log = logging.getLogger("coord")
 
@@ -218,7 +223,7 @@ class Versions:
             await self.client.txn([ops.missing(key)], [ops.put(key)])
         except Refused as error:
             if not self._has_warned:
-                log.warning("coord doctor will not find this build without %r: %s", key, error)
+                log.warning(_NOT_LISTED, error, shlex.quote(key.decode(errors="backslashreplace")))
             self._has_warned = True
 
     async def check_blobs(self, newest: Newest) -> None:

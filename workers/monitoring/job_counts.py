@@ -68,5 +68,5 @@ async def count_jobs(store: JobStore) -> JobNumbers:
         {one.name: one.counts[State.HELD] + await count_startable(store, one) for one in queues},
         overview.unrun,
         tuple(each for each in found if each.severity is not Severity.NOTE),
-        facts.builds,
+        facts.builds.reports,
     )

@@ -1,20 +1,18 @@
 """The elected builds of a cluster, for `coord doctor`, the console and the metrics.
 
 Builds belong to no job space. Their builders list them under one prefix, and each user sees those
-that it may read.
+that it may read, and is told of the others.
 """
 
 import shlex
-from collections.abc import Iterable, Iterator, Mapping
-from functools import partial
+from collections.abc import Iterator, Mapping
 
 import msgspec
 from attrs import field, frozen
 
 from coord.client import ops
-from coord.diagnostics.finding import Finding, error, warning
+from coord.diagnostics.finding import Finding, error, note, warning
 from coord.durations import span_text
-from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import RangeReply
 from coord.recipes.builds.status import BESIDE_RESULT, LISTED, RESULT, WANTED, Status
 from coord.recipes.mirror import read_all
@@ -22,6 +20,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.progress import Progress, rolled_up
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.role_fallback import if_permitted
 
 TASKS_MAX = 100  # reports of progress that are read of each build
 
@@ -67,20 +66,44 @@ class BuildReport:
         return "current"  # also while a single call is elected, which may be long in advance
 
 
-async def read_builds(client: KeyStore) -> tuple[BuildReport, ...]:
-    """Return the listed builds that exist and may be read, by prefix."""
-    try:
+@frozen
+class Builds:
+    """The listed builds, as one user finds them.
+
+    Attributes:
+        reports: those that exist and may be read, by prefix.
+        denied: the prefixes that may not be read: those of builds, or that of their list.
+    """
+
+    reports: tuple[BuildReport, ...] = ()
+    denied: tuple[bytes, ...] = ()
+
+
+async def read_builds(client: KeyStore) -> Builds:
+    """Return the listed builds."""
+    reports, denied = list[BuildReport](), {LISTED}
+
+    async def look(prefix: bytes) -> None:
+        with if_permitted():
+            reports.extend(filter(None, [await _read_build(client, prefix)]))
+            return
+        denied.add(prefix)
+
+    with if_permitted():
         listed, _ = await read_all(client, LISTED, prefix=True)
-    except Refused as refusal:
-        if refusal.code is not ErrorCode.PERMISSION_DENIED:
-            raise
-        return ()
-    prefixes = [key.removeprefix(LISTED) for key in sorted(listed)]
-    return tuple(filter(None, await with_each(prefixes, partial(read_build, client))))
+        denied.clear()
+        await with_each([key.removeprefix(LISTED) for key in listed], look)
+    return Builds(tuple(sorted(reports, key=lambda it: it.prefix)), tuple(sorted(denied)))
 
 
 async def read_build(client: KeyStore, prefix: bytes) -> BuildReport | None:
     """Return a build; None if it was deleted, or may not be read. One request."""
+    with if_permitted():
+        return await _read_build(client, prefix)
+    return None
+
+
+async def _read_build(client: KeyStore, prefix: bytes) -> BuildReport | None:
     tasks = prefix + b"progress/"
     reads = [
         ops.get(prefix + b"line/", prefix=True, count_only=True),
@@ -88,12 +111,7 @@ async def read_build(client: KeyStore, prefix: bytes) -> BuildReport | None:
         ops.get(prefix + RESULT, keys_only=True),
         *(ops.get(prefix + name) for name in BESIDE_RESULT),
     ]
-    try:
-        replies = (await client.txn(success=reads)).replies
-    except Refused as refusal:
-        if refusal.code is not ErrorCode.PERMISSION_DENIED:
-            raise
-        return None
+    replies = (await client.txn(success=reads)).replies
     line, reports, *keys = (each for each in replies if isinstance(each, RangeReply))
     status = Status.of(prefix, {kv.key: kv for each in keys for kv in each.kvs})
     if status == Status():
@@ -108,9 +126,14 @@ async def read_build(client: KeyStore, prefix: bytes) -> BuildReport | None:
     return BuildReport(prefix, status, line.count, progress)
 
 
-def build_findings(builds: Iterable[BuildReport], now_unix_ms: int) -> Iterator[Finding]:
-    """Yield the builds whose next version does not come."""
-    for build in builds:
+def build_findings(builds: Builds, now_unix_ms: int) -> Iterator[Finding]:
+    """Yield the builds whose next version does not come, and those that could not be checked."""
+    for prefix in builds.denied:
+        name = prefix.decode(errors="backslashreplace")
+        about, was = ("builds", "were") if prefix == LISTED else (f"build {name}", "was")
+        grant = f"coord role grant ROLE read --prefix {shlex.quote(name)}"
+        yield note(about, f"{was} not checked: this user may not read {name}; as root, run {grant}")
+    for build in builds.reports:
         status, problem = build.status, build.state(now_unix_ms)
         if problem in ("current", "building"):
             continue

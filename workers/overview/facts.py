@@ -27,7 +27,7 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore, LimitView, count_limits, read_limits
 from coord.workers.overview.acknowledgements import Acknowledgement, read_acknowledgements
-from coord.workers.overview.builds import BuildReport, read_builds
+from coord.workers.overview.builds import Builds, read_builds
 from coord.workers.overview.flow_findings import find_flow_findings
 from coord.workers.overview.protection_findings import find_protection_findings
 from coord.workers.overview.reader import read_members, read_overview
@@ -111,7 +111,7 @@ class Facts:
     protections: tuple[Finding, ...] = ()
     holds: tuple[str, ...] = ()
     acknowledgements: Mapping[str, Acknowledgement] = field(factory=dict)
-    builds: tuple[BuildReport, ...] = ()
+    builds: Builds = field(factory=Builds)
 
 
 async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
@@ -133,7 +133,7 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
             _unmoved(store, overview, facts.queues, facts.limits),
             _counts(store),
             find_flow_findings(store, [each.name for each in overview.queues if each.suspended]),
-            find_protection_findings(store, has_outbox=bool(facts.relays)),
+            find_protection_findings(store, facts.builds, has_outbox=bool(facts.relays)),
         )
         return evolve(
             facts,

@@ -7,7 +7,13 @@ from coord.workers.app.catalog import read_catalog
 from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.role_findings import RoleFacts, read_roles, role_findings
+from coord.workers.overview.builds import Builds
+from coord.workers.overview.role_findings import (
+    RoleFacts,
+    read_roles,
+    role_findings,
+    unwatched_builds,
+)
 
 NAMES_TOLD = 3
 _SEAL_FIRST = (
@@ -16,12 +22,15 @@ _SEAL_FIRST = (
 )
 
 
-async def find_protection_findings(store: JobStore, *, has_outbox: bool) -> tuple[Finding, ...]:
+async def find_protection_findings(
+    store: JobStore, builds: Builds, *, has_outbox: bool
+) -> tuple[Finding, ...]:
     """Return what is wrong with the roles and the protections of a space."""
     roles = await read_roles(store.client, store.places)
     published = (await read_catalog(store.client, store.places)).published
     return (
         *role_findings(roles, store.places),
+        *unwatched_builds(roles, store.places, builds),
         *protection_findings(published, roles, store.places, has_outbox=has_outbox),
     )
 

@@ -11,9 +11,11 @@ from coord.auth.rights import Rights, span_of
 from coord.client.auth import RoleInfo, UserInfo
 from coord.client.ops import prefix_end
 from coord.diagnostics.finding import Finding, error, note, warning
+from coord.recipes.builds.status import LISTED
 from coord.workers.jobs.admission.quota_usage import UNREADABLE_VARIABLE
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.overview.builds import Builds
 from coord.workers.role_renewal import Renewal, Standing, job_spaces, renewal
 
 if TYPE_CHECKING:
@@ -34,15 +36,18 @@ class RoleFacts:
     needs_log_ins: bool = False
     is_complete: bool = True
 
-    def enqueuers_of_some_queues(self, places: Places) -> dict[str, RoleRecipe]:
-        """Return the recipes of the roles that may enqueue only into some queues of a space."""
+    def of_kind(self, kind: str, places: Places) -> dict[str, RoleRecipe]:
+        """Return the recipes of the roles of one ready-made kind in a space."""
         return {
             each.after.name: recipe
             for each in self.roles
             if (recipe := each.after.recipe or each.resembles)
-            and (recipe.kind, recipe.space) == ("enqueuer", places.space)
-            and recipe.queues
+            and (recipe.kind, recipe.space) == (kind, places.space)
         }
+
+    def enqueuers_of_some_queues(self, places: Places) -> dict[str, RoleRecipe]:
+        """Return the recipes of the roles that may enqueue only into some queues of a space."""
+        return {name: it for name, it in self.of_kind("enqueuer", places).items() if it.queues}
 
 
 async def read_roles(client: object, places: Places) -> RoleFacts:
@@ -83,6 +88,27 @@ def role_findings(facts: RoleFacts, places: Places) -> Iterator[Finding]:
         if ROOT not in user.roles:
             permissions = [each for name in user.roles for each in granted.get(name, ())]
             yield from _user(user, permissions, places)
+
+
+def unwatched_builds(facts: RoleFacts, places: Places, builds: Builds) -> Iterator[Finding]:
+    """Yield the builds that the metrics leave out, because a steward may not read them."""
+    if not (facts.needs_log_ins and builds.reports):
+        return
+    granted = {each.before.name: each.before.permissions for each in facts.roles}
+    of_workers = facts.of_kind("worker", places)
+    for user in facts.users:
+        role = next((name for name in user.roles if name in of_workers), None)
+        if role is None or ROOT in user.roles:
+            continue
+        rights = Rights([each for name in user.roles for each in granted.get(name, ())])
+        for prefix in (LISTED, *(each.prefix for each in builds.reports)):
+            if not rights.may_read(prefix, prefix_end(prefix)):
+                which = "any build" if prefix == LISTED else "that build"
+                text = f"may not read {_text(prefix)}, so its workers have no metrics or alerts for"
+                grant = shlex.join(
+                    ("coord", "role", "grant", role, "read", "--prefix", _text(prefix))
+                )
+                yield note(f"user {user.name}", f"{text} {which}; run {grant}")
 
 
 def _user(user: UserInfo, permissions: Sequence[Permission], places: Places) -> Iterator[Finding]:

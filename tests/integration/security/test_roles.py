@@ -182,6 +182,7 @@ def test_a_viewer_sees_all_and_changes_nothing(run, cluster):
 def test_a_viewer_has_a_doctor_and_a_top_that_say_what_they_may_not_see(run):
     result = run("viewer", "doctor --space shop/")
     assert "permission denied" not in result.output, result.output
+    assert "builds: were not checked" in result.output
     assert result.exit_code in (0, 1)
     top = run("viewer", "top --once --space shop/")
     assert top.exit_code == 0, top.output

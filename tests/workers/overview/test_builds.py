@@ -5,6 +5,8 @@ from typing import Any
 
 import pytest
 
+from coord.auth.records import RoleRecipe
+from coord.client.auth import RoleInfo, UserInfo, permission
 from coord.errors import ErrorCode, Refused
 from coord.recipes import Build, Reporter
 from coord.recipes.builds import status
@@ -12,8 +14,11 @@ from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.jobs.store import JobStore
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS
-from coord.workers.overview.builds import read_builds
+from coord.workers.overview.builds import build_findings, read_builds
 from coord.workers.overview.problems import ProblemStore
+from coord.workers.overview.role_findings import RoleFacts, unwatched_builds
+from coord.workers.role_renewal import renewal
+from coord.workers.roles import worker
 from coord.workers.testing.hand_timer import HandTimer
 
 pytestmark = pytest.mark.timeout(60)
@@ -110,14 +115,44 @@ async def test_a_build_that_was_given_up_is_an_error_with_its_remedy(monkeypatch
     assert (await site.said(), await site.metrics()) == ([], {})
 
 
-@pytest.mark.parametrize("denied", ["get", "txn"])
 @in_loop
-async def test_builds_that_may_not_be_read_are_passed_over(denied: str, monkeypatch) -> None:
+async def test_a_wish_is_seen_although_no_builder_has_ever_run() -> None:
+    site = await Site().start()
+    await site.client.delete("", from_key=True)
+    await site.build.rebuild()
+    unbuilt = "a version is wanted, and no builder runs; there is no version"
+    assert await site.said() == [("error", "unbuilt", unbuilt)]
+
+
+@pytest.mark.parametrize(
+    ("denied", "about", "prefix"), [("get", "builds", "coord.builds/"), ("txn", "build b/", "b/")]
+)
+@in_loop
+async def test_builds_that_may_not_be_read_are_named(denied, about, prefix, monkeypatch) -> None:
     async def deny(*_, **__) -> None:
         raise Refused("permission denied", ErrorCode.PERMISSION_DENIED)
 
     site = await Site().start()
-    assert len(await read_builds(site.client)) == 1
-    monkeypatch.setattr(site.client, "get", deny if denied == "get" else site.client.get)
-    monkeypatch.setattr(site.client, "txn", deny)
-    assert await read_builds(site.client) == ()
+    assert not list(build_findings(await read_builds(site.client), 0))
+    monkeypatch.setattr(site.client, denied, deny)
+    (found,) = build_findings(await read_builds(site.client), 0)
+    assert (found.severity.value, found.about) == ("note", about)
+    assert found.text.endswith(f"coord role grant ROLE read --prefix {prefix}")
+
+
+@in_loop
+async def test_workers_that_may_not_read_a_build_are_named_until_they_may() -> None:
+    site = await Site().start()
+    places, builds = site.jobs.places, await read_builds(site.client)
+
+    def advice(*readable: str) -> list[str]:
+        recipe = RoleRecipe("worker", places.space)
+        granted = (*worker(places.space), *(permission("read", it, prefix=True) for it in readable))
+        role = renewal(RoleInfo("workers", granted, recipe=recipe), {places.space})
+        facts = RoleFacts([UserInfo("w", ("workers",)), UserInfo("guest", ())], [role], True)
+        return [it.text.partition("; run ")[2] for it in unwatched_builds(facts, places, builds)]
+
+    grant = "coord role grant workers read --prefix "
+    assert advice() == [grant + "coord.builds/", grant + "b/"]
+    assert advice("coord.builds/") == [grant + "b/"]
+    assert advice("coord.builds/", "b/") == []
