@@ -292,6 +292,9 @@ class RunGates:
         since = await count(self._client, self._places, counted, mark, found.revision, earlier)
         had = earlier or Opening(0, revisions=(mark.revision, found.revision))
         taken = {queue: total - mark.done[queue] for queue, total in since.totals.items()}
+        # A run on request may take the jobs of later holes too, which must not wait for them then.
+        has_surplus = any(taken[it] > _lacking(counted, had, it) for it in taken)
+        is_late = info.cause in _ASKED and not is_past and closes_unix_ms <= now_unix_ms
         if is_past:  # the rest is for the due times that are to come
             taken = {it: min(taken[it], _lacking(counted, had, it)) for it in taken}
         done = {queue: had.done.get(queue, 0) + taken[queue] for queue in taken}
@@ -299,7 +302,7 @@ class RunGates:
         moved = Mark(
             mark.revision if is_past else found.revision,
             {queue: mark.done[queue] + taken[queue] for queue in taken},
-            max(mark.number, info.due_unix_ms),
+            max(mark.number, info.due_unix_ms, now_unix_ms if is_late and has_surplus else 0),
         )
         closed = _storing(key, Opening(now_unix_ms, False, done, revisions))
         return evolve(

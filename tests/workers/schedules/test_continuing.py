@@ -263,6 +263,17 @@ def test_the_days_of_a_pause_until_a_time_are_holes(kit: Kit) -> None:
     assert [each for each in ran if "report" in each] == ["report 1", "report 2", "report 3"]
 
 
+def test_the_first_of_two_holes_does_not_starve_the_second_of_its_uploads(kit: Kit) -> None:
+    release(stage("load", gate=all_done("uploads", 1), gate_timeout="6h"))
+    app.schedules.pause("s", until="2026-01-03")
+    for _ in range(2):
+        upload.enqueue()
+        kit.advance(days=1)
+    app.schedules.start_backfill("s", DAY, missing=True)
+    kit.advance(hours=2)
+    assert ran == ["load 1", "load 2"]
+
+
 def test_a_pause_that_the_next_run_has_covered_has_no_holes() -> None:
     rule = Every(10, calendar=Calendar(gaps=(Gap("pause", 11, 35),)))
     covering = Fired(1, "", Interval(40, Cause.DUE, 40, 10))
