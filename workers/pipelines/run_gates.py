@@ -168,7 +168,9 @@ class RunGates:
         self, run: Run, stages: Sequence[Stage], now_unix_ms: int
     ) -> dict[str, StageObservation]:
         info = run.info if run.schedule else None
-        marks = {stage.name: await self._mark(info, stage, now_unix_ms) for stage in stages if info}
+        marks = {
+            stage.name: await self._mark(run, info, stage, now_unix_ms) for stage in stages if info
+        }
         wanted = dict.fromkeys(leaf for stage in stages for leaf in store_leaves(stage.gate))
         names = [name for stage in stages for name in signal_names_of(stage.gate)]
         prefixes = signal_prefixes(self._places, info) if info and names else ()
@@ -197,10 +199,14 @@ class RunGates:
             for stage in stages
         }
 
-    async def _mark(self, info: RunInfo, stage: Stage, now_unix_ms: int) -> StoredMark | None:
+    async def _mark(
+        self, run: Run, info: RunInfo, stage: Stage, now_unix_ms: int
+    ) -> StoredMark | None:
         if not (counted := counted_leaves(stage.gate)):
             return None
         key, began = _mark_key(self._places, info.schedule, stage.name), partial(self._began, info)
+        if self._is_steward and not run.is_partial:
+            await self._inherit_mark(run, info, key, success_queues(counted))
         while True:
             at = await read_mark(
                 self._client, self._places, key, counted, began, is_steward=self._is_steward
@@ -219,6 +225,22 @@ class RunGates:
             )
             guards = [at.unchanged, ops.modified(last_key, "==", kv.mod_revision)]
             await self._client.txn(guards, [at.moved(mark), _storing(last_key, last)])
+
+    async def _inherit_mark(self, run: Run, info: RunInfo, key: bytes, queues: list[str]) -> None:
+        """Let a renamed stage go on with the count that it had for the previous due time."""
+        prefix = _mark_key(self._places, info.schedule, "")
+        kvs = {kv.key: kv for kv in (await self._client.get(prefix, prefix=True)).kvs}
+        own = kvs.get(key)
+        counted_until = mark.number if own and (mark := decode_as(own.value, Mark)) else 0
+        for kv in (
+            it for it in kvs.values() if it.key.removeprefix(prefix).decode() not in run.stages
+        ):
+            former = decode_as(kv.value, Mark)
+            is_last = former is not None and counted_until < former.number == info.previous_unix_ms
+            if former and is_last and sorted(former.done) == queues:
+                unchanged = ops.modified(key, "==", own.mod_revision if own else 0)
+                await self._client.txn([unchanged], [ops.put(key, kv.value)])
+                return
 
     async def _past_stragglers(self, mark: Mark, closes_unix_ms: int) -> tuple[Mark, int]:
         """Return a mark beyond the successes up to a time, and the revision of the last one."""
