@@ -220,6 +220,7 @@ sim-combinations: $(VENV)/.stamp ## simulate SEEDS (3000) combinations of job fe
 	$(BIN)/python -m coord.simulation.jobs.combinations --seeds $(SEEDS)
 	$(BIN)/python -m coord.simulation.jobs.combinations --repairs --seeds $(SEEDS)
 	$(BIN)/python -m coord.simulation.jobs.combinations --gated --seeds $(SEEDS)
+	$(BIN)/python -m coord.simulation.jobs.combinations --operated --seeds $(SEEDS)
 
 sim-edits: SEEDS = 2000
 sim-edits: $(VENV)/.stamp ## edit SEEDS (2000) random durable functions between their replays

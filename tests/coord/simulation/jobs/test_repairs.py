@@ -10,8 +10,7 @@ import pytest
 from coord.simulation.jobs.combinations.operated_nights import run_operated
 from coord.simulation.jobs.combinations.repairs import run_gated, run_repairs
 from coord.workers.child.attempt import Execution
-from coord.workers.gates import condition_reads, windows
-from coord.workers.gates import evaluation as gate_windows
+from coord.workers.gates import condition_reads, evaluation, windows
 from coord.workers.jobs.lifecycle import durable, transitions
 from coord.workers.pipelines import corrections, journals, retry_plan
 from coord.workers.schedules.schedule import Cause
@@ -74,7 +73,7 @@ def test_a_count_of_all_nights_is_found(monkeypatch: pytest.MonkeyPatch) -> None
     def from_the_start(client: Any, places: Any, counted: Any, _: Any, *rest: Any) -> Any:
         return honest(client, places, counted, windows.Mark(0), *rest)
 
-    monkeypatch.setattr(gate_windows, "count", from_the_start)
+    monkeypatch.setattr(evaluation, "count", from_the_start)
     assert "has begun without ('upload'" in run_gated(0).failure
 
 
