@@ -35,6 +35,8 @@ class HeldJobs:
         self.by_claim: dict[Claim, HeldJob] = {}
         self.settling = 0
         """How many already have a verdict, so that their slots are free."""
+        self.awaiting_space: set[HeldJob] = set()
+        """Those whose verdicts the store has refused, because its memory or disk is full."""
         self.taken = 0
         """How many were left by other workers."""
         self.in_capped: dict[str, set[HeldJob]] = {queue: set() for queue in queue_slots}
@@ -52,6 +54,8 @@ class HeldJobs:
     def forget(self, jobs: Sequence[HeldJob]) -> None:
         """Drop jobs whose verdicts the store has answered."""
         self.settling -= len(jobs)
+        if self.awaiting_space:
+            self.awaiting_space.difference_update(jobs)
         for held in jobs:
             self.by_claim.pop(claim_of(held.kv), None)
             self.taken -= held.taken is not None

@@ -4,6 +4,7 @@ import asyncio
 from functools import partial
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from coord.errors import ErrorCode
@@ -17,6 +18,7 @@ from coord.testing import local
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import Gate, GateStore, Limit, LimitStore, Signal
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import result, working
 
@@ -25,6 +27,8 @@ from coord.workers import App
 app = App()
 @app.job(name="one", max_attempts=2)
 def one(): return 1
+@app.job(name="large")
+def large(): return "x" * 5000
 """
 
 
@@ -32,10 +36,12 @@ class Exhausted(LocalCluster):
     """Refuses what a leader would."""
 
     has_alarm = use_reserve = False
+    refusals = 0
 
     def write(self, op: WriteOp) -> Reply:
         growth = GrowthFilter(self.store, AlarmLevel.EXHAUSTED)
         if self.has_alarm and not growth.allows(op, self.use_reserve):
+            self.refusals += b"x" * 5000 in msgspec.msgpack.encode(op)
             return ErrorReply(ErrorCode.NO_SPACE)
         return super().write(op)
 
@@ -64,6 +70,26 @@ async def test_a_new_worker_completes_jobs(
     cluster.use_reserve = True
     async with working(store.client, "alarm_app:app"), asyncio.timeout(60):
         assert [result(await store.wait(job)) for job in jobs] == [1, 1, 1]
+
+
+@pytest.mark.integration
+@in_loop
+async def test_a_worker_takes_no_more_jobs_while_outcomes_are_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "alarm_app.py").write_text(APP)
+    monkeypatch.chdir(tmp_path)
+    cluster = Exhausted()
+    store = JobStore(cluster.client())
+    jobs = [await store.enqueue("default", Job("large")) for _ in range(60)]
+    cluster.has_alarm = cluster.use_reserve = True
+    async with working(store.client, "alarm_app:app"), asyncio.timeout(60):
+        while cluster.refusals < 4:  # noqa: ASYNC110 - the worker tells nobody
+            await asyncio.sleep(0.01)
+
+        assert (await store.counts("default"))[State.READY] >= 40
+        cluster.has_alarm = False
+        assert {len(result(await store.wait(job))) for job in jobs} == {5000}
 
 
 @pytest.fixture

@@ -66,11 +66,7 @@ class Room:
         A claim that waits takes only free slots: by the time it is answered, the running jobs may
         have turned out to be long.
         """
-        if (
-            not self._context.is_claiming
-            or not self._pool.is_ready
-            or self._runner.outages.is_in_doubt
-        ):
+        if not self._may_claim:
             return 0
         ahead = 0
         if has_backlog and not (self.kept.count or self._pool.is_stalled):
@@ -89,11 +85,7 @@ class Room:
         They do not have to wait until this worker is idle, because few workers may be able to run
         them.
         """
-        if (
-            self._pool.is_stalled
-            or self._runner.outages.is_in_doubt
-            or not (self._context.is_claiming and self._pool.is_ready)
-        ):
+        if self._pool.is_stalled or not self._may_claim:
             return 0
         slots = self._pool.slots
         room = slots + self._run_times.ahead(slots) - self._held.taken
@@ -132,6 +124,12 @@ class Room:
         self.kept.on_long_job(held)
         if held.job.name not in self._pool.application.batches and self._free_slots <= 0:
             self._gatherer.start_due()  # before this job takes the last slot
+
+    @property
+    def _may_claim(self) -> bool:
+        # A full store grants claims, but each further outcome would exist only in this process.
+        is_held_up = self._runner.outages.is_in_doubt or self._held.awaiting_space
+        return self._context.is_claiming and self._pool.is_ready and not is_held_up
 
     @property
     def _free_slots(self) -> int:

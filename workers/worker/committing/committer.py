@@ -136,8 +136,13 @@ class Committer:
         *,
         wants_success: Callable[[str], bool] = lambda _: False,
         check_lease: Callable[[], Awaitable[None]] | None = None,
+        on_no_space: Callable[[Iterable[HeldJob]], None] = lambda _: None,
     ) -> None:
-        """Prepare; `check_lease` is awaited before a verdict is given up as stale."""
+        """Prepare; `check_lease` is awaited before a verdict is given up as stale.
+
+        `on_no_space` is told the jobs whose verdicts must wait until the store has room.
+        """
+        self._on_no_space = on_no_space
         self._check_lease = check_lease
         self._wants_success = wants_success
         self._handover = handover
@@ -234,6 +239,8 @@ class Committer:
         except Unavailable as error:
             self._entries[:0] = batch.entries
             self._check_session()
+            if error.code is ErrorCode.NO_SPACE:
+                self._on_no_space(entry.held for entry in batch.entries)
             self._pause("cluster unavailable", error)
         except CoordError as error:
             self._refused(batch, error)

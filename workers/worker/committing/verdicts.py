@@ -61,6 +61,7 @@ class Verdicts:
             Handover(client, places, timer, self.permits.requests),
             wants_success=member.subscriptions.wants_success,
             check_lease=context.check_lease,
+            on_no_space=context.held.awaiting_space.update,
         )
 
     def start(self, group: asyncio.TaskGroup) -> None:
