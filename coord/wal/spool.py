@@ -42,6 +42,7 @@ class Spool:
         self._bytes_max = bytes_max
         self._writer = ThreadPoolExecutor(1, "spool")
         self._queued: deque[Future[None]] = deque()
+        self._is_full = False  # reported once, until entries fit again
         self._sizes: dict[tuple[int, int], int] = {}  # by first and last index
         self._guarded(self._scan)
         self.last_index = max((last for _, last in self._sizes), default=0)
@@ -103,8 +104,11 @@ class Spool:
     def _write(self, entries: Sequence[Entry]) -> None:
         body = b"".join(encode_entry_head(entry) + entry.payload for entry in entries)
         data = _checksum(body) + body
-        if len(data) > self._left_bytes():
-            raise OSError(f"{self._folder} is full, so the backup may get a gap")
+        was_full, self._is_full = self._is_full, len(data) > self._left_bytes()
+        if self._is_full:
+            if not was_full:
+                self._on_error(f"{self._folder} is full, so the backup may get a gap")
+            return
         self._folder.mkdir(mode=0o700, exist_ok=True)
         span = (entries[0].index, entries[-1].index)
         draft = self._folder / _DRAFT_NAME

@@ -44,6 +44,14 @@ def test_format_1_is_written(tmp_path: Path) -> None:
     assert (tmp_path / NAME).read_bytes() == bytes.fromhex(GOLDEN.read_text())
 
 
+def test_a_full_spool_is_reported_once_until_entries_fit_again(tmp_path: Path) -> None:
+    errors: list[str] = []
+    with closing(Spool(tmp_path, CLUSTER, errors.append, bytes_max=1000)) as spool:
+        for index, size_bytes in enumerate([2000, 2000, 2000, 1, 2000, 2000], 1):
+            spool.add([Entry(index, 2, EntryKind.NORMAL, bytes(size_bytes))])
+    assert errors == [f"{tmp_path} is full, so the backup may get a gap"] * 2
+
+
 def test_older_members_ignore_the_wall_clock(stored: list[Entry]) -> None:
     class OlderBatch(msgspec.Struct, array_like=True):
         time_ms: int
