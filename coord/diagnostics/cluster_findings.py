@@ -376,7 +376,8 @@ def _disks(ours: Sequence[StatusReply]) -> Iterator[Finding]:
     short = {node for status in ours for node in status.short_of_space}
     for node in sorted(short):
         text = "is short of disk space: no member accepts anything that grows"
-        yield error(f"member {names.get(node, f'{node:x}')}", f"{text} until there is room on it")
+        text += " until there is room on it; free space there, purge a queue, or delete keys"
+        yield error(f"member {names.get(node, f'{node:x}')}", text)
     for status in ours:
         about = f"member {status.name}"
         if not status.short_of_space:

@@ -202,7 +202,7 @@ def test_what_was_too_much_to_compare_is_a_note() -> None:
     [
         ({"short_of_space": (3,), "alarms": ("no space on member 3",)},
          "error member n3: is short of disk space: no member accepts anything that grows until"
-         " there is room on it"),
+         " there is room on it; free space there, purge a queue, or delete keys"),
         ({"disk_free_bytes": 100 * 2**20, "disk_reserve_bytes": 64 * 2**20},
          "warning member n3: has 100 MiB of disk space left; below 64 MiB it refuses new data"),
         ({"disk_free_bytes": 7 * GIB, "disk_shrinks_bytes_s": GIB / 1000},
