@@ -86,6 +86,8 @@ def do_file_job(wal: Wal, job: FileJob) -> PutMark | Completion | None:
             files = wal.snapshot_files
             answer = SnapshotSaved(saved.meta, files.total_bytes(saved), files.parts(saved))
             return PutMark(saved, True, answer)
+        if saved is not None:
+            wal.make_room_for_snapshot()
         return saved
     if isinstance(job, ChunkReceived):
         stored = wal.snapshot_files.store_chunk(job)

@@ -1,11 +1,12 @@
 """Writes the log: appends records, starts segments, records snapshots, finds removable segments.
 
-Not thread safe. Each record is durable when the call returns. After any OSError other than "no
-space", the log is unusable and the process must exit without a retry, because a failed sync may
-have dropped the data (ATC'20). On "no space", the partial write is removed, the reserve file is
-deleted, and the write is tried once more.
+Not thread safe, apart from the reserve. Each record is durable when the call returns. After any
+OSError other than "no space", the log is unusable and the process must exit without a retry,
+because a failed sync may have dropped the data (ATC'20). On "no space", the partial write is
+removed, the reserve file is deleted, and the write is tried once more.
 """
 
+import threading
 from collections import deque
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
@@ -107,6 +108,7 @@ class Log:
         self._finished_bytes = sum(self._finished_sizes)
         self._zeros = memoryview(bytes(settings.fill_bytes))
         self._reserved = RESERVE_NAME in disk.list()
+        self._reserve_lock = threading.Lock()
         self.is_out_of_space = False
         """Whether the disk was full at a write, or when restoring the reserve since then.
 
@@ -250,13 +252,14 @@ class Log:
         self.watermark.advance(self._watermark())
 
     def _write_record(self, buffers: list[Buffer], size: int) -> None:
+        had_reserve = self._reserved
         try:
             self._write_at_end(buffers, size)
         except OSError as error:
             if not is_full(error):
                 raise
             # First free the reserve: on copy-on-write file systems, truncating also needs space.
-            is_released = self._release_reserve()
+            is_released = self.release_reserve() or had_reserve
             self._cut_to_end()
             if not is_released:
                 raise
@@ -281,13 +284,13 @@ class Log:
 
     def _rotate(self) -> None:
         """Start the next segment, then seal the old one."""
-        old, old_link = self._segment, self._state.link
+        old, old_link, had_reserve = self._segment, self._state.link, self._reserved
         try:
             self._start_segment()
         except OSError as error:
             if not is_full(error):
                 raise
-            if not self._release_reserve():
+            if not (self.release_reserve() or had_reserve):
                 raise
             self._start_segment()
         self._finished.append((old.number, self._state.last_index))
@@ -310,15 +313,18 @@ class Log:
         )
         self._state = msgspec.structs.replace(self._state, link=link)
 
-    def _release_reserve(self) -> bool:
-        """Delete the reserve file; False if there is none."""
-        if not self._reserved:
-            return False
-        self._reserved = False
-        self.is_out_of_space = True
-        self._disk.remove(RESERVE_NAME)
-        self._disk.sync_directory()
-        return True
+    def release_reserve(self) -> bool:
+        """Delete the reserve file; False if there is none.
+
+        The thread of the snapshots may call it too, also between a failed write and its repetition.
+        """
+        with self._reserve_lock:
+            if not self._reserved:
+                return False
+            self._disk.remove(RESERVE_NAME)
+            self._disk.sync_directory()
+            self._reserved, self.is_out_of_space = False, True
+            return True
 
     def reserve_regained(self) -> None:
         """Note that the reserve file exists again."""

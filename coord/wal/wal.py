@@ -34,6 +34,7 @@ from coord.wal.segment import segment_name, segment_number, segment_numbers
 from coord.wal.snapshot_files import SnapshotFiles, is_snapshot_name
 from coord.wal.watermark import WATERMARK_NAME
 
+_SMALL_SNAPSHOT_SHARE = 8  # of the reserve
 _TEMPORARY_SUFFIX = ".tmp"
 _TORN_SUFFIX = ".torn"
 
@@ -110,6 +111,14 @@ class Wal:
         if not self.log.is_out_of_space:
             return free_bytes
         return free_bytes // 2 if free_bytes < 2 * self.settings.reserve_bytes else 0
+
+    def make_room_for_snapshot(self) -> None:
+        """After one has failed: give up the log's reserve, if not even a small one would fit.
+
+        Only a snapshot frees the space of deleted keys.
+        """
+        if self.disk.free_bytes() < self.settings.reserve_bytes // _SMALL_SNAPSHOT_SHARE:
+            self.log.release_reserve()
 
     def regain_reserve(self) -> None:
         """Create the log's reserve file again if it was deleted and there is space."""

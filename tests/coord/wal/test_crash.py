@@ -223,6 +223,26 @@ def test_a_full_disk_lets_the_write_under_way_end_by_giving_up_the_reserve() -> 
     driver.check()
 
 
+@pytest.mark.parametrize("is_last_byte_taken", [True, False])
+def test_a_snapshot_gets_the_reserve_only_if_not_even_a_small_one_fits(
+    is_last_byte_taken: bool,
+) -> None:
+    disk = SimulatedDisk()
+    storage = SimulatedStorage(disk, OWNER, lambda: None)
+    storage.write(write(1, entry(1), term=1))
+    storage.complete()
+    storage.poll()
+    reserve_bytes = len(disk.peek("reserve"))
+    disk.capacity_bytes -= disk.free_bytes() - (0 if is_last_byte_taken else reserve_bytes // 4)
+    saved = []
+    for _ in range(2):
+        storage.save_chunk(meta(1), bytes(reserve_bytes // 3), last=True)
+        storage.complete()
+        saved += [each.size_bytes > 0 for each in storage.poll()]
+    assert saved == [False, is_last_byte_taken]
+    assert ("reserve" in disk.list()) is not is_last_byte_taken
+
+
 def test_without_space_and_reserve_a_write_fails_and_leaves_the_log_as_it_was() -> None:
     driver = LogDriver(SimulatedDisk())
     driver.open()
