@@ -369,11 +369,12 @@ class JobStore:
     ) -> int:
         """Remove all jobs of one state from a queue.
 
-        Waiting jobs are cancelled, with the reason "purged". Dead and ended jobs are deleted
-        completely. A job that changes its state meanwhile is skipped, and with `until_revision`
-        also one that has arrived or changed after that revision. Durable functions do not run
-        their undos; `cancel` them for that. A warning names each removed job that had planned any.
-        It is logged, or passed to `warn` if that is given.
+        Waiting jobs are cancelled, with the reason "purged"; if the store has no room for their
+        endings, they become unknown. Dead and ended jobs are deleted completely. A job that changes
+        its state meanwhile is skipped, and with `until_revision` also one that has arrived or
+        changed after that revision. Durable functions do not run their undos; `cancel` them for
+        that. A warning names each removed job that had planned any. It is logged, or passed to
+        `warn` if that is given.
 
         Returns:
             The number of removed jobs.

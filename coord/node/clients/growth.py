@@ -36,6 +36,7 @@ _SESSION_KEYS = 1024
 _SESSION_VALUE_BYTES = 4 * KIB
 _WORKER_VALUE_BYTES = 64 * KIB  # the same for a client that may use the reserve
 _DELETE_CREDIT_BYTES = 2 * KIB  # for the records of a deletion, as when a job is cancelled
+_EVENT_CREDIT_BYTES = 256  # what remains of that in alarm 2, for the event of a purged job
 _CLAIM_CREDIT_BYTES = 256  # by which the ending of a small job exceeds it, until it is packed
 _COUNT_CREDIT_BYTES = 512  # for the entry that counts a success, until the steward folds it
 
@@ -111,7 +112,8 @@ class GrowthFilter:
                 growth += self._put_growth(op, has_sessions)
             elif type(op) is DeleteRange:
                 if freed := self._freed(op):
-                    growth -= freed + has_reserve * _DELETE_CREDIT_BYTES
+                    least_bytes = has_sessions * _EVENT_CREDIT_BYTES
+                    growth -= freed + (_DELETE_CREDIT_BYTES if has_reserve else least_bytes)
             elif type(op) is Txn:
                 is_fenced = any(self.store.is_claimed(each.key) for each in op.compare)
                 if not (is_fenced and has_reserve):

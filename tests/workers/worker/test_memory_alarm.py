@@ -17,6 +17,7 @@ from coord.recipes.parts.claims import Claimer
 from coord.testing import local
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import Gate, GateStore, Limit, LimitStore, Signal
+from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -90,6 +91,21 @@ async def test_a_worker_takes_no_more_jobs_while_outcomes_are_refused(
         assert (await store.counts("default"))[State.READY] >= 40
         cluster.has_alarm = False
         assert {len(result(await store.wait(job))) for job in jobs} == {5000}
+
+
+@pytest.mark.parametrize("size_bytes", [0, 15_000])
+@in_loop
+async def test_a_backlog_can_be_purged(size_bytes: int) -> None:
+    cluster = Exhausted()
+    store = JobStore(cluster.client())
+    jobs = [await store.enqueue("default", Job("one", {"a": "x" * size_bytes})) for _ in range(70)]
+    waiting = asyncio.create_task(store.wait(jobs[0]))
+    await store.counts("default")
+    cluster.has_alarm = cluster.use_reserve = True
+    assert await store.purge_waiting("default") == len(jobs)
+    assert not any((await store.counts("default")).values())
+    with pytest.raises(UnknownJob):
+        await asyncio.wait_for(waiting, 30)
 
 
 @pytest.fixture

@@ -8,8 +8,11 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
+import attrs
+from msgspec.structs import replace
+
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse, Refused
+from coord.errors import ErrorCode, Misuse, Refused, Unavailable
 from coord.protocol.requests import TxnOp, TxnReply
 from coord.recipes.errors import Contended
 from coord.workers.jobs.fleet.functions import wanted_by
@@ -128,7 +131,20 @@ async def _drop(site: Site, chunk: Sequence[JobStatus]) -> list[JobId]:
             if error.code is not ErrorCode.DUPLICATE_KEY or len(chunk) == 1:
                 raise
             return [job_id for found in chunk for job_id in await _drop(site, [found])]
+        except Unavailable as error:
+            # The record of a cancelled job is as large as the job, and a full store refuses it.
+            unkept = list(map(_without_record, chunk))
+            if error.code is not ErrorCode.NO_SPACE or unkept == list(chunk):
+                raise
+            chunk = unkept
     raise Contended
+
+
+def _without_record(found: JobStatus) -> JobStatus:
+    """Return a job whose ending is not kept, unless a group needs it."""
+    if found.job is None or found.job.group:
+        return found
+    return attrs.evolve(found, job=replace(found.job, result_ttl_ms=0))
 
 
 async def _drop_at_once(site: Site, chunk: Sequence[JobStatus]) -> list[JobId]:
