@@ -1,6 +1,7 @@
 """A waiting job gets another queue or priority, and its old id still leads to it."""
 
 import asyncio
+import json
 from pathlib import Path
 from typing import Any
 
@@ -8,13 +9,22 @@ import pytest
 from msgspec.structs import replace
 
 from coord.errors import Refused
+from coord.protocol.model import KeyValue
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import in_loop, settle
 from coord.workers import App, Context, Flow, Job, JobStore, Kit, Retry, State
 from coord.workers.jobs.calls.new_job import NewJob
-from coord.workers.jobs.fleet.functions import KnownFunctions, encode_functions, last_functions_key
-from coord.workers.jobs.job import Attempt, decode_ending, encode_ending
+from coord.workers.jobs.fleet.functions import (
+    KnownFunctions,
+    Parameters,
+    decode_functions,
+    encode_functions,
+    last_functions_key,
+)
+from coord.workers.jobs.job import Attempt, JobId, decode_ending, encode_ending
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import DueKind, due_put, read_due
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
@@ -191,6 +201,16 @@ def test_the_record_of_a_move_is_that_of_the_golden_file() -> None:
     assert ending
     assert (ending.state, ending.moved_to) == (State.CANCELLED, "other:000000000000000020000")
     assert encode_ending(ending) == golden
+
+
+def test_the_review_of_a_move_and_the_bound_queues_are_those_of_the_golden_file() -> None:
+    golden = json.loads((Path(__file__).parents[3] / "golden/moves-level-3.json").read_text())
+    key, functions = golden["due"].encode(), golden["functions"].encode()
+    meant = (3_600_000, JobId.parse("q:500000000000000020000"), DueKind.FORGET_MOVE)
+    due = read_due(Places(), KeyValue(key, b"", 1, 1, 1))
+    assert ((due.unix_ms, due.job, due.kind), due_put(Places(), *meant).key) == (meant, key)
+    known = KnownFunctions(functions={"f": Parameters(queues=("mail", "bulk.*"))})
+    assert (decode_functions(functions), encode_functions(known)) == (known, functions)
 
 
 def test_a_job_has_one_id_and_its_checkpoint_in_every_attempt() -> None:
