@@ -493,6 +493,7 @@ class Declaration:
     """Returns the parameters whose types run code when a value is made."""
     undo_for: tuple[type[BaseException], ...] | None = None
     function: Callable[..., object] | None = None
+    retry_for_ms: int = 0
 
 
 def refuse_in_body(what: str) -> None:

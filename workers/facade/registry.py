@@ -198,7 +198,7 @@ class Registry(Producer):
             module = getattr(function, "__module__", "")
             declared = Declaration(
                 self, number, hopeless, self.codecs, bugs, module, lenient, signature.validated,
-                undoing, function,
+                undoing, function, given.retry_for_ms,
             )  # fmt: skip
             run = conducted(function, declared) if number else function
             runnable = Runnable(

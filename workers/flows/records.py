@@ -7,10 +7,12 @@ record belongs to is decided by its fields, in `replay.matching`.
 """
 
 from enum import IntEnum
+from typing import Annotated
 
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JournalLine
 
@@ -111,6 +113,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         checkpoint: the last one of an unfinished step, as JSON.
         is_mistake: whether a step has failed for good because of a mistake in the code. In a
             record of format level 1, only the note says so.
+        attempts_max, retry_until_unix_ms: as of a job with `retry_for`, once a step has failed.
     """
 
     kind: Kind
@@ -145,6 +148,8 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     cause: str = ""
     checkpoint: str = ""
     is_mistake: bool = False
+    attempts_max: Annotated[int, Since(3)] = 0
+    retry_until_unix_ms: Annotated[int, Since(3)] = 0
 
     @property
     def is_legacy(self) -> bool:

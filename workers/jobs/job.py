@@ -262,7 +262,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     report_within_ms: int = 0
     failed_step: Attempt | None = None
     retry_for_ms: Annotated[int, Since(3, is_optional=True)] = 0
-    retry_until_unix_ms: Annotated[int, Since(3, is_optional=True)] = 0
+    retry_until_unix_ms: Annotated[int, Since(3)] = 0
     first_id: Annotated[str, Since(3)] = ""
     if TYPE_CHECKING:
         max_attempts: int = ALIAS

@@ -113,7 +113,14 @@ def test_what_a_step_keeps_of_its_attempts() -> None:
     job = Job("f", failed_step=Attempt(2, "OSError", ended_unix_ms=9))
     assert decode_record(bytes.fromhex(golden["record"])) == record
     assert decode_job(golden["job"].encode()) == job
-    assert (encode_record(record).hex(), encode_job(job).decode()) == (*golden.values(),)
+    assert encode_job(job).decode() == golden["job"]
+
+
+def test_what_a_step_keeps_of_its_retry_time() -> None:
+    golden = (Path(__file__).parents[2] / "golden/step-attempts-level-3.json").read_text()
+    stored = bytes.fromhex(json.loads(golden)["record"])
+    record = Record(Kind.STEP, Status.WAITING, attempts=2, attempts_max=4, retry_until_unix_ms=9)
+    assert (decode_record(stored), encode_record(record)) == (record, stored)
 
 
 def test_what_a_loop_keeps_beside_its_position() -> None:

@@ -221,6 +221,24 @@ async def test_lost_workers_count_against_the_step_and_undo_nothing(shop: Shop) 
     assert shop.effects == [1, 2, 3]
 
 
+@in_loop
+async def test_a_time_to_retry_buys_a_step_no_series_of_lost_workers(shop: Shop) -> None:
+    world = World(shop)
+
+    def work(flow: Any) -> None:
+        shop.note(flow.attempt)
+        assert flow.key
+        world.crash_before(b"/work#1")
+
+    async def order(flow: Any) -> None:
+        await do(flow.step(work, flow))
+
+    await world.start(order, retry_for=6 * 3600)
+    async with world.working():
+        assert "is in doubt" in await suspended(world)
+    assert shop.effects == [1, 2, 3, 4, 5]
+
+
 def test_a_crash_among_other_jobs_gives_a_step_one_more_attempt(releases: Releases) -> None:
     releases.deploy("flow.options(max_attempts=2).step(fail)", "def fail(): did(1); raise OSError")
     crashed = replace(releases.records["0/fail#1"], status=Status.CRASHED, note=SHARED_CRASH_NOTE)

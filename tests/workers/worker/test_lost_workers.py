@@ -266,6 +266,22 @@ async def test_a_short_job_with_two_attempts_is_dead_after_its_fourth_loss(
     assert not shop.breaches({job: 4})
 
 
+@pytest.mark.parametrize(("format_level", "attempts_max"), [(3, 5), (2, 17)])
+@in_loop
+async def test_a_loss_lowers_the_attempts_of_a_time_only_if_all_workers_know_that(
+    cluster: LocalCluster, format_level: int, attempts_max: int
+) -> None:
+    shop = Shop(cluster)
+    job = await shop.enqueue("a", attempts_max=17, retry_for_ms=3_600_000)
+    for attempt in (1, 2):
+        async with shop.doomed(4, format_level=format_level):
+            assert await shop.started() == [("a", attempt, None)]
+    found = await shop.store.find(job)
+    assert found
+    assert found.job
+    assert found.job.attempts_max == attempts_max
+
+
 @in_loop
 async def test_a_last_attempt_that_is_lost_in_company_is_repeated(cluster: LocalCluster) -> None:
     shop = Shop(cluster)

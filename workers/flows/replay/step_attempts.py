@@ -10,7 +10,7 @@ A step with a single attempt is recorded before it begins, and only a person let
 """
 
 import random
-from functools import partial
+from functools import cached_property, partial
 from types import CodeType
 from typing import Any
 
@@ -46,7 +46,7 @@ from coord.workers.flows.source import callers, calling_frame, is_library
 from coord.workers.flows.steps import BadValue, Step, trace_of
 from coord.workers.flows.values import can_be_kept
 from coord.workers.jobs.fields.tracebacks import short_headline
-from coord.workers.jobs.job import Attempt, wait_ms
+from coord.workers.jobs.job import Attempt, Job, wait_ms
 from coord.workers.jobs.lifecycle import retry_time
 
 LARGE_VALUE_BYTES = 1000 * 1024  # a record with such a value has no room for details
@@ -88,14 +88,32 @@ class StepAttempts:
         return record
 
     def _attempts_max(self, step: Step, record: Record | None = None) -> int:
-        """Return the attempts of a step; with `retry_for`, more for as long as its time lasts."""
-        job = self._run.link.job
-        if step.options.attempts_max:
-            return step.options.attempts_max
-        count = retry_time.by_backoff(job)
-        if record and max(0, record.ended_unix_ms - record.started_unix_ms) < job.retry_for_ms:
-            return max(count, record.attempts + 2)
-        return count
+        """Return the attempts of a step; with `retry_for`, as known so far."""
+        corrected = record.attempts_max if record and record.attempts else 0
+        return step.options.attempts_max or corrected or retry_time.by_backoff(self._job)
+
+    @cached_property
+    def _job(self) -> Job:
+        """The job, with the `retry_for` that holds for it."""
+        job, declared_ms = self._run.link.job, self._run.declared.retry_for_ms
+        is_declared = declared_ms and retry_time.may_be_declared(job)
+        return retry_time.with_time(job, declared_ms) if is_declared else job
+
+    def _corrected(self, step: Step, record: Record, *, has_crashed: bool) -> Record:
+        """Correct the attempts of a step that is retried, by the rules for those of a job."""
+        job = self._job
+        if step.options.attempts_max or not job.retry_for_ms or self._run.level < retry_time.LEVEL:
+            return replace(record, attempts_max=0, retry_until_unix_ms=0)
+        most, attempt = self._attempts_max(step, record), record.attempts
+        job = replace(job, attempts_max=most, retry_until_unix_ms=record.retry_until_unix_ms)
+        job = (
+            retry_time.after_crash(job, attempt)
+            if has_crashed
+            else retry_time.after_failure(job, attempt, record.ended_unix_ms, record.due_unix_ms)
+        )
+        return replace(
+            record, attempts_max=job.attempts_max, retry_until_unix_ms=job.retry_until_unix_ms
+        )
 
     def _is_single(self, step: Step) -> bool:
         """Tell whether a step must not begin twice; `lazy` waives what it has from its job."""
@@ -119,11 +137,12 @@ class StepAttempts:
         if is_lost or (is_single and record.status is not Status.WAITING):
             yield from run.begin(call, is_lazy=True)
             how = record.error if record.status is Status.CRASHED else "it was interrupted"
-            record = self._count(call, replace(
+            record = replace(
                 record, status=Status.WAITING, attempts=record.attempts + 1, due_unix_ms=0,
                 ended_unix_ms=run.now_unix_ms(), error_kind=LOST_KIND,
                 error=f"{LOST_KIND}: {how}; {IN_DOUBT_NOTE}",
-            ))  # fmt: skip
+            )  # fmt: skip
+            record = self._count(call, self._corrected(step, record, has_crashed=True))
             run.journal.note_progress()  # the loss counts against the step instead of the job
         elif record.status is Status.CRASHED:
             yield BEGIN
@@ -204,11 +223,7 @@ class StepAttempts:
         if not step.options.lazy or checkpoint or record.attempts or run.link.attempt > 1:
             notices.append(StepStarted(call.name, run.journal.numbered(record)))
         if (limit_ms := step.options.hard_limit_ms) and not step.is_async:
-            late = self._failed(call, step, record, too_long(limit_ms))
-            due_unix_ms = late.due_unix_ms and late.due_unix_ms + limit_ms
-            late = replace(
-                late, ended_unix_ms=late.ended_unix_ms + limit_ms, due_unix_ms=due_unix_ms
-            )
+            late = self._failed(call, step, record, too_long(limit_ms), in_ms=limit_ms)
             change = putting(call.name, run.journal.numbered(late))
             notices.append(
                 Limit(call.name, limit_ms, Write((change,), True, (_failure(call, late),)))
@@ -272,7 +287,8 @@ class StepAttempts:
         if isinstance(error, Snooze):
             record = replace(record, status=Status.WAITING, ended_unix_ms=run.now_unix_ms())
             due_unix_ms = record.ended_unix_ms + error.after_ms
-            return run.journal.keep(call.name, replace(record, due_unix_ms=due_unix_ms))
+            record = replace(record, due_unix_ms=due_unix_ms, retry_until_unix_ms=0)
+            return run.journal.keep(call.name, record)
         is_other = record.error_kind not in (_kind_of(error), ChildProcessError.__name__)
         if is_other and record.attempts >= self._attempts_max(step, record):
             record = replace(record, attempts=0)  # the error that has used them up is gone
@@ -303,11 +319,14 @@ class StepAttempts:
             error, (NoRetry, *step.options.no_retry_for, *self._run.declared.no_retry_for)
         )
 
-    def _failed(self, call: Call, step: Step, record: Record, error: Exception) -> Record:
-        """Return the record of a step after a failed attempt."""
-        run, now_unix_ms, attempts = self._run, self._run.now_unix_ms(), record.attempts + 1
+    def _failed(
+        self, call: Call, step: Step, record: Record, error: Exception, *, in_ms: int = 0
+    ) -> Record:
+        """Return the record of a step after an attempt that fails now, or after `in_ms`."""
+        run, now_unix_ms, attempts = self._run, self._run.now_unix_ms() + in_ms, record.attempts + 1
+        has_crashed = record.status is Status.CRASHED
         # Another job may have caused the crash, which alone must not start the undos of this one.
-        is_spared = record.status is Status.CRASHED and record.note == SHARED_CRASH_NOTE
+        is_spared = has_crashed and record.note == SHARED_CRASH_NOTE
         most = self._attempts_max(step, record) + is_spared
         record = replace(
             record, status=Status.WAITING, ended_unix_ms=now_unix_ms, attempts=attempts,
@@ -320,7 +339,8 @@ class StepAttempts:
         if after_ms is None:
             draw = random.Random(run.key(f"{call.name}/{attempts}")).random
             after_ms = wait_ms(step.options.backoff or run.link.job.backoff, attempts, draw)
-        return replace(record, due_unix_ms=now_unix_ms + after_ms)
+        record = replace(record, due_unix_ms=now_unix_ms + after_ms)
+        return self._corrected(step, record, has_crashed=has_crashed)
 
     def _count(self, call: Call, record: Record) -> Record:
         """Keep the record of a failed attempt, and report that."""

@@ -3,6 +3,9 @@
 Everything else asks only `attempts_max`, so a job knows its last attempt before that begins. It
 starts as the number of attempts that fill the time with the waits of the backoff. Each failure
 corrects it by the clock, and each crash lowers it, because crashes follow without any wait.
+
+Corrections need format level LEVEL. A worker below it would take a lowered number for the declared
+one, and would count anew without beginning the time anew.
 """
 
 from collections.abc import Mapping
@@ -16,6 +19,7 @@ from coord.workers.jobs.job import Job, attempts_within
 from coord.workers.jobs.run_info import run_of
 
 CRASHES_MAX = 5  # in a row
+LEVEL = 3
 
 
 def by_backoff(job: Job) -> int:
@@ -38,6 +42,7 @@ def after_crash(job: Job, attempt: int) -> Job:
     """Return a job that is dead after CRASHES_MAX crashes in a row, counted from the first."""
     if not job.retry_for_ms:
         return job
+    job = anew(job) if attempt == 1 else job  # an older program may have retried the dead job
     return replace(job, attempts_max=min(job.attempts_max, attempt + CRASHES_MAX - 1))
 
 
@@ -48,10 +53,20 @@ def anew(job: Job) -> Job:
     return replace(job, attempts_max=by_backoff(job), retry_until_unix_ms=0)
 
 
+def with_time(job: Job, retry_for_ms: int) -> Job:
+    """Give an untried job a time if it has the attempts of that, and else none."""
+    timed = replace(job, retry_for_ms=retry_for_ms)
+    return timed if by_backoff(timed) == job.attempts_max else replace(job, retry_for_ms=0)
+
+
+def may_be_declared(job: Job) -> bool:
+    """Tell whether a job has no time of its own, and a schedule or pipeline has made it."""
+    return not job.retry_for_ms and bool(job.is_staged or run_of(job))
+
+
 def as_declared(job: Job, functions: Mapping[str, Parameters]) -> Job:
     """Give a job of a schedule or pipeline the declared time, if it has the attempts of that."""
     declared = functions.get(job.name)
-    if job.retry_for_ms or not (declared and declared.options and (job.is_staged or run_of(job))):
+    if not (declared and declared.options and may_be_declared(job)):
         return job
-    timed = replace(job, retry_for_ms=msgspec.json.decode(declared.options).get("retry_for_ms", 0))
-    return timed if by_backoff(timed) == job.attempts_max else job
+    return with_time(job, msgspec.json.decode(declared.options).get("retry_for_ms", 0))

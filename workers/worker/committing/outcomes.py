@@ -13,6 +13,7 @@ from coord.workers.child_protocol import (
     Stopped,
 )
 from coord.workers.flows.recorder import Recorder
+from coord.workers.jobs.job import Job
 from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.states import State
 from coord.workers.limits.pauses import pause_limit
@@ -124,14 +125,16 @@ class Outcomes:
         verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
         if isinstance(outcome, Failed) and is_crash:
             verdict = spared(held, outcome, self._name, now_unix_ms) or verdict
-        if isinstance(outcome, Failed) and isinstance(verdict, RetryLater):
-            job = retry_time.as_declared(held.job, self._pool.known.functions)
+        job = self._context.with_retry_time(held.job)
+        if isinstance(outcome, Failed) and isinstance(verdict, RetryLater) and job.retry_for_ms:
+            uncorrected, held.verdict = held.job, verdict  # a next session would send it at once
             held.job = (
                 retry_time.after_crash(job, held.attempt)
                 if outcome.has_crashed
                 else retry_time.after_failure(job, held.attempt, now_unix_ms, verdict.due_unix_ms)
             )
-        if isinstance(outcome, Snoozed) and outcome.pause:
+            self._context.spawn(self._settle_corrected(held, verdict, uncorrected))
+        elif isinstance(outcome, Snoozed) and outcome.pause:
             held.verdict = verdict
             self._context.spawn(self._pause_and_settle(held, outcome, verdict))
         else:
@@ -140,6 +143,12 @@ class Outcomes:
             is_fatal = isinstance(verdict, End) and verdict.ending.state is State.DEAD
             if is_fatal or isinstance(verdict, RetryLater):
                 self._pool.report_loss(held, held.attempt, outcome.cause, is_fatal=is_fatal)
+
+    async def _settle_corrected(self, held: HeldJob, verdict: Verdict, uncorrected: Job) -> None:
+        """Send a verdict, without the correction of attempts if an older worker may get the job."""
+        if not await self._context.corrects_attempts():
+            held.job = uncorrected
+        self._settle(held, verdict)
 
     async def _pause_and_settle(self, held: HeldJob, asked: Snoozed, verdict: Verdict) -> None:
         """Pause a limit before the verdict frees a slot of it."""

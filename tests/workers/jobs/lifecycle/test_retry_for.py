@@ -23,6 +23,7 @@ from coord.workers import (
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL, level_of
 from coord.workers.jobs.job import decode_job, encode_job, wait_ms
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts, retry_time
 
 
@@ -98,6 +99,53 @@ def test_a_step_is_retried_for_the_time_of_its_function() -> None:
         assert handle.status().state is State.DONE
 
 
+@pytest.mark.parametrize("after_s", [10, 450])
+@pytest.mark.parametrize("is_staged", [False, True])
+def test_the_time_of_a_step_begins_at_its_first_failure_and_ends_it(
+    after_s: int, is_staged: bool
+) -> None:
+    app, runs = App(), list[int]()
+
+    def send() -> None:
+        runs.append(1)
+        raise Snooze(after=5000) if len(runs) == 1 else Retry("busy", after=after_s)
+
+    @app.job(retry_for=900)
+    def order(flow: Flow) -> None:
+        flow.step(send)
+
+    with Kit(app) as kit:
+        if is_staged:
+            kit.pipelines.start(Pipeline("p", (Stage("s", listed(order.call())),)))
+        else:
+            order.enqueue()
+        kit.advance(hours=5)
+        assert (len(runs), kit.counts()[State.DEAD]) == (2 + 900 // after_s, 1)
+
+
+def test_beside_an_older_worker_a_job_keeps_the_attempts_that_it_was_enqueued_with() -> None:
+    app = App()
+
+    @app.job(retry_for=900)
+    def send() -> None:
+        raise Retry("busy", after=1000)
+
+    with Kit(app) as kit:
+        kit.client.put(Places().workers + b"old", b"")
+        handle = send.enqueue()
+        kit.advance(seconds=3500)
+        job = handle.status().job
+        assert job
+        assert (attempts.used(job), level_of(job)) == (4, OLDEST_LEVEL)
+        assert job.attempts_max == send.default_options.attempts_max
+
+
+def test_a_crash_begins_the_time_anew_that_an_older_program_has_left_in_a_replayed_job() -> None:
+    job = Job("f", attempts_max=2, retry_for_ms=3_600_000, retry_until_unix_ms=5)
+    job = retry_time.after_failure(retry_time.after_crash(job, 1), 2, 1_000, 2_000)
+    assert (job.attempts_max, job.retry_until_unix_ms) == (retry_time.by_backoff(job), 3_601_000)
+
+
 def test_a_snooze_and_a_replay_begin_the_time_anew() -> None:
     app, runs = App(), list[int]()
 
@@ -133,9 +181,9 @@ def test_a_failure_between_crashes_gives_the_attempts_back() -> None:
     assert retry_time.after_failure(crashed, 3, 0, 1_000).attempts_max == job.attempts_max
 
 
-def test_the_new_fields_are_those_of_the_golden_file_and_only_a_move_needs_their_level() -> None:
+def test_the_new_fields_are_those_of_the_golden_file_and_only_the_time_needs_no_level() -> None:
     golden = (Path(__file__).parents[3] / "golden/job-level-3.json").read_bytes().strip()
     job = Job("f", retry_for_ms=9, retry_until_unix_ms=10, first_id="q:500000000000000020000")
     assert (decode_job(golden), encode_job(job)) == (job, golden)
-    assert level_of(Job("f", retry_for_ms=9, retry_until_unix_ms=10)) == OLDEST_LEVEL
-    assert level_of(job) == 3
+    assert level_of(Job("f", retry_for_ms=9)) == OLDEST_LEVEL
+    assert level_of(Job("f", retry_until_unix_ms=10)) == level_of(job) == 3
