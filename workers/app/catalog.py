@@ -189,11 +189,19 @@ class Catalog:
         unknown = f"{why}, so it {'' if has_options else 'gets default options and '}is not checked"
         if warning := unknown if found is None else found.warning(args):
             self.warnings.add(f"job {name}: {warning}; name its application with -A")
-        options = (found.options if found else JobOptions()).changed(changes)
+        declared = found.options if found else JobOptions()
+        options = declared.changed(changes)
         is_checked = bool(self.checks and self.app and self.app.find(name))
         if is_checked and self.app:
             self.app.job_type(name)._check_queue(options.queue)
-        return Call(name, dict(args), options, checked=is_checked, codecs=self.codecs(name))
+        return Call(
+            name,
+            dict(args),
+            options,
+            checked=is_checked,
+            codecs=self.codecs(name),
+            declared_retry_for_ms=declared.retry_for_ms,
+        )
 
     def check_params(self, params: Mapping[str, object]) -> None:
         """Warn of the parameters of a run in which parsing has rounded a number."""

@@ -89,6 +89,7 @@ class JobType(Generic[P, R]):
         self.default_options = options
         self._queues = queues
         self._module = module
+        self._declared_retry_for_ms = options.retry_for_ms
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         """Call the function directly, in this process; pass its context if it takes one."""
@@ -117,7 +118,7 @@ class JobType(Generic[P, R]):
         refuse_foreign_options(changes)
         options = self.default_options.changed(changes)
         self._check_queue(options.queue)
-        return JobType(
+        changed: JobType[P, R] = JobType(
             self._app,
             self.name,
             self.function,
@@ -126,6 +127,8 @@ class JobType(Generic[P, R]):
             queues=self._queues,
             module=self._module,
         )
+        changed._declared_retry_for_ms = self._declared_retry_for_ms
+        return changed
 
     def _check_queue(self, queue: str) -> None:
         if fault := queue_fault(self.name, self._queues, queue):
@@ -139,7 +142,10 @@ class JobType(Generic[P, R]):
         """
         plain = self.signature.bind(args, kwargs)
         returns, codecs = self.signature.returns, self._app.codecs
-        return Call(self.name, plain, self.default_options, returns, True, codecs, 0, self._module)
+        return Call(
+            self.name, plain, self.default_options, returns, True, codecs, 0, self._module,
+            self._declared_retry_for_ms,
+        )  # fmt: skip
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
         """Enqueue a job, blocking; see `enqueue_async`."""

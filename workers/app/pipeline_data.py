@@ -9,10 +9,10 @@ import msgspec
 from coord.aliases import resolved_data
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
-from coord.workers.app.stages import changed_calls, stage_call, unique_warning, with_codecs
+from coord.workers.app.stages import stage_call, unique_warning, with_codecs
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.encoded import split_encoded
-from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage, changed_calls
 
 
 def without_remarks(data: object, *, has_description: bool = False) -> object:
@@ -53,7 +53,7 @@ def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
             found = catalog.call(call.name, args, changes, (*stage.added_args, *encoded))
             if found.options.unique is not None:
                 catalog.warnings.add(unique_warning(call.name))
-            return _with_options(call, found.options)
+            return _with_options(call, found.options, has_own_time="retry_for_ms" in changes)
         except Misuse as error:
             raise Misuse(f"{error} - at `{path}`", ErrorCode.INVALID_OPTION) from None
 
@@ -75,9 +75,12 @@ def pipeline_as_data(pipeline: Pipeline, catalog: Catalog) -> Any:
     return plain
 
 
-def _with_options(call: JobTemplate, options: JobOptions) -> JobTemplate:
+def _with_options(
+    call: JobTemplate, options: JobOptions, *, has_own_time: bool = False
+) -> JobTemplate:
+    declared_ms = 0 if has_own_time else options.retry_for_ms
     # Its stage says when it starts.
-    return stage_call(call.name, attrs.evolve(options, delay_ms=0, at=None), call.args)
+    return stage_call(call.name, attrs.evolve(options, delay_ms=0, at=None), call.args, declared_ms)
 
 
 def _written_calls(plain: Any) -> Iterator[tuple[str, dict[str, Any]]]:

@@ -5,7 +5,7 @@ Stage("merge", collect=Collect(("parse",), template(merge), "counts"))
 """
 
 import logging
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Container, Sequence
 from functools import cache, partial
 from typing import Any
 
@@ -23,7 +23,14 @@ from coord.workers.jobs.calls.options import JobOptions, options_like
 from coord.workers.jobs.fields.headers import tags_apart
 from coord.workers.jobs.fields.templates import named_early, without
 from coord.workers.pipelines.checks import check
-from coord.workers.pipelines.spec import CheckedCall, DeclaredCall, JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.spec import (
+    CheckedCall,
+    DeclaredCall,
+    JobTemplate,
+    Pipeline,
+    Stage,
+    changed_calls,
+)
 
 log = logging.getLogger("coord.workers")
 
@@ -36,7 +43,10 @@ def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
     """
     for call in calls:
         _warn_if_unique(call.name, call.options)
-    made = ((call, stage_call(call.name, call.options, call.args)) for call in calls)
+    made = (
+        (call, stage_call(call.name, call.options, call.args, call.declared_retry_for_ms))
+        for call in calls
+    )
     return tuple(
         CheckedCall(*msgspec.structs.astuple(each)) if call.checked else each for call, each in made
     )
@@ -57,7 +67,7 @@ def template(job: JobType[..., Any], **args: object) -> JobTemplate:
         Misuse: see `listed`. The `Stage` that gets the job checks all its arguments.
     """
     _warn_if_unique(job.name, job.default_options)
-    call = stage_call(job.name, job.default_options, dict(args))
+    call = stage_call(job.name, job.default_options, dict(args), job._declared_retry_for_ms)
     return DeclaredCall.checking(call, partial(job.signature.check, args))
 
 
@@ -140,22 +150,6 @@ def _encoded(call: JobTemplate, stage: Stage, codecs: Codecs) -> JobTemplate:
     return replace(call, args=args).with_all_limits(limits)
 
 
-def changed_calls(
-    pipeline: Pipeline, change: Callable[[JobTemplate, Stage], JobTemplate]
-) -> Pipeline:
-    """Return a pipeline in which each listed job and template is changed."""
-    stages = (_with_calls(each, [change(c, each) for c in each.calls]) for each in pipeline.stages)
-    return replace(pipeline, stages=tuple(stages))
-
-
-def _with_calls(stage: Stage, calls: list[JobTemplate]) -> Stage:
-    if stage.for_each is not None:
-        return replace(stage, for_each=replace(stage.for_each, call=calls[0]))
-    if stage.collect is not None:
-        return replace(stage, collect=replace(stage.collect, call=calls[0]))
-    return replace(stage, jobs=tuple(calls))
-
-
 def _hooked(call: JobTemplate, stage: Stage, hooks: Sequence[Hooks]) -> JobTemplate:
     checked = isinstance(call, CheckedCall)
     tags, headers = tags_apart(call.tags)
@@ -171,8 +165,13 @@ def _hooked(call: JobTemplate, stage: Stage, hooks: Sequence[Hooks]) -> JobTempl
     return listed(shown)[0]
 
 
-def stage_call(name: str, options: JobOptions, args: dict[str, object]) -> JobTemplate:
-    """Return the job of a stage with these options; see `listed`."""
+def stage_call(
+    name: str, options: JobOptions, args: dict[str, object], declared_retry_for_ms: int
+) -> JobTemplate:
+    """Return the job of a stage with these options; see `listed`.
+
+    It has no `retry_for` that is the declared one, which its worker knows.
+    """
     if options.delay_ms or options.at is not None:
         detail = f"{name}: a job of a pipeline has no delay or time of its own"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
@@ -181,4 +180,6 @@ def stage_call(name: str, options: JobOptions, args: dict[str, object]) -> JobTe
     call = replace(
         call, limits=options.limits, order=options.order, expires_after_ms=options.expires_after_ms
     )
+    if options.retry_for_ms != declared_retry_for_ms:
+        call = replace(call, retry_for_ms=options.retry_for_ms)
     return call.with_all_limits(named_early(name, call.all_limits, args))

@@ -27,6 +27,7 @@ from coord.workers.jobs.calls.order import skips_dead
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.templates import without
 from coord.workers.jobs.job import encode_job, rank
+from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage, reachable
 
 STAGES_MAX = 1_000  # one transaction checks that none has an open job
@@ -92,12 +93,15 @@ def check_call(what: str, call: JobTemplate, awaited: Collection[str] = ()) -> N
     check_name(f"{what}: queue", call.queue)
     rank(call.priority)
     check_whole(f"{what}: expires_after_ms", call.expires_after_ms, 0, TIME_MS_MAX)
+    check_whole(f"{what}: retry_for_ms", call.retry_for_ms, 0, TIME_MS_MAX)
     call = call.with_all_limits(without(call.all_limits, awaited))
     try:
         job = call.job("", 0)
         check_job(job)
     except Misuse as error:
         raise _wrong(f"{what}: {error}") from None
+    if (count := retry_time.by_backoff(job)) != job.attempts_max:
+        raise _wrong(f"{what}: its retry_for needs max_attempts={count}")
     size_bytes = len(encode_job(job))
     if size_bytes > JOB_BYTES_MAX:
         raise _wrong(

@@ -15,7 +15,7 @@ from coord.protocol.model import KeyValue
 from coord.workers.jobs.calls.options import STORED, JobOptions, options_from_data
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.fleet.functions import decode_functions
-from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.job import Job, JobId, attempts_within
 from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.jobs.lifecycle.transitions import limits_of
 from coord.workers.pipelines.run import OptionChange
@@ -32,7 +32,11 @@ def changed(call: JobTemplate, changes: Iterable[OptionChange]) -> JobTemplate:
         if before.name != call.name:
             continue
         kept = (name for name in _SIMPLE if getattr(call, name) == getattr(before, name))
-        call = replace(call, **{name: getattr(after, name) for name in kept})
+        new = replace(call, **{name: getattr(after, name) for name in kept})
+        is_followed = call.attempts_max == before.attempts_max and not change.is_declared
+        time_ms = after.retry_for_ms if is_followed else call.retry_for_ms
+        fits = time_ms and attempts_within(time_ms, new.backoff) == new.attempts_max
+        call = replace(new, retry_for_ms=time_ms if fits else 0)
         if before.limits != after.limits and call.limits in (before.limits, _named(before, call)):
             call = replace(call, limits=after.limits)
     return call
@@ -52,11 +56,12 @@ def changed_job(job_id: JobId, job: Job, changes: Iterable[OptionChange]) -> tup
     Raises:
         Misuse: the name of a new limit cannot be built from its arguments.
     """
-    job = replace(retry_time.anew(job), retry_for_ms=0)  # its worker takes the declared one
+    job = retry_time.anew(job)
     job = replace(job, limits=limits_of(job, job_id.queue, queue_limited=False))
     before = JobTemplate.of(job_id.queue, job_id.priority, job)
+    before = replace(before, retry_for_ms=job.retry_for_ms)
     after = changed(before, changes)
-    job = replace(job, **{name: getattr(after, name) for name in _OF_ATTEMPTS})
+    job = replace(job, **{name: getattr(after, name) for name in (*_OF_ATTEMPTS, "retry_for_ms")})
     if after.limits != before.limits:
         job = replace(job, limits=limit_names(job.name, after.all_limits, job.args))
     return job, after.queue, after.priority
@@ -78,7 +83,7 @@ def changes_between(old: Stage, new: Stage, earlier: Iterable[OptionChange]) -> 
 
 def _bare(call: JobTemplate) -> JobTemplate:
     options = {name: getattr(call, name) for name in _SIMPLE}
-    return JobTemplate(call.name, limits=call.limits, **options)
+    return JobTemplate(call.name, limits=call.limits, retry_for_ms=call.retry_for_ms, **options)
 
 
 def declared_options(records: Iterable[KeyValue]) -> dict[str, str]:

@@ -149,6 +149,7 @@ async def prepare_retry(
     is_given = definition is not None
     if definition is not None:
         check(definition)
+        definition = await start.fitted(site.client, site.places, definition)
         await start.check_gates(site.client, site.places, definition)
     elif current and (run.state is not RunState.DONE or request.again):
         definition, hooked = current.pipeline and replace(current.pipeline, name=old.name), False

@@ -8,10 +8,10 @@ can add jobs to any stage that `feeds` names.
 
 from collections.abc import Callable, Collection, Iterable
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 import msgspec
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.old_names.renamed import add_old_names
@@ -31,6 +31,7 @@ from coord.workers.gates.conditions import (
 from coord.workers.jobs.calls.options import STORED, stored_job
 from coord.workers.jobs.calls.order import Order, skips_dead, split_order, with_order
 from coord.workers.jobs.fields.headers import tags_apart, tags_with
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
 
@@ -49,7 +50,8 @@ class JobTemplate(
 
     `expires_after_ms` counts from when the job is enqueued; 0 for never. `limits` and the key of
     `order` may be templates of arguments, including those that the pipeline adds. Its headers are
-    the last of its tags.
+    the last of its tags. `retry_for_ms` is set only if it differs from the declared one, and
+    `attempts_max` must then fill that time.
     """
 
     name: str
@@ -66,7 +68,9 @@ class JobTemplate(
     limits: tuple[str, ...] = ()
     total_limit_ms: int = 0
     order: Order | None = None
+    retry_for_ms: Annotated[int, Since(3)] = 0
     if TYPE_CHECKING:
+        retry_for: Duration = ALIAS
         max_attempts: int = ALIAS
         soft_limit: Duration = ALIAS
         hard_limit: Duration = ALIAS
@@ -87,7 +91,7 @@ class JobTemplate(
     def with_all_limits(self, limits: tuple[str, ...]) -> Self:
         """Return the call with other `all_limits`, such as with templates filled in."""
         own, order = split_order(limits, skip=skips_dead(self.order))
-        return msgspec.structs.replace(self, limits=own, order=order)
+        return replace(self, limits=own, order=order)
 
     def job(self, group: str, now_unix_ms: int, feeds: tuple[str, ...] = ()) -> Job:
         """Return the job to enqueue.
@@ -95,7 +99,7 @@ class JobTemplate(
         Raises:
             Misuse: the name of a limit cannot be built from its arguments.
         """
-        return msgspec.structs.replace(
+        return replace(
             stored_job(self),
             name=self.name,
             args=self.args,
@@ -106,6 +110,7 @@ class JobTemplate(
             skip_if_dead=skips_dead(self.order),
             group=group,
             feeds=feeds,
+            retry_for_ms=self.retry_for_ms,
         )
 
     @classmethod
@@ -114,7 +119,7 @@ class JobTemplate(
         limits, order = split_order(job.limits, skip=job.skip_if_dead)
         options = {name: getattr(job, name) for name in STORED}
         options |= {"tags": tags_with(job.tags, options.pop("headers")), "limits": limits}
-        return msgspec.structs.replace(
+        return replace(
             cls(job.name),
             args=job.args,
             queue=queue,
@@ -126,7 +131,7 @@ class JobTemplate(
 
     def with_arg(self, name: str, value: object) -> "JobTemplate":
         """Return the call with one more argument."""
-        return msgspec.structs.replace(self, args={**self.args, name: value})
+        return replace(self, args={**self.args, name: value})
 
 
 Call = JobTemplate  # its former name
@@ -392,6 +397,22 @@ def reachable(first: Iterable[str], following: Callable[[str], Iterable[str]]) -
         found |= new
         left += new
     return found
+
+
+def changed_calls(
+    pipeline: Pipeline, change: Callable[[JobTemplate, Stage], JobTemplate]
+) -> Pipeline:
+    """Return a pipeline in which each listed job and template is changed."""
+    stages = (_with_calls(each, [change(c, each) for c in each.calls]) for each in pipeline.stages)
+    return replace(pipeline, stages=tuple(stages))
+
+
+def _with_calls(stage: Stage, calls: list[JobTemplate]) -> Stage:
+    if stage.for_each is not None:
+        return replace(stage, for_each=replace(stage.for_each, call=calls[0]))
+    if stage.collect is not None:
+        return replace(stage, collect=replace(stage.collect, call=calls[0]))
+    return replace(stage, jobs=tuple(calls))
 
 
 add_old_names(__name__)

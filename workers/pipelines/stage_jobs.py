@@ -181,6 +181,7 @@ async def reviving(
     new = JobTemplate.of(queue, priority, job).job(job.group, now_unix_ms, job.feeds)
     new = replace(new, limits=limits_of(new, queue, queue_limited=is_limited), headers=job.headers)
     new = replace(new, checked=job.checked, needs_hooks=job.needs_hooks, position=job.position)
+    new = replace(new, retry_for_ms=job.retry_for_ms)
     gone, added = (
         removing(site, job_id, kv, stored),
         enqueue(places, queue, priority, new, now_unix_ms),

@@ -54,6 +54,10 @@ class Kind(ABC, Generic[T]):
             NotDone: the new one cannot be stored now.
         """
 
+    async def fitted(self, value: T) -> T:
+        """Return a definition as the space can store it now."""
+        return value
+
     def groups(self, stored: Fields, declared: Fields) -> Iterable[Collection[str]]:
         """Return the fields of two versions that cannot be mixed."""
         return ()

@@ -17,6 +17,7 @@ from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.encoded import SEAL, marks_of, split_encoded
 from coord.workers.jobs.fields.templates import limit_of, without
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.schedules.schedule import NO_JOB, Schedule
 
 _IN_JOB = (*STORED, "group")
@@ -65,10 +66,10 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
         stored = _stored_args(old, name, given, catalog)
         job, options = replace(old, name=name, args=stored, checked=call.checked), call.options
     made = new_job(name, attrs.evolve(options, unique=None, delay_ms=0, at=None), args, 0).job
-    job = replace(job, retry_for_ms=0)  # the worker takes it from the declaration, if that fits
+    job = replace(job, **{each: getattr(made, each) for each in (*_IN_JOB, "skip_if_dead")})
     return replace(
         schedule,
-        job=replace(job, **{each: getattr(made, each) for each in (*_IN_JOB, "skip_if_dead")}),
+        job=retry_time.with_time(job, old.retry_for_ms),
         queue=options.queue,
         priority=options.priority,
         expires_ms=options.expires_after_ms,

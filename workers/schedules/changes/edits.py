@@ -25,15 +25,17 @@ from coord.workers.errors import (
     UnknownSchedule,
 )
 from coord.workers.interfaces import user_of
+from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.unknown_fields import check_known
 from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.jobs.lifecycle.events import LifecycleEvent, emit
 from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.pipelines.run_gates import counting_for
-from coord.workers.pipelines.start import check_gates
+from coord.workers.pipelines.start import check_gates, fitted
 from coord.workers.schedules.changes.history import (
     read_history,
     restored,
@@ -153,6 +155,20 @@ class EditContext:
         reads = [ops.get(self.places.spec(name)), ops.get(self.places.state(name))]
         spec, state = map(only, (await self.client.txn(success=reads)).replies)
         return await self._edited(name, await self.with_user(signed), (spec, state), old, new)
+
+    async def fitted(self, schedule: Schedule, declared: JobOptions | None = None) -> Schedule:
+        """Return a schedule without a `retry_for` that would keep older programs from editing it.
+
+        Its attempts remain, and its worker knows the time among the `declared` options.
+        """
+        job, space = schedule.job, self.places.space
+        if schedule.pipeline is not None:
+            pipeline = await fitted(self.client, space, schedule.pipeline)
+            return msgspec.structs.replace(schedule, pipeline=pipeline)
+        is_own = job.retry_for_ms not in (0, declared and declared.retry_for_ms)
+        if is_own and await FormatLevel(self.client, space).is_reached(retry_time.LEVEL):
+            return schedule
+        return msgspec.structs.replace(schedule, job=retry_time.with_time(job, 0))
 
     async def check_storable(
         self, old: Schedule | None, new: Schedule, warn: Callable[[str], object] | None = None

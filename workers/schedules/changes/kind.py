@@ -8,10 +8,11 @@ from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
-from coord.workers.app.stages import changed_calls
 from coord.workers.codecs.params import readable_params
 from coord.workers.jobs.fields.encoded import SEAL, is_encoded, marks_of, split_encoded
+from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.pipelines.spec import changed_calls
 from coord.workers.reconcile.kind import Definition, Kind
 from coord.workers.reconcile.merge import Fields
 from coord.workers.schedules.changes.edits import EditAuthor, EditContext
@@ -20,6 +21,8 @@ from coord.workers.schedules.checks import as_meant, check_schedule, decode_sche
 from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args
 from coord.workers.schedules.schedule import Schedule, decode, encode
 from coord.workers.schedules.settings import MAPPINGS, WHEN, settings_of, with_settings
+
+_TIME = "retry_for_ms"  # no setting: only a call gives it, and it holds while the attempts fit it
 
 
 @frozen
@@ -73,6 +76,7 @@ class ScheduleKind(Kind[Schedule]):
             found["cron"] = " ".join(found["cron"].split())
         if value.pipeline is None:
             found["args"] = self._comparable(value.job.name, value.job.args)
+            found |= {_TIME: value.job.retry_for_ms} if value.job.retry_for_ms else {}
         else:
             meaning = changed_calls(
                 value.pipeline,
@@ -100,9 +104,16 @@ class ScheduleKind(Kind[Schedule]):
                 settings[setting] |= {key: stored} | marks
             else:
                 settings[setting] = stored
+        time_ms = settings.pop(_TIME, 0)
         schedule = with_settings(name, None, settings, self.catalog)
+        schedule = replace(schedule, job=retry_time.with_time(schedule.job, time_ms))
         check_schedule(schedule)
         return schedule
+
+    async def fitted(self, value: Schedule) -> Schedule:
+        """See Kind."""
+        declared = self.catalog.options(value.job.name) if value.job.retry_for_ms else None
+        return await self.context.fitted(value, declared)
 
     def groups(self, stored: Fields, declared: Fields) -> Iterable[Collection[str]]:
         """Keep the parts of unlike rules apart, and likewise the arguments of unlike functions."""

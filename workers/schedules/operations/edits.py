@@ -80,6 +80,9 @@ class ScheduleEdits(ScheduleReads):
         old, _ = await self._context.read(schedule.name)
         if not (schedule.pipeline or schedule.job.checked or (old and old.job == schedule.job)):
             schedule = as_declared(schedule, await self._catalog())
+        job = schedule.job
+        declared = (await self._catalog()).options(job.name) if job.retry_for_ms else None
+        schedule = await self._context.fitted(schedule, declared)
         await self._context.check_storable(old, schedule)
         if old and stops.ends_a_stop(old, schedule, self.timer.now_unix_ms()):
             tell(schedule.name, ["`set` ends its pause or its skips; `edit` would keep them"], None)
@@ -149,6 +152,7 @@ class ScheduleEdits(ScheduleReads):
             if revision not in (None, read_at):
                 raise ScheduleChanged(name, read_at)
             check_schedule(new := change(old))
+            new = await self._context.fitted(new)
             new = await self._context.as_stored(old, new, next_period=next_period)
             await self._context.check_storable(old, new, warn)
             with suppress(ScheduleChanged):

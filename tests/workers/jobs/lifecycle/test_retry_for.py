@@ -19,12 +19,20 @@ from coord.workers import (
     Stage,
     State,
     listed,
+    template,
 )
+from coord.workers.app.catalog import Catalog
+from coord.workers.app.function import JobType
+from coord.workers.app.pipeline_data import pipeline_as_data, pipeline_from
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL, level_of
 from coord.workers.jobs.job import decode_job, encode_job, wait_ms
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts, retry_time
+from coord.workers.pipelines.checks import check
+from coord.workers.pipelines.run import decode_pipeline, encode
+from coord.workers.pipelines.spec import JobTemplate
+from coord.workers.schedules.keys import SchedulePlaces
 
 
 @pytest.mark.parametrize("seconds", [0.5, 15, 6 * 3600, 30 * 86400])
@@ -79,6 +87,76 @@ def test_the_waits_that_a_job_chooses_fill_the_same_time(after_s: int, is_staged
         kit.advance(hours=3)
         assert were_last == [False] * (900 // after_s) + [True]
         assert kit.counts()[State.DEAD] == 1
+
+
+def failing(app: App, runs: list[int]) -> JobType[[str], None]:
+    @app.job(retry_for=100)
+    def send(to: str) -> None:
+        runs.append(1)
+        raise Retry("busy", after=10)
+
+    return send
+
+
+@pytest.mark.parametrize("way", ["schedule", "edited schedule", "stage", "template", "nightly"])
+@pytest.mark.parametrize("is_beside_older", [False, True])
+def test_the_time_that_a_schedule_or_stage_gives_is_a_time(way: str, is_beside_older: bool) -> None:
+    app, runs = App(), list[int]()
+    send = failing(app, runs).options(retry_for=300)
+    calls = (template(send, to="a"),) if way == "template" else listed(send.call("a"))
+    pipeline = Pipeline("p", (Stage("s", calls),))
+    with Kit(app) as kit:
+        if is_beside_older:
+            kit.client.put(Places().workers + b"old", b"")
+        if way in ("stage", "template"):
+            kit.pipelines.start(pipeline)
+        else:
+            app.schedule("s", "1 0 * * *", pipeline if way == "nightly" else send.call("a"))
+        if way == "edited schedule":
+            app.schedules.edit("s", args={"to": "b"})
+            app.schedule("s", "2 0 * * *", send.call("a"))  # which is merged with the edit
+        kit.advance(minutes=20)
+        stored = kit.client.get(Places().space, prefix=True).kvs
+    assert len(runs) == (send.default_options.attempts_max if is_beside_older else 31)
+    has_time = [kv.key for kv in stored if b'"retry_for_ms":300000' in kv.value]
+    assert bool(has_time) is not is_beside_older
+
+
+def test_definitions_leave_a_declared_time_to_the_worker() -> None:
+    app, runs = App(), list[int]()
+    send = failing(app, runs)
+    assert listed(send.call("a"))[0].retry_for_ms == template(send).retry_for_ms == 0
+    with Kit(app) as kit:
+        app.schedule("s", "1 0 * * *", send.call("a"))
+        assert b"retry_for" not in kit.client.get(SchedulePlaces(Places()).spec("s")).kvs[0].value
+        kit.advance(minutes=20)
+    assert len(runs) == 11
+
+
+@pytest.mark.parametrize(("corrected_s", "again"), [(300, 31), (600, 61)])
+def test_a_repair_has_the_time_of_its_definition(corrected_s: int, again: int) -> None:
+    app, runs = App(), list[int]()
+    send = failing(app, runs)
+    first, corrected = (
+        Pipeline("p", (Stage("s", listed(send.options(retry_for=each).call("a"))),))
+        for each in (300, corrected_s)
+    )
+    with Kit(app) as kit:
+        started = kit.pipelines.start(first)
+        kit.advance(minutes=20)
+        kit.pipelines.retry(started, definition=corrected)
+        kit.advance(minutes=20)
+    assert len(runs) == 31 + again
+
+
+def test_a_stage_in_a_file_has_a_time_and_its_stored_form_is_that_of_the_golden_file() -> None:
+    data = {"name": "p", "stages": [{"name": "s", "jobs": [{"name": "f", "retry_for": "5m"}]}]}
+    pipeline = pipeline_from(data, Catalog())
+    golden = (Path(__file__).parents[3] / "golden/stage-retry-level-3.json").read_bytes().strip()
+    assert (encode(pipeline), decode_pipeline(golden), level_of(pipeline)) == (golden, pipeline, 3)
+    assert pipeline_from(pipeline_as_data(pipeline, Catalog()), Catalog()) == pipeline
+    with pytest.raises(Misuse, match="needs max_attempts=10"):
+        check(Pipeline("p", (Stage("s", (JobTemplate("f", retry_for_ms=300_000),)),)))
 
 
 def test_a_step_is_retried_for_the_time_of_its_function() -> None:
