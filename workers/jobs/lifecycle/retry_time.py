@@ -34,7 +34,8 @@ def after_failure(job: Job, attempt: int, now_unix_ms: int, due_unix_ms: int) ->
     if not job.retry_for_ms:
         return job
     until_unix_ms = (attempt > 1 and job.retry_until_unix_ms) or now_unix_ms + job.retry_for_ms
-    most = attempt + 1 if due_unix_ms >= until_unix_ms else max(attempt + 2, by_backoff(job))
+    with_crashes = max(attempt + CRASHES_MAX, by_backoff(job))  # nothing adds attempts for those
+    most = attempt + 1 if due_unix_ms >= until_unix_ms else with_crashes
     return replace(job, attempts_max=min(most, ATTEMPTS_MAX), retry_until_unix_ms=until_unix_ms)
 
 

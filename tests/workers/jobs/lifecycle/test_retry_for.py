@@ -252,6 +252,14 @@ def test_lost_workers_end_a_job_with_a_time_soon_and_leave_others_their_attempts
     assert claims - 1 == starts
 
 
+@pytest.mark.parametrize("crashes", [1, 3, 4])
+def test_only_a_series_of_crashes_ends_the_time_of_a_job_with_short_waits(crashes: int) -> None:
+    job = retry_time.after_failure(JobOptions(retry_for_ms=3_600_000).job_template, 50, 0, 1_000)
+    for attempt in range(51, 51 + crashes):
+        job = retry_time.after_crash(job, attempt)
+    assert (51 + crashes >= job.attempts_max) is (crashes == 4)
+
+
 def test_a_failure_between_crashes_gives_the_attempts_back() -> None:
     job = JobOptions(retry_for_ms=3_600_000).job_template
     crashed = retry_time.after_crash(retry_time.after_crash(job, 1), 2)
