@@ -16,6 +16,7 @@ from coord.simulation.cluster.harness.log_driver import LogDriver, raw_snapshot
 from coord.simulation.cluster.harness.logs import OWNER, entry, meta, reopen, write
 from coord.simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
 from coord.simulation.cluster.machines.storage import SimulatedStorage
+from coord.wal.interfaces import SnapshotSaved
 
 Script = Callable[[LogDriver], None]
 
@@ -238,7 +239,7 @@ def test_a_snapshot_gets_the_reserve_only_if_not_even_a_small_one_fits(
     for _ in range(2):
         storage.save_chunk(meta(1), bytes(reserve_bytes // 3), last=True)
         storage.complete()
-        saved += [each.size_bytes > 0 for each in storage.poll()]
+        saved += [each.size_bytes > 0 for each in storage.poll() if type(each) is SnapshotSaved]
     assert saved == [False, is_last_byte_taken]
     assert ("reserve" in disk.list()) is not is_last_byte_taken
 

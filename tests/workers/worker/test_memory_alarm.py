@@ -90,7 +90,7 @@ async def test_a_worker_takes_no_more_jobs_while_outcomes_are_refused(
 
         assert (await store.counts("default"))[State.READY] >= 40
         cluster.has_alarm = False
-        assert {len(result(await store.wait(job))) for job in jobs} == {5000}
+        assert {result(await store.wait(job)) for job in jobs} == {"x" * 5000}
 
 
 @pytest.mark.parametrize("size_bytes", [0, 15_000])
