@@ -31,6 +31,11 @@ class KitPortal(Portal):
         """Never: it has no thread that a fork could leave behind."""
         return False
 
+    @property
+    def is_running_here(self) -> bool:
+        """Always: it has no thread of its own that could change what the caller reads."""
+        return True
+
     def run(self, work: Coroutine[Any, Any, R]) -> R:
         """Run `work` in the loop of the kit and return its result.
 

@@ -274,3 +274,9 @@ def test_running_the_blocking_kit_in_a_coroutine_names_the_async_one():
 
     with Kit(App()) as kit, pytest.raises(Misuse, match="AsyncKit"):
         asyncio.run(run())
+
+
+def test_the_attributes_of_a_store_can_be_read(shop: Shop) -> None:
+    with Kit(shop.app):
+        assert shop.app.jobs.places.queue("mail")
+        assert not hasattr(shop.app.jobs, "misspelt")
