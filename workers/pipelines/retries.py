@@ -37,6 +37,7 @@ from coord.workers.pipelines.retry_plan import (
     Leftovers,
     RetryRequest,
     StageRetry,
+    left_stale,
     plan_retry,
     retried,
 )
@@ -145,24 +146,33 @@ async def prepare_retry(
     """
     kv, run, stored, revision = await _read(site, pipeline)
     old, left = decode_pipeline(stored.value), await _leftovers(site, pipeline, run)
-    fit, current = Correction(old, run), await _current(site, run, stored.mod_revision)
-    is_given = definition is not None
+    is_given, asked, renewed = definition is not None, request, set[str]()
     if definition is not None:
         check(definition)
         definition = await start.fitted(site.client, site.places, definition)
         await start.check_gates(site.client, site.places, definition)
-    elif current and (run.state is not RunState.DONE or request.again):
-        definition, hooked = current.pipeline and replace(current.pipeline, name=old.name), False
-    if definition is not None:
-        new = await _with_times(site, definition, run)
-        finished = await _finished(site, pipeline, run, left) if new != old else ()
-        fit = corrected(old, new, run, finished, _redone(request, is_given=is_given), codecs)
-        if request.scope == "alone":
-            stage = fit.names.get(request.stage, request.stage)
-            fit = Correction(with_stage_of(old, fit.spec, stage), run, names=fit.names)
-        request = _by_correction(request, fit, is_given=is_given, is_redefined=fit.spec != old)
+    while True:  # until no stage would run anew with jobs that the definition no longer has
+        fit, request = Correction(old, run), asked
+        current = await _current(site, run, 0 if renewed else stored.mod_revision)
+        if not is_given and current and (run.state is not RunState.DONE or asked.again or renewed):
+            definition = current.pipeline and replace(current.pipeline, name=old.name)
+            hooked = False
+        if definition is not None:
+            new = await _with_times(site, definition, run)
+            finished = await _finished(site, pipeline, run, left) if new != old else ()
+            free = _redone(asked, renewed, is_given=is_given)
+            fit = corrected(old, new, run, finished, free, codecs)
+            if asked.scope == "alone":
+                stage = fit.names.get(asked.stage, asked.stage)
+                fit = Correction(with_stage_of(old, fit.spec, stage), run, names=fit.names)
+            request = _by_correction(asked, fit, is_given=is_given, is_redefined=fit.spec != old)
+        plan = plan_retry(fit.spec, fit.run, request, left)
+        redone = {it.stage for it in plan if it.action == "redo"}
+        outworn = {*fit.outworn, *(name for name, at in run.stages.items() if at.is_outworn)}
+        if is_given or redone & outworn <= renewed:
+            break
+        renewed |= redone & outworn
     spec, is_corrected = fit.spec, is_given or fit.spec != old
-    redone = (it.stage for it in plan_retry(spec, fit.run, request, left) if it.action == "redo")
     durable = [name for name in redone if await has_journals(site, pipeline, name)]
     plan = _with_remarks(plan_retry(spec, fit.run, request, evolve(left, durable=durable)), fit)
     now_unix_ms = site.timer.now_unix_ms()
@@ -176,7 +186,7 @@ async def prepare_retry(
         after = replace(after, info=replace(after.info, params=current.params | after.info.params))
     notes: list[TxnOp] = []
     if await site.levels.is_reached(3):
-        after = _with_traces(after, plan, fit, left)
+        after = _with_traces(after, plan, fit, left, has_definition=definition is not None)
         if run.schedule and run.info:
             continued = [
                 it.stage for it in plan if it.action == "continue" and left.failures.get(it.stage)
@@ -189,7 +199,7 @@ async def prepare_retry(
 
 
 def _redone(
-    request: RetryRequest, *, is_given: bool
+    request: RetryRequest, renewed: set[str], *, is_given: bool
 ) -> Callable[[Pipeline, Mapping[str, str]], set[str]]:
     """Return what tells the stages that take their new jobs even if they have finished work."""
 
@@ -197,7 +207,7 @@ def _redone(
         known, first = {it.name for it in spec.stages}, names.get(request.stage, request.stage)
         if is_given:  # whoever hands in other jobs asks for them
             return known
-        return spec.later_than(first) if request.again and first in known else set()
+        return renewed | (spec.later_than(first) if request.again and first in known else set())
 
     return stages
 
@@ -230,7 +240,14 @@ def _with_remarks(plan: tuple[StageRetry, ...], fit: Correction) -> tuple[StageR
     return tuple(map(remarked, plan))
 
 
-def _with_traces(run: Run, plan: tuple[StageRetry, ...], fit: Correction, left: Leftovers) -> Run:
+def _with_traces(
+    run: Run,
+    plan: tuple[StageRetry, ...],
+    fit: Correction,
+    left: Leftovers,
+    *,
+    has_definition: bool,
+) -> Run:
     """Return a retried run that remembers in what it may differ from a new one."""
     stages = dict(run.stages)
     for name, action in ((it.stage, it.action) for it in plan):
@@ -239,6 +256,10 @@ def _with_traces(run: Run, plan: tuple[StageRetry, ...], fit: Correction, left: 
             stages[name] = replace(stages[name], has_run_before=had_run)
         elif action != "redo" and name in fit.outworn:
             stages[name] = replace(stages[name], is_outworn=True)
+        if action == "redo" and has_definition:
+            stages[name] = replace(stages[name], is_outworn=False)
+    for name in left_stale(fit.spec, run, plan):
+        stages[name] = replace(stages[name], is_stale=True)
     return replace(run, stages=stages)
 
 

@@ -236,7 +236,7 @@ def retried(
             is_cleared = each.action == "redo" or at.state is StageState.CLEARING
             state = StageState.CLEARING if is_cleared else StageState.WAITING
             at = replace(at, state=state, cursor=Cursor(), released=0, reviving=False, passes=())
-            at = replace(at, opened_unix_ms=0, opened_by=(), given_up=(), is_outworn=False)
+            at = replace(at, opened_unix_ms=0, opened_by=(), given_up=(), is_stale=False)
         if each.action != "keep":
             at = replace(at, since_unix_ms=now_unix_ms, rounds=0, cause="", is_announced=False)
         stages[each.stage] = replace(at, when=new.when, last_round=new.last_round)
@@ -252,6 +252,20 @@ def retried(
         fail_fast=fresh.fail_fast,
         overdue_unix_ms=fresh.overdue_unix_ms,
     )
+
+
+def left_stale(spec: Pipeline, run: Run, plan: Collection[StageRetry]) -> list[str]:
+    """Return the stages that keep what they have made from results which a plan replaces.
+
+    Only a stage that runs alone leaves any.
+    """
+    redone = {it.stage for it in plan if it.action == "redo"}
+    return [
+        it.stage
+        for it in plan
+        if it.action == "keep" and run.stages[it.stage].opened_unix_ms
+        if any(takes and name in redone for name, takes in _sources(spec, spec.stage(it.stage)))
+    ]
 
 
 def taken_up(spec: Pipeline, run: Run, stage: str, now_unix_ms: int, *, again: bool = False) -> Run:

@@ -22,6 +22,7 @@ from coord.workers.pipelines.spec import JobTemplate, Pipeline, StageWhen
 Calls = tuple[JobTemplate, ...]
 WAITED = "it has waited"  # begins the cause of a stage whose gate has timed out
 LEFT_BEHIND = "it is skipped now, but what it made before the repair may still be there"
+STALE = "it has taken results of a stage that has run again since"
 
 
 class StageState(Enum):
@@ -98,6 +99,7 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         is_announced: whether an event has told of its failure.
         is_outworn: whether it has kept jobs that the definition of a repair no longer had.
         has_run_before: whether a repair has deleted results of it, and it has not opened since.
+        is_stale: whether a stage whose data it has taken has run again without it.
 
     A stage that is waiting although it has opened keeps its jobs: it goes on, without its gate,
     once a repair before it is done.
@@ -123,6 +125,7 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     is_announced: bool = False
     is_outworn: Annotated[bool, Since(3)] = False
     has_run_before: Annotated[bool, Since(3)] = False
+    is_stale: Annotated[bool, Since(3)] = False
 
     @property
     def lacks(self) -> tuple[str, ...]:
@@ -132,6 +135,7 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         others = (
             self.cause if is_forced else "",
             "it has run by an earlier definition" if self.is_outworn else "",
+            STALE if self.is_stale else "",
             LEFT_BEHIND if is_skipped and self.has_run_before else "",
         )
         return (*self.given_up, *filter(None, others))

@@ -67,7 +67,7 @@ def test_a_repaired_run_keeps_the_fields_of_a_newer_release() -> None:
 @pytest.mark.parametrize(
     "value",
     [
-        StageRun(StageState.SKIPPED, is_outworn=True, has_run_before=True),
+        StageRun(StageState.SKIPPED, is_outworn=True, has_run_before=True, is_stale=True),
         Opening(5, True, {}, (1, 2), 9, 7, True, 8, 10),
         _Stages({"load": _Stage("done", 5)}),
     ],

@@ -5,6 +5,7 @@ from datetime import date
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from coord.errors import Misuse, Refused
 from coord.workers import (
@@ -29,6 +30,7 @@ from coord.workers import (
 from coord.workers.errors import NotEnded, NothingToRetry, Repetition, UnknownPipeline
 from coord.workers.gates.awaited_dues import awaited_dues
 from coord.workers.jobs.run_info import RunInfo
+from coord.workers.pipelines.run import STALE
 from coord.workers.timetable.calendar import Calendar, Gap
 from coord.workers.timetable.intervals import Cause, Fired, Interval
 from coord.workers.timetable.rules import Cron, Every
@@ -348,3 +350,54 @@ def test_a_wait_for_the_coming_night_gets_a_warning(kit: Kit, caplog: Any) -> No
 def test_a_deadline_that_may_be_a_time_of_day_is_refused(kit: Kit) -> None:
     with pytest.raises(Misuse, match='write "07:30"'):
         release(stage("load"), finish_by=7.30)
+
+
+@app.job
+def add_up(parts: list[list[str]], title: str = "old") -> None:
+    ran.append(f"{title} {len(parts)}")
+
+
+def adding_up(**args: str) -> Stage:
+    return Stage("sum", (template(add_up, **args),), inputs={"parts": ("send",)})
+
+
+def test_the_advice_for_a_changed_stage_runs_its_new_jobs(kit: Kit) -> None:
+    made = fail(kit, stage("pay", "old"))
+    release(stage("scan"), sending(), stage("pay", "new"), stage("added"), last_day=DAY)
+    app.schedules.run("s", due=DAY)
+    kit.run()
+    ran.clear()
+    app.pipelines.retry(made, "pay", again=True)
+    kit.run()
+    assert (ran, app.pipelines.status(made).lacks) == (["new 1"], ())
+
+
+@pytest.mark.parametrize("has_ended_well", [False, True])
+def test_a_changed_stage_that_runs_anew_takes_its_new_jobs(kit: Kit, has_ended_well: bool) -> None:
+    tolerant = replace(sending(), on_failure="continue")
+    release(stage("scan"), tolerant, adding_up(), stage("end", after=("sum",)), last_day=DAY)
+    broken.update(("bob 1", "end 1"))
+    kit.advance(hours=2)
+    broken.clear()
+    made = str(app.schedules.runs("s")[0].id)
+    release(stage("scan"), tolerant, adding_up(title="new"), stage("added"), last_day=DAY)
+    if has_ended_well:
+        app.pipelines.retry(made)
+        kit.run()
+    app.pipelines.retry(made, "send")
+    kit.run()
+    assert (ran[-1], app.pipelines.status(made).lacks) == ("new 2", ())
+
+
+def test_a_stage_that_runs_alone_leaves_its_mark_on_those_that_took_its_data(kit: Kit) -> None:
+    release(stage("scan"), sending(), adding_up(), last_day=DAY)
+    kit.advance(hours=2)
+    for alone, behind in (("scan", "send"), ("send", "sum")):
+        warnings: list[str] = []
+        app.schedules.run("s", due=DAY, stage=alone, warn=warnings.append)
+        kit.run()
+        assert f"--stage {behind} --again" in warnings[0]
+        assert app.schedules.runs("s")[-1].error == f"stage {behind}: {STALE}"
+    app.schedules.run("s", due=DAY, stage="sum")
+    kit.run()
+    assert app.schedules.runs("s")[-1].error == ""

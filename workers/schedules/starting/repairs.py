@@ -229,7 +229,8 @@ class Repairs:
             has_steps = (await self._notes()).get(own.number, False)
             within = replace(record, continues=str(last.id), without_steps=not has_steps)
             with suppress(UnknownPipeline):
-                await continuing(self._site, self._schedule, within, again=request.again)
+                prepared = await continuing(self._site, self._schedule, within, again=request.again)
+                self._remarks.update(dict.fromkeys(prepared.warnings))
                 return within
         names = {call.name for call in check_alone(self._schedule, request.stage).calls}
         if not request.again and last.state != "missing" and await self._knows_durable(names):
