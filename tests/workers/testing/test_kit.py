@@ -278,5 +278,5 @@ def test_running_the_blocking_kit_in_a_coroutine_names_the_async_one():
 
 def test_the_attributes_of_a_store_can_be_read(shop: Shop) -> None:
     with Kit(shop.app):
-        assert shop.app.jobs.places.queue("mail")
+        assert b"mail" in shop.app.jobs.places.queue("mail").dead
         assert not hasattr(shop.app.jobs, "misspelt")
