@@ -1,7 +1,7 @@
 """A new worker drains a backlog, although the cluster has little memory or none left."""
 
 import asyncio
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 
 import msgspec
@@ -37,12 +37,16 @@ class Exhausted(LocalCluster):
     """Refuses what a leader would."""
 
     has_alarm = use_reserve = False
-    refusals = 0
+
+    @cached_property
+    def refused_outcomes(self) -> asyncio.Semaphore:
+        return asyncio.Semaphore(0)
 
     def write(self, op: WriteOp) -> Reply:
         growth = GrowthFilter(self.store, AlarmLevel.EXHAUSTED)
         if self.has_alarm and not growth.allows(op, self.use_reserve):
-            self.refusals += b"x" * 5000 in msgspec.msgpack.encode(op)
+            if b"x" * 5000 in msgspec.msgpack.encode(op):
+                self.refused_outcomes.release()
             return ErrorReply(ErrorCode.NO_SPACE)
         return super().write(op)
 
@@ -85,8 +89,8 @@ async def test_a_worker_takes_no_more_jobs_while_outcomes_are_refused(
     jobs = [await store.enqueue("default", Job("large")) for _ in range(60)]
     cluster.has_alarm = cluster.use_reserve = True
     async with working(store.client, "alarm_app:app"), asyncio.timeout(60):
-        while cluster.refusals < 4:  # noqa: ASYNC110 - the worker tells nobody
-            await asyncio.sleep(0.01)
+        for _ in range(4):
+            await cluster.refused_outcomes.acquire()
 
         assert (await store.counts("default"))[State.READY] >= 40
         cluster.has_alarm = False
