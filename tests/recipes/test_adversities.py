@@ -215,11 +215,16 @@ def test_a_view_follows_in_a_child_before_its_first_use(
     watched = row(client, name)
     with watched.view:
         follows(watched, 1)
-        unused = watched.view._target
+        mirror = watched.view._target._mirror
+        followed = mirror._key + (b"any" if mirror._prefix else b"")
+
+        def sees_a_write() -> None:
+            written = client.put(followed).revision
+            eventually(lambda: mirror.revision >= written)
 
         def work() -> None:
-            written = client.put(f"{name}/result/any").revision
-            eventually(lambda: unused._mirror.revision >= written)
+            sees_a_write()  # which may precede the child's read of the keys
+            sees_a_write()
             # A pool's process must not lead. Only the latch of the parent is in line.
             assert client.get(f"{name}/", prefix=True).count == 2 or row is not latch
 
