@@ -144,7 +144,7 @@ class Call(Generic[R_co]):
         codecs: those of its application, if that has any.
         created_unix_ms: the time from which its job counts as enqueued; 0 for when it is.
         module: the module to note in a header of its job, if any; see `namesakes`.
-        declared_retry_for_ms: the `retry_for` of its function, if that is known.
+        declared: the options that its function declares, if they are known.
     """
 
     name: str
@@ -155,7 +155,7 @@ class Call(Generic[R_co]):
     codecs: Codecs | None = attrs.field(default=None, eq=False, repr=False)
     created_unix_ms: int = attrs.field(default=0, repr=False)
     module: str = attrs.field(default="", eq=False, repr=False)
-    declared_retry_for_ms: int = attrs.field(default=0, eq=False, repr=False)
+    declared: JobOptions | None = attrs.field(default=None, eq=False, repr=False)
 
     def with_headers(self, headers: Mapping[str, str]) -> "Call[R_co]":
         """Return the call with further headers, which replace those of the same names."""

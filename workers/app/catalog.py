@@ -200,7 +200,7 @@ class Catalog:
             options,
             checked=is_checked,
             codecs=self.codecs(name),
-            declared_retry_for_ms=declared.retry_for_ms,
+            declared=declared,
         )
 
     def check_params(self, params: Mapping[str, object]) -> None:

@@ -89,7 +89,7 @@ class JobType(Generic[P, R]):
         self.default_options = options
         self._queues = queues
         self._module = module
-        self._declared_retry_for_ms = options.retry_for_ms
+        self._declared = options
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         """Call the function directly, in this process; pass its context if it takes one."""
@@ -127,7 +127,7 @@ class JobType(Generic[P, R]):
             queues=self._queues,
             module=self._module,
         )
-        changed._declared_retry_for_ms = self._declared_retry_for_ms
+        changed._declared = self._declared
         return changed
 
     def _check_queue(self, queue: str) -> None:
@@ -144,7 +144,7 @@ class JobType(Generic[P, R]):
         returns, codecs = self.signature.returns, self._app.codecs
         return Call(
             self.name, plain, self.default_options, returns, True, codecs, 0, self._module,
-            self._declared_retry_for_ms,
+            self._declared,
         )  # fmt: skip
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:

@@ -78,9 +78,9 @@ def pipeline_as_data(pipeline: Pipeline, catalog: Catalog) -> Any:
 def _with_options(
     call: JobTemplate, options: JobOptions, *, has_own_time: bool = False
 ) -> JobTemplate:
-    declared_ms = 0 if has_own_time else options.retry_for_ms
+    declared = None if has_own_time else options
     # Its stage says when it starts.
-    return stage_call(call.name, attrs.evolve(options, delay_ms=0, at=None), call.args, declared_ms)
+    return stage_call(call.name, attrs.evolve(options, delay_ms=0, at=None), call.args, declared)
 
 
 def _written_calls(plain: Any) -> Iterator[tuple[str, dict[str, Any]]]:

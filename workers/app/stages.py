@@ -43,10 +43,7 @@ def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
     """
     for call in calls:
         _warn_if_unique(call.name, call.options)
-    made = (
-        (call, stage_call(call.name, call.options, call.args, call.declared_retry_for_ms))
-        for call in calls
-    )
+    made = ((call, stage_call(call.name, call.options, call.args, call.declared)) for call in calls)
     return tuple(
         CheckedCall(*msgspec.structs.astuple(each)) if call.checked else each for call, each in made
     )
@@ -67,7 +64,7 @@ def template(job: JobType[..., Any], **args: object) -> JobTemplate:
         Misuse: see `listed`. The `Stage` that gets the job checks all its arguments.
     """
     _warn_if_unique(job.name, job.default_options)
-    call = stage_call(job.name, job.default_options, dict(args), job._declared_retry_for_ms)
+    call = stage_call(job.name, job.default_options, dict(args), job._declared)
     return DeclaredCall.checking(call, partial(job.signature.check, args))
 
 
@@ -166,7 +163,7 @@ def _hooked(call: JobTemplate, stage: Stage, hooks: Sequence[Hooks]) -> JobTempl
 
 
 def stage_call(
-    name: str, options: JobOptions, args: dict[str, object], declared_retry_for_ms: int
+    name: str, options: JobOptions, args: dict[str, object], declared: JobOptions | None
 ) -> JobTemplate:
     """Return the job of a stage with these options; see `listed`.
 
@@ -180,6 +177,6 @@ def stage_call(
     call = replace(
         call, limits=options.limits, order=options.order, expires_after_ms=options.expires_after_ms
     )
-    if options.retry_for_ms != declared_retry_for_ms:
+    if options.retry_for_ms != (declared.retry_for_ms if declared else 0):
         call = replace(call, retry_for_ms=options.retry_for_ms)
     return call.with_all_limits(named_early(name, call.all_limits, args))
