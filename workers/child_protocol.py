@@ -163,6 +163,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         exclusive: the functions that are declared with `exclusive=True`.
         source, digest: the name of its declarations and of their release; see `manifest.releases`.
         has_process_hook: whether a hook overrides `around_process`.
+        outboxes: those that name their database, as their relays report them.
     """
 
     functions: dict[str, str]
@@ -182,6 +183,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     source: str = ""
     digest: str = ""
     has_process_hook: bool = False
+    outboxes: tuple[str, ...] = ()
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):

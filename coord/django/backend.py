@@ -106,6 +106,8 @@ class _Shared:
             raise ImproperlyConfigured(f"databases: {unknown[0]!r} is not in DATABASES")
         self.app = TaskApp(alias, lambda: backend_of(alias), **given)
         self.app.add_hooks(DjangoConnections(self.app))
+        for each in self.databases if self.mode == "outbox" else ():
+            Outbox(self.app, database=f"django:{each}")  # which every worker then relays
         defaults = dict(options.get("defaults", {}))
         self.of_function = {name: defaults.pop(name, usual) for name, usual in OF_FUNCTION.items()}
         self.defaults = DEFAULTS.changed(defaults)

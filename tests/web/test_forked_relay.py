@@ -23,7 +23,7 @@ from coord.workers import App, Outbox
 with open("imports", "a") as file:
     file.write(".")
 app = App(space=os.path.basename(os.getcwd()) + "/")
-outbox = Outbox(app)
+outbox = Outbox(app, database=os.environ.get("NAMED"))
 @app.job
 def ship() -> None:
     with open("shipped", "a") as file:
@@ -35,8 +35,9 @@ def order() -> None:
 """
 
 
+@pytest.mark.parametrize("is_named", [False, True])
 def test_it_relays_without_an_import_of_its_own_also_if_the_log_is_on_a_full_disk(
-    endpoints: str, tmp_path: Path
+    endpoints: str, tmp_path: Path, is_named: bool
 ) -> None:
     shifted_clock.skip_if_shifted(shifted_clock.FORKS)
     (tmp_path / "shop.py").write_text(SHOP)
@@ -44,13 +45,16 @@ def test_it_relays_without_an_import_of_its_own_also_if_the_log_is_on_a_full_dis
     (tmp_path / "shop.db").touch()
     environment = os.environ | {"COORD_ENDPOINTS": endpoints}
     coord, database = [sys.executable, "-m", "coord.cli"], "sqlite:///shop.db"
+    environment |= {"NAMED": database} if is_named else {}
+    given = [] if is_named else [database]
     for command in (
-        [*coord, "outbox", "create", "-A", "shop", database],
+        [*coord, "outbox", "create", "-A", "shop", *given],
         [sys.executable, "-c", "import shop; shop.order()"],
     ):
         subprocess.run(command, cwd=tmp_path, env=environment, check=True)
     (tmp_path / "imports").unlink()
-    start = [*coord, "worker", "start", "--config", "worker.toml", "-c", "1", "--relay", database]
+    start = [*coord, "worker", "start", "--config", "worker.toml", "-c", "1"]
+    start += [f"--relay={each}" for each in given]
     with (
         Path("/dev/full").open("wb") as full,
         subprocess.Popen(start, cwd=tmp_path, env=environment, stderr=full) as worker,

@@ -471,6 +471,7 @@ def loaded(functions: Functions) -> Loaded:
             connection=functions._connection,
             source=source,
             digest=digest,
+            outboxes=tuple(sendable(each._report_name) for each in functions._outboxes),
             declared_in=sendable(functions._declared_in),
             covers_output=functions.codecs is not None and functions.codecs.covers_output,
         )

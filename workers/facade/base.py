@@ -152,6 +152,8 @@ class AppBase(HidesPlumbing):
         self._runnables: dict[str, Runnable] = {}
         self._subscriptions: dict[str, Subscription] = {}
         self._origins: dict[str, Origin] = {}
+        self._outboxes: list[Any] = []
+        """Each `Outbox` that names its database, and that workers therefore relay."""
 
     if not TYPE_CHECKING:
 

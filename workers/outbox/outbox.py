@@ -26,6 +26,7 @@ from coord.workers.outbox.databases import (
     bound,
     bound_async,
     connector,
+    database_name,
     database_of,
     database_of_async,
     dialect_of,
@@ -189,10 +190,28 @@ class Outbox:
     connection or session of SQLAlchemy. Nothing here commits, or needs the cluster, except `find`.
     """
 
-    def __init__(self, app: App, table: str = TABLE) -> None:
-        """Applications with different spaces can share a table; each needs a relay."""
+    def __init__(self, app: App, table: str = TABLE, *, database: Any = None) -> None:
+        """Prepare; nothing is opened.
+
+        Args:
+            app: the application. Those with different spaces can share a table.
+            table: the name of the table, perhaps after a schema and a dot.
+            database: where the table is, as for `Relay`. Every worker that imports this outbox
+                then relays it, and so does the test kit. With None, you run its relay.
+
+        Raises:
+            Misuse: the name of the table is invalid.
+        """
         self.app = app
         self.table = Table(table)
+        self._database = database
+        known = ((each.table, each._database) for each in app._outboxes)
+        if database is not None and (self.table, database) not in known:
+            app._outboxes.append(self)
+
+    @property
+    def _report_name(self) -> str:
+        return report_name(self.table, self._database)
 
     def create_table(self, connection: Any) -> None:
         """Create the table and on PostgreSQL its trigger, or bring them up to date."""
@@ -264,6 +283,11 @@ class Outbox:
             raise Misuse(f"job {new.job.name}: {why}", ErrorCode.INVALID_OPTION)
         pending: Pending[R] = Pending(row, self.app, new, call.returns, time_us, self.table)
         return pending, (row, time_us, encode_row(new, self.app.places.space))
+
+
+def report_name(table: Table, database: Any) -> str:
+    """Return the name under which relays report on a table; it has no password."""
+    return "@".join(filter(None, (table.name, database_name(database))))
 
 
 def refusal(queues: Sequence[str] | None, row: str, new: NewJob) -> str:

@@ -19,8 +19,8 @@ from coord.protocol.limits import MIB
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.outbox.connection import GRACE_S, IDLE_FACTOR, TIMEOUT_S, TimedConnection
-from coord.workers.outbox.databases import connector, database_name, execute, is_local_engine
-from coord.workers.outbox.outbox import Outbox, refusal
+from coord.workers.outbox.databases import connector, execute, is_local_engine
+from coord.workers.outbox.outbox import Outbox, refusal, report_name
 from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
 from coord.workers.outbox.rows import BATCH_ROWS, Row, decode_row, short_hash, split_keys
 from coord.workers.overview.relays import REPORT_S, RelayReport, write_report
@@ -61,7 +61,7 @@ class Relay:
     def __init__(
         self,
         outbox: Outbox,
-        database: Any,
+        database: Any = None,
         *,
         every: Duration | None = None,
         every_s: float = 1.0,
@@ -75,7 +75,7 @@ class Relay:
             outbox: the application and the table.
             database: a URL such as "postgresql://host/shop", "mysql://…", "sqlite:///shop.db" or
                 "django:ALIAS"; a URL or engine of SQLAlchemy, also an async one; or a function that
-                returns a new blocking connection.
+                returns a new blocking connection. None: the database that the outbox names.
             every: the pause after finding no row, or after an error. A database cannot tell of a
                 commit without slowing all commits down.
             receipts: for so long after its deletion, a restored row is not enqueued again.
@@ -94,9 +94,10 @@ class Relay:
         self.relayed = 0
         self._app, self._table = outbox.app, outbox.table
         self._outbox = outbox
+        database = outbox._database if database is None else database
         self._connect, self._in_place = connector(database), is_local_engine(database)
         self._every_s, self._receipts_ms = every_s, receipts_ms
-        self._name = "@".join(filter(None, (self._table.name, database_name(database))))
+        self._name = report_name(self._table, database)
         self._next_report_s = 0.0
         self._has_checked_table = False
         self._left: set[str] = set()

@@ -5,6 +5,7 @@ import logging
 import signal
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from typing import Any
 
 import attrs
@@ -17,6 +18,7 @@ from coord.cli.jobs.parts.application import app_option
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import CoordError
 from coord.process.parent_death import die_with_parent
+from coord.workers.facade.app import App
 from coord.workers.facade.load import load_app
 from coord.workers.outbox.connection import TIMEOUT_S
 from coord.workers.outbox.outbox import Outbox
@@ -29,7 +31,8 @@ def outbox() -> None:
     """Enqueue the jobs that programs have added to the transactions of their database.
 
     DATABASE is a URL, such as postgresql://host/shop, mysql://user@host/shop, sqlite:///shop.db,
-    one of SQLAlchemy, or django:ALIAS. Default: COORD_OUTBOX_DATABASE.
+    one of SQLAlchemy, or django:ALIAS. Default: COORD_OUTBOX_DATABASE, else the databases that the
+    outboxes of the application name. Workers relay those by themselves.
 
     \b
     Example:
@@ -39,10 +42,12 @@ def outbox() -> None:
 
 
 def _with_relay(command: Callable[..., int]) -> Callable[..., int]:
-    """Pass a command the relay that its options name; report errors of the database in a line."""
+    """Pass a command the relays that its options name; report errors of the database in a line."""
 
-    @click.argument("database", envvar="COORD_OUTBOX_DATABASE")
-    @click.option("--table", default=TABLE, show_default=True, help="The table of the outbox.")
+    @click.argument("database", envvar="COORD_OUTBOX_DATABASE", required=False)
+    @click.option(
+        "--table", help=f"The table of the outbox. Default: {TABLE}, or without DATABASE all."
+    )
     @click.option(
         "--database-timeout",
         type=click.FloatRange(0.1, 3600),
@@ -62,14 +67,18 @@ def _with_relay(command: Callable[..., int]) -> Callable[..., int]:
     @app_option(required=True)
     @cluster_options
     @functools.wraps(command)
-    def run(app: str, database: str, table: str, endpoints: str | None, **given: Any) -> int:
+    def run(app: str, endpoints: str | None, **given: Any) -> int:
         del given["timeout_ms"]
         with load_app(app, given.pop("include")) as loaded:
             loaded.configure(endpoints or None, space=given.pop("space"), **access())
             every_s, timeout = given.pop("every_s", 1.0), given.pop("database_timeout")
-            relay = Relay(Outbox(loaded, table), database, every_s=every_s, timeout=timeout)
+            database = given.pop("database")
+            relays = [
+                Relay(each, database, every_s=every_s, timeout=timeout)
+                for each in _outboxes(loaded, database, given.pop("table"))
+            ]
             try:
-                return command(relay, **given)
+                return command(relays, **given)
             except CoordError:
                 raise
             except Exception as error:  # each driver has errors of its own
@@ -78,16 +87,25 @@ def _with_relay(command: Callable[..., int]) -> Callable[..., int]:
     return run
 
 
+def _outboxes(app: App, database: str | None, table: str | None) -> list[Outbox]:
+    if database is not None:
+        return [Outbox(app, TABLE if table is None else table)]
+    if named := [each for each in app._outboxes if table in (None, each.table.name)]:
+        return named
+    raise click.UsageError("give DATABASE, or name it in the code: Outbox(app, database=...)")
+
+
 @outbox.command(name="create")
 @_with_relay
-def create(relay: Relay) -> int:
+def create(relays: list[Relay]) -> int:
     """Create the table in DATABASE, or bring an existing one up to date.
 
     \b
     Example:
         coord outbox create -A shop.jobs sqlite:///shop.db
     """
-    relay.create_table()
+    for each in relays:
+        each.create_table()
     return ExitCode.OK
 
 
@@ -103,7 +121,7 @@ def create(relay: Relay) -> int:
 )
 @click.option("--parent-pid", type=int, hidden=True)
 @_with_relay
-def relay_(relay: Relay, once: bool, parent_pid: int | None) -> int:
+def relay_(relays: list[Relay], once: bool, parent_pid: int | None) -> int:
     """Enqueue the rows in DATABASE and delete them, until TERM or Ctrl-C.
 
     It outlasts outages of the database and the cluster. Several relays may run at once.
@@ -116,13 +134,16 @@ def relay_(relay: Relay, once: bool, parent_pid: int | None) -> int:
         die_with_parent(parent_pid, signal.SIGKILL)
     logging.basicConfig(handlers=[_log_handler()])
     if once:
-        relay.run_once()
+        for each in relays:
+            each.run_once()
     else:
         ending = {signal.SIGINT, signal.SIGTERM}
         signal.pthread_sigmask(signal.SIG_BLOCK, ending)  # also for the threads that start now
-        with relay:
+        with ExitStack() as running:
+            for each in relays:
+                running.enter_context(each)
             signal.sigwait(ending)
-    click.echo(f"{relay.relayed} rows enqueued")
+    click.echo(f"{sum(each.relayed for each in relays)} rows enqueued")
     return ExitCode.OK
 
 
@@ -138,14 +159,14 @@ def _log_handler() -> logging.Handler:
 @outbox.command(name="status")
 @write_out(Format.TABLE)
 @_with_relay
-def status(relay: Relay, form: Format) -> int:
+def status(relays: list[Relay], form: Format) -> int:
     """Count the rows in DATABASE that wait. The exit code is 1 if some were set aside.
 
     \b
     Example:
         coord outbox status -A shop.jobs postgresql://db/shop -w json
     """
-    found = relay.waiting()
+    found = [each for relay in relays for each in relay.waiting()]
     if form is Format.JSON:
         print_json([attrs.asdict(each) for each in found])
     else:

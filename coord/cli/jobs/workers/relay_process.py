@@ -1,4 +1,4 @@
-"""`coord worker start --relay`: a relay in a process of its own, which ends with the worker.
+"""The relay of a worker, in a process of its own, which ends with the worker.
 
 The worker itself must not import the application, and its children may be killed for any job.
 With `--preload`, the relay is a further fork of the application.
@@ -17,6 +17,9 @@ from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.children.forked_program import ForkedProgram
 
 RESTART_S = 5.0
+LOOK_S = 1.0
+NAMED = ""
+"""In place of a database: all outboxes that the application names."""
 
 log = structlog.get_logger("workers")
 
@@ -29,9 +32,16 @@ class RelayProcess:
         self._options = options
         self._process: asyncio.subprocess.Process | ForkedProgram | None = None
 
+    def is_needed(self, pool: ChildPool) -> bool:
+        """Tell whether the application, as it was last imported, gives it anything to relay."""
+        return self._database != NAMED or bool(pool.application.outboxes)
+
     async def run(self, pool: ChildPool) -> None:
-        """Keep it running until cancelled."""
+        """Keep it running until cancelled, whenever it is needed."""
         while True:
+            if not self.is_needed(pool):
+                await asyncio.sleep(LOOK_S)
+                continue
             code = await self._run_forked(pool)
             if code is None:
                 code, _ = await self._run()

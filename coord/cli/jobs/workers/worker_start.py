@@ -24,7 +24,7 @@ from coord.cli.exits import ExitCode
 from coord.cli.jobs.parts.app_name import checked_app_name
 from coord.cli.jobs.workers.declaration_keeper import DeclarationKeeper, TaggedWorker
 from coord.cli.jobs.workers.init_process import stay_as_init
-from coord.cli.jobs.workers.relay_process import RelayProcess
+from coord.cli.jobs.workers.relay_process import NAMED, RelayProcess
 from coord.cli.jobs.workers.reload import call_on_change, times
 from coord.cli.jobs.workers.until_empty import end_when_empty
 from coord.cli.option_help import OlderOption
@@ -316,7 +316,13 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "--relay",
     multiple=True,
     metavar="DATABASE",
-    help="Also run `coord outbox relay` for this database. May be repeated.",
+    help="Also relay an outbox in this database, which the application does not name. May be "
+    "repeated.",
+)
+@click.option(
+    "--no-relay",
+    is_flag=True,
+    help="Leave the outboxes that the application names to `coord outbox relay`.",
 )
 @click.option(
     "--relay-table", metavar="TABLE", help="The table of that outbox. Default: coord_outbox."
@@ -456,9 +462,11 @@ def _queue_slots(typed: str) -> tuple[str, int]:
 
 
 def _relays(settings: WorkerSettings, options: dict[str, Any]) -> list[RelayProcess]:
-    flags = _flags(app=options["app"], space=options["space"], table=options["relay_table"])
+    flags = _flags(app=options["app"], space=options["space"])
     flags += [f"--include={each}" for each in settings.crew.include]
-    return [RelayProcess(each, flags) for each in options["relay"]]
+    named = [] if options["no_relay"] else [RelayProcess(NAMED, flags)]
+    table = _flags(table=options["relay_table"])
+    return [*named, *(RelayProcess(each, flags + table) for each in options["relay"])]
 
 
 def _applying(options: dict[str, Any]) -> list[str]:
@@ -528,6 +536,8 @@ async def _work(
         if applying:
             stack.push_async_callback(keeper.leave)
             await unless(shutdown.at_least(Urgency.DRAIN), keeper.start(), None)
+        if until_empty or not reload:  # otherwise, an edit may yet name an outbox
+            relays = [each for each in relays if each.is_needed(pool)]
         if until_empty:
             tasks = [
                 end_when_empty(

@@ -38,10 +38,8 @@ class Command(ProcessCommand):
         queues = options["queues"] or ",".join(sorted(backend.queues)) or "*"
         reloads = settings.DEBUG if options["reload"] is None else options["reload"]
         flags = {"--reload": reloads, "--until-empty": options["until_empty"]}
-        flags["--no-apply"] = options["no_schedules"]
+        flags |= {"--no-apply": options["no_schedules"], "--no-relay": options["no_relay"]}
         level = ("warning", "info", "debug", "debug")[options["verbosity"]]
         order = [] if options["queues"] else ["--fair"]
         chosen = [flag for flag, is_on in flags.items() if is_on]
-        if not options["no_relay"]:
-            chosen += [f"--relay=django:{alias}" for alias in backend.outbox_databases]
         return ["worker", "start", "--queues", queues, "--log-level", level, *order, *chosen]
