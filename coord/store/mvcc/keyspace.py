@@ -52,6 +52,7 @@ OriginScan = FrozenScan[bytes, bytes, tuple[bytes, bytes]]
 PORTION_KEYS = 4096  # keys deleted or restored between two pauses: a few milliseconds
 _PORTION_BLOCKS = 32  # blocks unpacked together
 _TIDY_MOST = 65_536  # maximum number of changes freed per call
+_FEW_KEYS = 8  # are looked up one by one
 RUN_KEYS = 1024  # above this number, deleted keys get tombstones only on demand,
 # Plus this number for each earlier large delete, since a lookup checks all of them.
 RUN_STEP_KEYS = 1024
@@ -340,6 +341,15 @@ class Keyspace:
         if lease_id:
             self._attach(lease_id, keys)
         return list(map(Change, made, befores, repeat(Cause.WRITTEN)))
+
+    def has_any(self, keys: list[bytes]) -> bool:
+        """Whether one of some keys exists. New neighbours need one search of the packed keys."""
+        if self.removals.left or (self.packed.count and self._may_be_packed(keys)):
+            return any(map(self.current, keys))
+        return not self.latest.keys().isdisjoint(keys)
+
+    def _may_be_packed(self, keys: list[bytes]) -> bool:
+        return len(keys) < _FEW_KEYS or bool(self.packed.first(min(keys), next_bytes(max(keys)), 1))
 
     def _meets_run(self, keys: list[bytes]) -> bool:
         """Whether a large delete may have removed one of the keys."""

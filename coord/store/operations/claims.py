@@ -62,10 +62,11 @@ def _free_keys(space: Keyspace, op: Claim) -> list[KeyValue]:
     key_bytes_max = limits.KEY_BYTES_MAX - len(target) + cut
     while True:
         kvs = space.first(low, high, want)
+        is_any_taken = space.has_any([target + kv.key[cut:] for kv in kvs])
         free += [
             kv
             for kv in kvs
-            if current(target + kv.key[cut:]) is None
+            if not (is_any_taken and current(target + kv.key[cut:]))
             and kv.key not in origins
             and kv.mod_revision != making
             and len(kv.key) <= key_bytes_max
@@ -160,7 +161,7 @@ def _stretches(places: list[int]) -> Iterator[tuple[int, int]]:
 def _return_all(space: Keyspace, keys: list[bytes]) -> None:
     """Return claimed keys in ascending order: together, unless some need another name."""
     origins = [space.origins[key] for key in keys]
-    if len(set(origins)) == len(keys) and not any(map(space.current, origins)):
+    if len(set(origins)) == len(keys) and not space.has_any(origins):
         space.move(keys, origins, 0, Cause.GIVEN_BACK)
     else:
         for key in keys:

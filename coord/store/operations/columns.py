@@ -28,7 +28,7 @@ def apply_columns(space: Keyspace, op: ForEach) -> TxnReply | None:
         if not column.delete:
             origins.append([None] * len(own))
             changes.append(space.create_all(own, column.values or repeat(b""), column.lease))
-        elif any(map(space.current, own)):
+        elif space.has_any(own):
             origins.append(list(map(space.origins.get, own)))
             changes.append(space.remove_all(own))
     by_row = list(chain.from_iterable(zip(*changes, strict=True)))
@@ -57,6 +57,6 @@ def _is_usual(space: Keyspace, op: ForEach, keys: list[list[bytes]]) -> bool:
         lease = column.lease
         if lease and (lease not in space.leases.table or space.count_keys_of(lease) > leased_max):
             return False
-        if not column.delete and any(map(space.current, own)):
+        if not column.delete and space.has_any(own):
             return False
     return True

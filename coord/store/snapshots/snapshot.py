@@ -8,12 +8,14 @@ one block: at most BLOCK_ROWS rows, or as many as reach the chunk size.
 from bisect import bisect_left
 from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import accumulate, chain, islice, pairwise
+from operator import attrgetter
 from typing import TypeVar, cast
 
 from msgspec.structs import replace
 
 from coord.protocol.model import Cause, KeyValue
 from coord.store.dedup import WriterState
+from coord.store.mvcc import archive
 from coord.store.mvcc.archive import lean
 from coord.store.mvcc.history import (
     CHUNK_REVISIONS,
@@ -51,6 +53,8 @@ BLOCK_ROWS = 500  # limits the time for small rows
 _SLICE_ROWS = 256
 _LEAN_CHANGES_MAX = 16_384  # looked through in one slice; a request has fewer large values
 _LINKED_CHUNKS = 32  # of the archive, searched for deletes in one slice
+
+_new_value = attrgetter("kv.value")
 
 K = TypeVar("K", bytes, int)
 T = TypeVar("T")
@@ -335,6 +339,8 @@ class Contents:
 def _lean_changes(changes: list[Change], revision: int) -> Iterable[Change]:
     """A value that its own revision replaces again cannot be looked up by revision, and stays."""
     if len(changes) > _LEAN_CHANGES_MAX:
+        return changes
+    if max(map(len, map(_new_value, changes)), default=0) < archive.LEAN_BYTES:
         return changes
     befores = [change.before for change in changes]
     again = {kv.key for kv in befores if kv is not None and kv.mod_revision == revision}

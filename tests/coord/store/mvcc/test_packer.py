@@ -265,3 +265,15 @@ def test_packed_keys_that_do_not_fit_the_rest_are_refused(
     ]
     with pytest.raises(ProtocolError, match=told):
         load(b"".join([*chunks, writer.encode(writer.end())]))
+
+
+def test_many_new_keys_open_no_block_and_a_packed_one_among_them_is_found() -> None:
+    space = ended(640).store._space
+    after, between = ([DONE + form % n for n in range(100)] for form in (b"9%04d", b"%05d+"))
+    assert space.packed.count == 640
+    assert not space.has_any(after)
+    assert space.packed.cache.names.cache_info().misses == 0
+    assert not space.has_any(between)
+    for existing in (DONE + b"00000", DONE + b"00050", DONE + b"00639", b"newest"):
+        assert space.has_any([*after, existing])
+        assert space.has_any([*between, existing])
