@@ -131,7 +131,7 @@ def enqueue_singly(system: JobSystem, count: int) -> float:
     for number in range(count):
         system.enqueue("noop", number)
     rate = count / (time.perf_counter() - began_s)
-    _wait_for_results(system, count)
+    wait_for_results(system, count)
     system.forget()
     return rate
 
@@ -148,7 +148,7 @@ def in_bulk(system: JobSystem, job: str, count: int) -> tuple[float, float, floa
     began_s = time.perf_counter()
     system.enqueue_bulk(job, count)
     enqueued_s = time.perf_counter() - began_s
-    _wait_for_results(system, count)
+    wait_for_results(system, count)
     ended_s = time.perf_counter() - began_s
     cpu_s = sum(used_s - before_s[pid] for pid, used_s in _cpu_by_process(pids).items())
     system.forget()
@@ -163,7 +163,7 @@ def _cpu_by_process(pids: Pids) -> dict[int, float]:
     return used_s
 
 
-def _wait_for_results(system: JobSystem, count: int) -> None:
+def wait_for_results(system: JobSystem, count: int) -> None:
     end_s = time.monotonic() + PATIENCE_S
     while (found := system.results(count)) < count:
         if time.monotonic() > end_s:

@@ -197,6 +197,7 @@ RUNS = (
         "worker_size --waiting 3", "preload'.: # MiB.* 3 waiting, children: #% of a core, # MiB",
         {"REPLACED": 1, "IDLE_S": 0.1},
     ),
+    Run("long_run --jobs 2000", "burst # us, last quarter # us: #", judges_speed=True),
 )  # fmt: skip
 
 NOT_RUN = {

@@ -1,0 +1,59 @@
+"""The member's processor time for an empty job, from the first burst into a long run (Linux).
+
+    python -m benchmarks.long_run [--jobs 400000]
+
+One worker runs the jobs on the embedded store, and all results are kept. A burst ends before the
+member has begun to write snapshots, pack keys and free history, and a long run pays for all three.
+Exit code 0: the floor is met.
+"""
+
+import json
+import sys
+import tempfile
+from pathlib import Path
+
+import click
+
+from benchmarks.compare_jobs import wait_for_results
+from benchmarks.cpu_time import cpu_seconds
+from benchmarks.job_systems.coord_jobs import EmbeddedJobs
+
+SLICES = 20
+GROWTH_MAX = 2.3
+
+
+def member_us(jobs: int, folder: Path) -> list[float]:
+    """Return the member's microseconds for a job, in each twentieth of a run."""
+    system, size, used_us = EmbeddedJobs(), jobs // SLICES, []
+    try:
+        system.start(folder)
+        for done in range(size, size * SLICES + 1, size):
+            before_s = cpu_seconds(system.nodes())
+            system.enqueue_bulk("noop", size)
+            wait_for_results(system, done)
+            used_us.append(1e6 * (cpu_seconds(system.nodes()) - before_s) / size)
+    finally:
+        system.stop()
+    return used_us
+
+
+@click.command()
+@click.option("--jobs", type=click.IntRange(SLICES), default=400_000, help="Jobs in the run.")
+@click.option("-w", "form", type=click.Choice(["table", "json"]), default="table")
+def main(jobs: int, form: str) -> None:
+    """Compare the member's time for a job in the last quarter of a run with that at its start."""
+    with tempfile.TemporaryDirectory(prefix="coord-long-run-") as folder:
+        used_us = member_us(jobs, Path(folder))
+    last = used_us[-SLICES // 4 :]
+    burst_us, steady_us = used_us[0], sum(last) / len(last)
+    growth = steady_us / burst_us if burst_us else 0.0
+    if form == "json":
+        click.echo(json.dumps({"member_us": used_us, "growth": growth}))
+    else:
+        click.echo(" ".join(f"{each:.0f}" for each in used_us))
+        click.echo(f"burst {burst_us:.1f} us, last quarter {steady_us:.1f} us: {growth:.2f}")
+    sys.exit(growth > GROWTH_MAX)
+
+
+if __name__ == "__main__":
+    main()
