@@ -4,6 +4,10 @@ BIN := $(VENV)/bin
 # The demo has a small environment of its own, so that it need not wait for the tools of the tests.
 DEMO_VENV := build/demo-venv
 SEEDS ?= 1000
+# With SEED, a simulation begins with that seed instead of its usual one.
+SEED =
+SEED_RANGE = --seeds $(SEEDS) $(if $(SEED),--first $(SEED))
+ONE_SEED = $(if $(SEED),--seed $(SEED))
 SECONDS ?= 60
 # Number of test processes. Long tests mostly wait for what they have started; quick ones compute.
 TESTERS ?= 4
@@ -205,32 +209,32 @@ release-check: $(VENV)/.stamp ## run all that a release must pass, or PARTS, and
 ##@ Simulations and faults
 
 sim: $(VENV)/.stamp ## simulate SEEDS (1000) clusters with faults
-	$(BIN)/python -m coord.simulation.cluster --seeds $(SEEDS)
+	$(BIN)/python -m coord.simulation.cluster $(SEED_RANGE)
 
 sim-recipes: SEEDS = 500
 sim-recipes: $(VENV)/.stamp ## simulate SEEDS (500) clusters with faults and programs that use recipes
-	$(BIN)/python -m coord.simulation.recipes --seeds $(SEEDS)
+	$(BIN)/python -m coord.simulation.recipes $(SEED_RANGE)
 
 sim-jobs: SEEDS = 500
 sim-jobs: $(VENV)/.stamp ## simulate SEEDS (500) clusters with faults, workers and stewards
-	$(BIN)/python -m coord.simulation.jobs --seeds $(SEEDS)
+	$(BIN)/python -m coord.simulation.jobs $(SEED_RANGE)
 
 sim-combinations: SEEDS = 3000
 sim-combinations: $(VENV)/.stamp ## simulate SEEDS (3000) combinations of job features with faults
-	$(BIN)/python -m coord.simulation.jobs.combinations --seeds $(SEEDS)
-	$(BIN)/python -m coord.simulation.jobs.combinations --repairs --seeds $(SEEDS)
-	$(BIN)/python -m coord.simulation.jobs.combinations --gated --seeds $(SEEDS)
-	$(BIN)/python -m coord.simulation.jobs.combinations --operated --seeds $(SEEDS)
+	$(BIN)/python -m coord.simulation.jobs.combinations $(SEED_RANGE)
+	$(BIN)/python -m coord.simulation.jobs.combinations --repairs $(SEED_RANGE)
+	$(BIN)/python -m coord.simulation.jobs.combinations --gated $(SEED_RANGE)
+	$(BIN)/python -m coord.simulation.jobs.combinations --operated $(SEED_RANGE)
 
 sim-edits: SEEDS = 2000
 sim-edits: $(VENV)/.stamp ## edit SEEDS (2000) random durable functions between their replays
-	$(BIN)/python -m coord.simulation.edits --seeds $(SEEDS)
+	$(BIN)/python -m coord.simulation.edits $(SEED_RANGE)
 
 chaos: $(VENV)/.stamp ## kill, pause and disconnect real nodes for SECONDS (60), and check the history
 	$(BIN)/python -m coord.simulation.chaos.cluster --seconds $(SECONDS)
 
 chaos-jobs: $(VENV)/.stamp ## kill and pause workers, stewards and leader nodes for SECONDS (60), and check all jobs
-	$(BIN)/python -m coord.simulation.chaos.jobs --seconds $(SECONDS) --durable 0.04
+	$(BIN)/python -m coord.simulation.chaos.jobs --seconds $(SECONDS) $(ONE_SEED) --durable 0.04
 
 sim-costs: $(VENV)/.stamp ## simulate what kills, cuts, a sick worker and a deployment cost in idle and discarded seconds
 	$(BIN)/python -m coord.simulation.jobs.costs
@@ -239,7 +243,7 @@ drill-costs: $(VENV)/.stamp ## measure the same with real processes
 	$(BIN)/python -m coord.simulation.chaos.jobs.cost_drill
 
 drill-jobs: $(VENV)/.stamp ## run 20,000 jobs through kills and outages, and list the dead and repeated ones
-	$(BIN)/python -m coord.simulation.chaos.jobs.drill
+	$(BIN)/python -m coord.simulation.chaos.jobs.drill $(ONE_SEED)
 
 fuzz: $(VENV)/.stamp ## feed damaged input to all decoders for SECONDS (60), then run long property tests
 	$(BIN)/python tests/fuzz/fuzz_decoders.py --seconds $(SECONDS)

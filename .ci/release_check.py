@@ -3,7 +3,8 @@
 Without names, this runs the parts that have not yet passed on this commit, so repeating the command
 continues an interrupted check. A result of an earlier commit counts if no file that can affect its
 part has changed since. If only pages and test modules have changed, the tests that have failed or
-that they affect are repeated, and no others. Named parts run whole, in any case.
+that they affect are repeated, and no others. Named parts run whole, in any case. A simulation gets
+new seeds at each run, except that seeds which have failed are kept until they pass.
 
 The exit code is 0 only if every part has passed for this commit. It is 1 if a part has failed, 2
 if the check was refused, and 3 if a part was skipped, interrupted or has not run.
@@ -14,6 +15,7 @@ import contextlib
 import fcntl
 import json
 import os
+import random
 import re
 import shlex
 import shutil
@@ -33,6 +35,7 @@ PASSED, FAILED, SKIPPED = "passed", "FAILED", "SKIPPED"
 INTERRUPTED, NOT_RUN = "INTERRUPTED", "NOT RUN"
 ROOT_USER = "root"
 CLEAN_UP_S = 30
+SEED_END = 10**9
 # They would make a part check less, or ignore its failures.
 NARROWING = (
     "MAKEFLAGS", "GNUMAKEFLAGS", "PYTEST_ADDOPTS", "SEEDS", "SECONDS", "DRILLS", "TESTS", "OPTIONS",
@@ -52,6 +55,8 @@ class Part:
     """Patterns of the paths that cannot change its result; `*` also matches a slash."""
     takes_tests: bool = False
     """Whether it ends with pytest's closing line, and takes the tests to run as arguments."""
+    takes_seed: bool = False
+    """Whether it takes `SEED=NUMBER` as an argument, and begins with that seed."""
 
     def is_affected_by(self, path: str) -> bool:
         """Whether a change of this file calls for a new run."""
@@ -70,6 +75,8 @@ class Result:
     commit: str = ""
     tests_left: list[str] | None = None
     """The files and folders of tests that have yet to pass; None stands for all."""
+    failed_seed: int | None = None
+    """The first seed of a run that has failed, so that a lucky draw cannot hide the fault."""
 
 
 class Refused(Exception):
@@ -80,11 +87,17 @@ class Refused(Exception):
 _SEEDS = {
     "sim": 1000, "sim-recipes": 120, "sim-jobs": 80, "sim-combinations": 1000, "sim-edits": 2000,
 }  # fmt: skip
+_WITHOUT_SEEDS = ("sim-costs", "drill-costs", "chaos")
 _OUTSIDE_THE_PACKAGE = (*PROSE, "benchmarks/*", "deploy/*", "docs/*", "examples/*", "tests/*")
 
 
 def _simulation(target: str, variables: str = "") -> Part:
-    return Part(target, f"make {target} {variables}", unaffected_by=_OUTSIDE_THE_PACKAGE)
+    return Part(
+        target,
+        f"make {target} {variables}",
+        unaffected_by=_OUTSIDE_THE_PACKAGE,
+        takes_seed=target not in _WITHOUT_SEEDS,
+    )
 
 
 # The short ones come first.
@@ -132,7 +145,7 @@ class Check:
             if part.is_affected_by(path):
                 note = f"{path} has changed since {commit[:8]}"
                 if last.tests_left is None or (more := affected_tests(self._root, paths)) is None:
-                    return Result(note=note)
+                    return Result(note=note, failed_seed=last.failed_seed)
                 left = sorted({*last.tests_left, *more})
                 return Result(note=note, failures=last.failures, tests_left=left)
         return last
@@ -152,6 +165,7 @@ class Check:
         """Run `part`, and record its result if the tree has stayed as it was."""
         last = self.result(part)
         before = Result(failures=last.failures, tests_left=None if whole else last.tests_left)
+        before = replace(before, failed_seed=last.failed_seed)
         left = [] if before.tests_left is None else sorted({HOUSE, *before.tests_left})
         tests = [path for path in left if path == HOUSE or (self._root / path).exists()]
         if missing := [need for need in part.needs if not _has(need)]:
@@ -159,10 +173,13 @@ class Check:
             self._record(part, replace(before, state=SKIPPED, note=note))
             return
         log = self.folder / f"{part.name}.log"
-        _say(f"{part.name}: running, with its output in {log.relative_to(self._root)}")
+        seed = (last.failed_seed or random.randrange(1, SEED_END)) if part.takes_seed else None
+        drawn = [f"SEED={seed}"] if seed else []
+        what = " ".join(["running", *drawn])
+        _say(f"{part.name}: {what}, with its output in {log.relative_to(self._root)}")
         self._record(part, replace(before, state=INTERRUPTED))  # also true after a kill
         started = time.monotonic()
-        code = _shell(f"{part.command} {shlex.join(tests)}", self._root, log)
+        code = _shell(f"{part.command} {shlex.join(tests + drawn)}", self._root, log)
         seconds = round(time.monotonic() - started)
         if _clean_commit(self._root) != self.commit:
             raise Refused(f"the commit changed while {part.name} ran")
@@ -173,6 +190,8 @@ class Check:
         else:
             note = "only the tests that were left" if tests else _skips_in(output)
             result = replace(before, state=PASSED, note=note)
+        note = "; ".join(filter(None, [*drawn, result.note]))
+        result = replace(result, note=note, failed_seed=seed if code else None)
         if part.takes_tests and _have_all_run(output):
             failed = re.findall(r"^(?:FAILED|ERROR) (tests/[^\s:]+)", output, re.MULTILINE)
             result = replace(result, tests_left=sorted(set(failed)))

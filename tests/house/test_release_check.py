@@ -236,6 +236,23 @@ def test_variables_cannot_narrow_a_part(checkout, monkeypatch):
     assert checkout.check([noting("a", 'test -z "$SEEDS$MAKEFLAGS"')]) == (0, ["a"])
 
 
+def test_seeds_are_new_at_each_run_but_those_that_failed_stay_until_they_pass(checkout):
+    parts = [noting("a", "test ! -e build/broken && echo >> build/seeds", takes_seed=True)]
+
+    def seed():
+        checkout.check(parts, "a")
+        return re.search(r"SEED=\d+", checkout.table)[0]
+
+    first, second = seed(), seed()
+    checkout.shell("touch build/broken")
+    failed = seed()
+    checkout.shell(f"rm build/broken; touch mend.py; git add .; {COMMIT}")
+    assert seed() == failed
+    last = seed()
+    assert len({first, second, failed, last}) == 4
+    assert (checkout.root / "build/seeds").read_text().split() == [first, second, failed, last]
+
+
 def test_tests_that_the_machine_cannot_run_are_counted(checkout):
     checkout.check([noting("a", "echo 5 passed, 2 skipped; echo 9 passed, 1 skipped")])
     assert "tests that this machine cannot run: 1" in checkout.table
