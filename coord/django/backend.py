@@ -215,7 +215,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         shared, app = self._shared, self.app
         databases = () if shared.mode == "immediate" else shared.databases
         using = open_transaction(databases, skip_tests=app.is_borrowed)
-        if shared.mode == "outbox" and not app.is_borrowed:  # the kit has no relay
+        if shared.mode == "outbox":
             return self.add_to_outbox(task, args, kwargs, using or databases[0])[1]
         call = self._dated_call(task, args, kwargs)
         if using is None:
@@ -238,9 +238,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         is_for_all = bool(self.outbox_databases)
         sent = call.with_headers({ROW_ID: row_id}) if is_for_all else call
         pending = Outbox(app).add(connections[using], sent, row_id=row_id)
-        is_ordered = bool(
-            call.options.order or (call.options.unique and is_for_all and not app.is_borrowed)
-        )
+        is_ordered = bool(call.options.order or (call.options.unique and is_for_all))
 
         def committed(job_id: JobId | None) -> None:
             self.enqueued(task, call, row_id if is_for_all else job_id or row_id)
@@ -258,7 +256,8 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
 
     async def aenqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
         """Enqueue a task; see `enqueue`."""
-        if self._shared.mode != "immediate" and not self.app.is_borrowed:
+        mode = self._shared.mode
+        if mode == "outbox" or (mode == "on_commit" and not self.app.is_borrowed):
             return await sync_to_async(self.enqueue)(task, args, kwargs)  # where the connection is
         call, signals = self._dated_call(task, args, kwargs), framework_of(task).signals
         result = self._new_result(task, call, (await self.app.enqueue_async(call)).id)
@@ -389,7 +388,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
 
     def _waiting(self, result_id: object) -> NewJob | None:
         """Return the job of a result whose row is in the outbox."""
-        if is_row_id(str(result_id)) and not self.app.is_borrowed:
+        if is_row_id(str(result_id)):
             for alias in self.outbox_databases:
                 rows = apps.get_model("coord", "OutboxRow").objects.using(alias)
                 if row := rows.filter(pk=result_id).first():

@@ -8,9 +8,11 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
 from coord.django.framework import is_task
+from coord.django.options import options_of
 from coord.errors import Misuse, Refused
 from coord.workers.facade.app import App
 from coord.workers.facade.declarations import Periodic
+from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.manifest.releases import digest_of
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.reconcile.kind import Definition
@@ -105,6 +107,12 @@ class TaskApp(App):
 
     def _check_always_imported(self) -> None:
         """Check nothing, because every worker discovers the same modules."""
+
+    def _declared_options(self, name: str) -> JobOptions | None:
+        backend = self._backend()
+        if (task := backend.tasks.get(name)) is None:
+            return super()._declared_options(name)
+        return options_of(task, backend._shared.defaults)
 
     @property
     def _release(self) -> tuple[str, str]:

@@ -15,6 +15,7 @@ from weakref import WeakKeyDictionary
 
 from django.db import connections, transaction
 
+from coord.django.commits import on_commit, open_transaction
 from coord.errors import CoordError, ErrorCode
 from coord.workers.facade.app import App
 from coord.workers.jobs.job import JobId
@@ -54,8 +55,15 @@ def take_shortcut(
     def committed() -> None:
         if row_id in (found := batch.send()) and then is not None:
             then(found[row_id])
+        if is_ordered and (kit := app._kit_outboxes) is not None:
+            kit.wake()
 
-    transaction.on_commit(committed, using, robust=True)
+    if not app.is_borrowed:
+        transaction.on_commit(committed, using, robust=True)
+    elif open_transaction([using], skip_tests=True):
+        on_commit(app, committed, using, robust=True)
+    else:  # the transaction of a test does not count
+        committed()
 
 
 class _Batch:

@@ -1,6 +1,7 @@
 """The settings, hooks and connections of an application, on which its other parts build."""
 
 import asyncio
+import functools
 import inspect
 import logging
 import os
@@ -16,6 +17,7 @@ from contextlib import (
     AbstractAsyncContextManager,
     asynccontextmanager,
     contextmanager,
+    nullcontext,
 )
 from types import TracebackType
 from typing import (
@@ -57,6 +59,7 @@ from coord.workers.jobs.keys import SPACE_DEFAULT, Places
 from coord.workers.jobs.queries.queue_patterns import check_queue_or_pattern
 
 if TYPE_CHECKING:
+    from coord.testing.local import LocalCluster
     from coord.workers.jobs.store import JobStore
 
 R = TypeVar("R")
@@ -114,7 +117,7 @@ class AppBase(HidesPlumbing):
                 None: as `strict`.
             outbox_queues: the only queues or patterns that the rows of an outbox may reach, with
                 the unique keys, order keys and groups that belong to them. None: all, or with
-                `strict` those of its functions.
+                `strict` those of its functions, and also the keys that each function declares.
             strict: turn on all protections: `bind_queues`, `outbox_queues`, `required` and
                 `covers_output` of its Encryption, and `--known` of commands that name it.
             access: `user`, `password`, `cacert` and so on, as for `coord.connect`.
@@ -154,6 +157,9 @@ class AppBase(HidesPlumbing):
         self._origins: dict[str, Origin] = {}
         self._outboxes: list[Any] = []
         """Each `Outbox` that names its database, and that workers therefore relay."""
+        self._relays: dict[object, tuple[Any, Any]] = {}
+        """The table and the database of each `Relay` that runs in this process."""
+        self._is_configured_by_test = False
 
     if not TYPE_CHECKING:
 
@@ -179,8 +185,11 @@ class AppBase(HidesPlumbing):
         named = _kept(self._endpoints if endpoints is None else endpoints)
         places = self.places if space is None else Places(key_bytes(space))
         merged: Access = {**self._access, **access}
-        if (named, places, merged) != (_kept(self._endpoints), self.places, self._access):
+        is_by_test = bool(endpoints) and not self._is_configured_by_test and _is_django_testing()
+        before = _kept(self._endpoints), self.places, self._access
+        if is_by_test or (named, places, merged) != before:
             self._own_connections.move_to(places)
+            self._is_configured_by_test |= is_by_test
             self._endpoints, self.places, self._access = named or None, places, merged
 
     @property
@@ -270,6 +279,11 @@ class AppBase(HidesPlumbing):
         """Whether it is in a test kit."""
         return self._connections is not self._own_connections
 
+    @property
+    def _kit_outboxes(self) -> Any:
+        """What relays its outboxes in a test kit; None outside of one."""
+        return getattr(self._connections, "outboxes", None)
+
     def close(self) -> None:
         """Close the connections of the blocking methods, which can be used again afterwards."""
         self._connections.close()
@@ -314,12 +328,33 @@ class AppBase(HidesPlumbing):
         await self.aclose()
 
     def _connect(self) -> AbstractAsyncContextManager[JobClient]:
+        if _is_django_testing() and not self._is_configured_by_test:
+            return _store_for_django_tests()
         uses_embedded = not endpoints_from(self._endpoints or None, os.environ)
         if uses_embedded and (warning := claim_space(self.places.space, self._declared_in)):
             logging.getLogger("coord.workers").warning(warning)
         from coord.aio import connect  # not before it is needed: it is slow to import
 
         return connect(self._endpoints, read_from=self._read_from, **self._access)
+
+
+def _is_django_testing() -> bool:
+    """Tell whether `manage.py test` runs; like Django's mail, jobs must not leave its process."""
+    return sys.argv[1:2] == ["test"] and hasattr(sys.modules.get("django.core.mail"), "outbox")
+
+
+def _store_for_django_tests() -> AbstractAsyncContextManager[JobClient]:
+    return nullcontext(_cluster_for_django_tests().client())
+
+
+@functools.cache
+def _cluster_for_django_tests() -> "LocalCluster":
+    from coord.testing.local import LocalCluster
+
+    logging.getLogger("coord.workers").warning(
+        "a test uses coord outside of a Kit, so its jobs go to a store in memory, and never run"
+    )
+    return LocalCluster()
 
 
 def _kept(endpoints: str | Iterable[str] | None) -> str | tuple[str, ...]:

@@ -49,9 +49,13 @@ class _Blocking:
 
     def __init__(self, engine: Any) -> None:
         from sqlalchemy.ext.asyncio import create_async_engine
+        from sqlalchemy.pool import StaticPool
 
         # The connections of the engine's own pool belong to the event loop of the application.
-        self._engine = create_async_engine(engine.url, pool=engine.pool.recreate())
+        # But SQLite in memory exists only in its one connection, which any loop can use.
+        self._is_shared = engine.dialect.name == "sqlite" and isinstance(engine.pool, StaticPool)
+        pool = engine.pool if self._is_shared else engine.pool.recreate()
+        self._engine = create_async_engine(engine.url, pool=pool)
         self.dialect, self._portal = engine.dialect, Portal()
         try:
             self._connection = self._portal.run(self._engine.connect().start())
@@ -76,7 +80,8 @@ class _Blocking:
         try:
             # asyncpg waits for the server to hang up, which a silent one never does.
             self._portal.run(asyncio.wait_for(self._connection.close(), _CLOSE_S))
-            self._portal.run(asyncio.wait_for(self._engine.dispose(), _CLOSE_S))
+            if not self._is_shared:
+                self._portal.run(asyncio.wait_for(self._engine.dispose(), _CLOSE_S))
         finally:
             self._portal.stop()
 

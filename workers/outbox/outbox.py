@@ -5,6 +5,7 @@ import time
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 from attrs import evolve, field, frozen
@@ -13,13 +14,12 @@ from coord.client.concurrency.tasks import unless
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers.app.call import Call, Sending
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
+from coord.workers.codecs.chain import unblocking
 from coord.workers.facade.app import App
 from coord.workers.jobs.calls.checks import check_job
-from coord.workers.jobs.calls.isolation import shared_name
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.queries.queue_patterns import best_match
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.connection import TIMEOUT_S
 from coord.workers.outbox.databases import (
@@ -36,11 +36,13 @@ from coord.workers.outbox.databases import (
     is_local_engine,
 )
 from coord.workers.outbox.receipts import await_receipt, enqueue_rows, receipts_of
+from coord.workers.outbox.restrictions import refusal
 from coord.workers.outbox.rows import (
     READ_COMMITTED,
     TABLE,
     Row,
     Table,
+    decode_row,
     encode_row,
     is_row_id,
     keys_of,
@@ -250,7 +252,7 @@ class Outbox:
             now = execute(connection, clock) if keys_of(new) else []
             pending, values = self._row(new, call, now, row_id)
             execute(connection, self.table.insert, values)
-        return evolve(pending, database=database_of(connection))
+        return self._added(pending, connection, database_of(connection))
 
     async def add_async(self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
         """Add a job to the transaction of an async connection; see `add`."""
@@ -259,9 +261,11 @@ class Outbox:
             (new,) = await self.app.new_jobs_async(calls)
             clock = self.table.clock(dialect_of(connection))
             now = await execute_async(connection, clock) if keys_of(new) else []
-            pending, values = self._row(new, call, now, row_id)
+            # Checking its keys decodes the arguments. The test kit waits for no thread.
+            codecs = self.app.codecs if keys_of(new) and not self.app.is_borrowed else None
+            pending, values = await unblocking(codecs, partial(self._row, new, call, now, row_id))
             await execute_async(connection, self.table.insert, values)
-        return evolve(pending, database=await database_of_async(connection))
+        return self._added(pending, connection, await database_of_async(connection))
 
     async def find_async(self, row: str) -> JobId | None:
         """Return the job for the id of a row; None before it is enqueued, and a day afterwards."""
@@ -271,6 +275,11 @@ class Outbox:
         """Return the job for the id of a row, blocking; see `find_async`."""
         return self.app.wait(self.find_async(row))
 
+    def _added(self, pending: Pending[R], connection: Any, database: Any) -> Pending[R]:
+        if (kit := self.app._kit_outboxes) is not None:
+            kit.note_row(self, connection, database, pending.id)
+        return evolve(pending, database=database)
+
     def _row(
         self, new: NewJob, call: Call[R], now: Sequence[Sequence[int]], row_id: str
     ) -> tuple[Pending[R], tuple[str, int, str]]:
@@ -279,27 +288,17 @@ class Outbox:
         if row_id and not is_row_id(row_id):
             raise Misuse(f"row_id {row_id!r:.100}: 32 hexadecimal digits", ErrorCode.INVALID_OPTION)
         row, time_us = row_id or uuid.uuid4().hex, now[0][0] if now else time.time_ns() // 1000
-        if why := refusal(self.app.outbox_queues, row, new):
+        text = encode_row(new, self.app.places.space)
+        as_relayed = (decode_row(text) if keys_of(new) else None) or new
+        if why := refusal(self.app, row, as_relayed):
             raise Misuse(f"job {new.job.name}: {why}", ErrorCode.INVALID_OPTION)
         pending: Pending[R] = Pending(row, self.app, new, call.returns, time_us, self.table)
-        return pending, (row, time_us, encode_row(new, self.app.places.space))
+        return pending, (row, time_us, text)
 
 
 def report_name(table: Table, database: Any) -> str:
     """Return the name under which relays report on a table; it has no password."""
     return "@".join(filter(None, (table.name, database_name(database))))
-
-
-def refusal(queues: Sequence[str] | None, row: str, new: NewJob) -> str:
-    """Return why a row reaches beyond the `outbox_queues` of an application; "" if it does not."""
-    if queues is None:
-        return ""
-    if not is_row_id(row):  # it becomes part of a key
-        return "its id is not 32 hexadecimal digits"
-    if best_match(queues, new.queue) is None:
-        return f"the queue {new.queue!r:.200} is not in outbox_queues"
-    shared = shared_name(new.queue, new.job)
-    return shared and f"outbox_queues is set, and {shared}"
 
 
 def _of_kind(connection: Any, method: str) -> Any:

@@ -20,8 +20,9 @@ from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.outbox.connection import GRACE_S, IDLE_FACTOR, TIMEOUT_S, TimedConnection
 from coord.workers.outbox.databases import connector, execute, is_local_engine
-from coord.workers.outbox.outbox import Outbox, refusal, report_name
+from coord.workers.outbox.outbox import Outbox, report_name
 from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
+from coord.workers.outbox.restrictions import refusal
 from coord.workers.outbox.rows import BATCH_ROWS, Row, decode_row, short_hash, split_keys
 from coord.workers.overview.relays import REPORT_S, RelayReport, write_report
 
@@ -52,7 +53,8 @@ class Waiting:
 class Relay:
     """Enqueues the rows of an outbox, and deletes them. Any number may run at the same time.
 
-    In a `with` block, it runs in a thread.
+    In a `with` block, it runs in a thread. While the application is in a test kit, that takes the
+    rows instead, whenever it runs.
 
     Attributes:
         relayed: the number of rows that it has deleted.
@@ -94,7 +96,7 @@ class Relay:
         self.relayed = 0
         self._app, self._table = outbox.app, outbox.table
         self._outbox = outbox
-        database = outbox._database if database is None else database
+        database = self._database = outbox._database if database is None else database
         self._connect, self._in_place = connector(database), is_local_engine(database)
         self._every_s, self._receipts_ms = every_s, receipts_ms
         self._name = report_name(self._table, database)
@@ -108,6 +110,7 @@ class Relay:
         self._hurry: Callable[[], object] = int
         """Shortens the present wait for the cluster."""
         self._thread: threading.Thread | None = None
+        self._running: threading.Thread | None = None
 
     def run_once(self) -> int:
         """Enqueue all rows that are there now, and return their number.
@@ -128,8 +131,13 @@ class Relay:
     def run(self) -> None:
         """Relay until `stop` is called. Errors are logged, and the work is tried again."""
         self._thread, failure = threading.current_thread(), ""
+        self._note_start()
         while not self._is_stopping:
             self._woken.clear()
+            if self._leaves_to_kit:
+                self._disconnect()
+                self._woken.wait(self._every_s)
+                continue
             try:
                 self.run_once()
             except Exception as error:  # noqa: BLE001 - each driver has errors of its own
@@ -146,11 +154,14 @@ class Relay:
                 self._report(failure.partition(":")[0])
                 self._woken.wait(self._every_s)
         self._disconnect()
+        self._app._relays.pop(self, None)
         self._thread = None
 
     def wake(self) -> None:
         """Let `run` look now, as after a commit."""
         self._woken.set()
+        if (kit := self._app._kit_outboxes) is not None:
+            kit.wake()
 
     def stop(self) -> None:
         """Let `run` return after the present batch, or within seconds if that does not go on."""
@@ -175,13 +186,28 @@ class Relay:
 
     def __enter__(self) -> Self:
         self._stopping = Future()
-        self._running = threading.Thread(target=self.run, name="outbox relay", daemon=True)
-        self._running.start()
+        self._note_start()
+        if not self._app.is_borrowed:
+            self._running = threading.Thread(target=self.run, name="outbox relay", daemon=True)
+            self._running.start()
         return self
 
     def __exit__(self, *_: object) -> None:
         self.stop()
-        self._running.join()
+        running, self._running = self._running, None
+        if running is not None:
+            running.join()
+        self._app._relays.pop(self, None)
+
+    def _note_start(self) -> None:
+        self._app._relays[self] = self._table, self._database
+        if (kit := self._app._kit_outboxes) is not None:
+            kit.note_relay(self._table, self._database)
+
+    @property
+    def _leaves_to_kit(self) -> bool:
+        """Whether its thread rests, as it would race with a test."""
+        return self._thread is not None and self._app.is_borrowed
 
     @property
     def _is_stopping(self) -> bool:
@@ -193,7 +219,7 @@ class Relay:
 
     def _report(self, failure: str = "") -> None:
         """Tell the cluster how the table is doing, now and then."""
-        if time.monotonic() < self._next_report_s:
+        if time.monotonic() < self._next_report_s or self._leaves_to_kit:
             return
         try:
             found = self.waiting()
@@ -246,15 +272,21 @@ class Relay:
 
     def _batch(self, connection: TimedConnection) -> list[tuple[Row, JobId]] | None:
         """Enqueue the oldest rows and delete them; return their jobs, None without any row."""
-        table, dialect, now_us = self._table, connection.begin(), time.time_ns() // 1000
+        if (rows := self._take(connection)) is None:
+            return None
+        return self._settle(connection, rows, self._in_cluster(enqueue_rows, rows))
+
+    def _take(self, connection: TimedConnection) -> list[Row] | None:
+        """Lock the oldest rows, and return those that may be enqueued; None without any row."""
+        table, dialect, now_us = self._table, connection.begin(), self._now_us()
         if dialect == "postgresql" and not self._has_checked_table:
             if connection.execute(table.outdated_trigger):
                 log.warning(_OUTDATED, table.name)
             self._has_checked_table = True
-        sizes = connection.execute(table.take(dialect, BATCH_ROWS), [now_us, self._space])
+        sizes = self._oldest(connection, dialect, now_us)
         before = accumulate((size for _, size in sizes), initial=0)
         ids = [row for (row, _), sum_ in zip(sizes, before, strict=False) if sum_ < BATCH_BYTES]
-        if not ids:
+        if not ids or self._leaves_to_kit:  # a kit may have been entered meanwhile
             return None
         rows, invalid = [], {}
         for row, time_us, text in connection.execute(table.read(len(ids)), ids):
@@ -266,13 +298,25 @@ class Relay:
         rows = self._in_turn(connection, rows, now_us)
         if dialect == "sqlite":  # its one lock would hold up all writers while the cluster is down
             connection.commit()
-        done = self._in_cluster(enqueue_rows, rows)
+        return rows
+
+    def _oldest(self, connection: TimedConnection, dialect: str, now_us: int) -> list[Any]:
+        """Lock the rows for a batch, and return the id and the size of each."""
+        return connection.execute(self._table.take(dialect, BATCH_ROWS), [now_us, self._space])
+
+    def _settle(
+        self, connection: TimedConnection, rows: list[Row], done: dict[str, JobId | str]
+    ) -> list[tuple[Row, JobId]]:
+        """Delete the rows that have a job and return them; set those aside that were refused."""
         refused = {row: why for row, why in done.items() if not isinstance(why, JobId)}
-        self._set_aside(connection, refused, now_us)
+        self._set_aside(connection, refused, self._now_us())
         jobs = [(row, job) for row in rows if isinstance(job := done.get(row.id), JobId)]
         if jobs:
-            connection.execute(table.delete(len(jobs)), [row.id for row, _ in jobs])
+            connection.execute(self._table.delete(len(jobs)), [row.id for row, _ in jobs])
         return jobs
+
+    def _now_us(self) -> int:
+        return time.time_ns() // 1000
 
     def _in_turn(self, connection: TimedConnection, rows: list[Row], now_us: int) -> list[Row]:
         """Return the rows that need not wait for an earlier one with the same key.
@@ -320,7 +364,7 @@ class Relay:
         new = decode_row(text)
         if new is None:
             return "it is not a job"
-        if why := refusal(self._app.outbox_queues, row, new):
+        if why := refusal(self._app, row, new):
             return why
         return new if self._app.find(new.job.name) else f"no job function named {new.job.name!r}"
 
@@ -329,6 +373,8 @@ class Relay:
 
         It ends before the server would end the transaction, and soon after `stop`.
         """
+        # A thread that has begun before a test kit must never drive that.
+        connections = self._app._own_connections if self._thread else None
 
         async def run() -> R:
             loop = asyncio.get_running_loop()
@@ -342,14 +388,14 @@ class Relay:
                     self._hurry = lambda: loop.is_closed() or loop.call_soon_threadsafe(shorten)
                     if self._is_stopping:
                         shorten()
-                    store = await self._app.store()
+                    store = await (connections or self._app).store()
                     return await store.site.leases.retrying(lambda: work(store, *given))
             except TimeoutError:
                 raise MaybeDone("the cluster has not answered", ErrorCode.TIMED_OUT) from None
             finally:
                 self._hurry = int
 
-        return self._app.wait(run())
+        return (connections or self._app).wait(run())
 
     def _disconnect(self) -> None:
         connection, self._connection = self._connection, None

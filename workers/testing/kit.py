@@ -177,10 +177,14 @@ class Kit(_Common):
 
     def __exit__(self, *error: object) -> None:
         with self._leaving:
+            self._driver.drive(self._world.outboxes.clear())
             self._check(may_raise=not any(error))
 
     def run(self) -> None:
         """Run everything that can run now, including the jobs that result from it.
+
+        That includes the committed rows of each outbox that names its database, or whose relay is
+        started. An error of that database is raised here.
 
         Raises:
             StillRunning: a coroutine job is waiting, and nothing has happened for `patience_s`.
@@ -280,6 +284,7 @@ class AsyncKit(_Common):
 
     async def __aexit__(self, *error: object) -> None:
         async with self._leaving:
+            await self._world.outboxes.clear()
             await self._report_failures(may_raise=not any(error))
 
     async def run(self) -> None:
@@ -335,7 +340,7 @@ class AsyncKit(_Common):
 
 @contextmanager
 def _entered(app: App, world: KitWorld, portal: KitPortal) -> Iterator[None]:
-    connections = KitConnections(world.store, portal)
+    connections = KitConnections(world.store, portal, world.outboxes)
     with words_to_logging(), app.borrowed(connections, world.timer):
         try:
             yield

@@ -74,6 +74,8 @@ class Driver:
         except Misuse:
             work.close()
             raise
+        if self._loop.is_running():  # in another thread, where a job waits for this one
+            return asyncio.run_coroutine_threadsafe(work, self._loop).result()
         task = self._loop.create_task(work)
         try:
             while not task.done():

@@ -8,6 +8,7 @@ from coord.client.concurrency.portal import Portal
 from coord.errors import ErrorCode, Misuse
 from coord.workers.facade.connections import Connections
 from coord.workers.jobs.store import JobStore
+from coord.workers.testing.kit_outboxes import KitOutboxes
 
 R = TypeVar("R")
 CLOSED = "the test kit is closed"
@@ -60,7 +61,10 @@ class KitPortal(Portal):
 class KitConnections(Connections):
     """Connections that use the same store in every loop and thread; see Connections."""
 
-    def __init__(self, store: JobStore, portal: KitPortal) -> None:
+    def __init__(
+        self, store: JobStore, portal: KitPortal, outboxes: KitOutboxes | None = None
+    ) -> None:
+        self.outboxes = outboxes
         self._store = store
         self._kit_portal = portal
 

@@ -20,11 +20,13 @@ from coord.workers.events.subscription import subscribe_ops
 from coord.workers.facade.app import App
 from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChildPool, Place
 from coord.workers.testing.kit_failures import Failures, JobFailure, error_about
 from coord.workers.testing.kit_flows import FlowInspector
 from coord.workers.testing.kit_functions import KitFunctions
+from coord.workers.testing.kit_outboxes import KitOutboxes
 from coord.workers.testing.kit_reach import CLOSED
 from coord.workers.testing.kit_stores import KitStore
 from coord.workers.timetable.times import parse_time
@@ -89,6 +91,8 @@ class KitWorld:
             self.client, app.places, self.timer, seal=self._seal if app.codecs else None
         )
         self.store.world = self
+        never_eager = JobStore(self.client, app.places, self.timer)
+        self.outboxes = KitOutboxes(app, never_eager, self.run_if_eager)
         self._inspector = FlowInspector()
         self.functions = KitFunctions(app, self.timer, self._inspector if check_flows else None)
         self.nested = 0
@@ -124,6 +128,8 @@ class KitWorld:
                 step_ms = min(left_ms, self._until_something_ms(left_ms))
                 self.cluster.advance(step_ms)
                 self.timer.advance(step_ms)
+                await self._quiet(depth)
+            if await self.outboxes.take():  # rows that were set aside
                 await self._quiet(depth)
 
     async def answered(self, work: Coroutine[Any, Any, R]) -> R:
@@ -179,6 +185,7 @@ class KitWorld:
 
     async def found(self, queue: str | None, state: State | None) -> list[JobStatus]:
         """Return jobs; see `Kit.jobs`."""
+        await self.outboxes.take()
         jobs: list[JobStatus] = []
         for name in await self.store.queues() if queue is None else [queue]:
             for each in State if state is None else (state,):
@@ -199,6 +206,7 @@ class KitWorld:
     @asynccontextmanager
     async def _at_work(self) -> AsyncIterator[None]:
         """Run a worker within a block; use the existing one if called on behalf of a job."""
+        await self.outboxes.take()
         if self._working is not None and (self.nested or current_job() is not None):
             yield
             return
@@ -277,6 +285,8 @@ class KitWorld:
                 self._working.result()  # raises its exception
             if self._jobs_running() > depth:
                 await self._stirred(depth)
+            elif self.outboxes.has_news:
+                await self.outboxes.take()
             elif depth or set(await self.store.queues()) <= set(self._queues):
                 return
             else:

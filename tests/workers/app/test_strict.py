@@ -9,7 +9,7 @@ from coord.client.auth import RoleInfo
 from coord.errors import Misuse
 from coord.workers import App, Compression, Encryption, Job, JobFailed, NewJob
 from coord.workers.jobs.fleet.functions import KnownFunctions
-from coord.workers.outbox.outbox import refusal
+from coord.workers.outbox.restrictions import refusal
 from coord.workers.overview.protection_findings import protection_findings
 from coord.workers.overview.role_findings import RoleFacts
 from coord.workers.role_renewal import renewal
@@ -73,9 +73,9 @@ def test_other_codecs_are_not_required() -> None:
     ],
 )
 def test_an_outbox_reaches_the_queues_of_the_functions(settings, reached) -> None:
-    allowed = shop(**settings).outbox_queues
+    app = shop(**settings)
     queues = ("pay", "pay.eu", "mail")
-    assert [q for q in queues if not refusal(allowed, "0" * 32, NewJob(q, Job("f")))] == reached
+    assert [q for q in queues if not refusal(app, "0" * 32, NewJob(q, Job("f")))] == reached
 
 
 def test_a_text_from_the_environment_is_not_taken_for_true() -> None:

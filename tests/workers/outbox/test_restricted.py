@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from coord.errors import Misuse
-from coord.workers import App, Kit, Outbox, Relay, Unique
+from coord.workers import App, Encryption, Kit, Outbox, Relay, Unique
 
 app = App(outbox_queues=["mail", "tenant.*"])
 outbox, unrestricted = Outbox(app), Outbox(App())
@@ -48,6 +48,35 @@ def test_a_row_that_reaches_further_is_set_aside(db, relay, refused, why, allowe
     assert outbox.find(bad.id) is None
     assert outbox.find(good.id).queue == allowed.get("queue", "mail")
     assert [why in each.reason for each in relay.waiting()] == [True]
+
+
+@pytest.mark.parametrize("codecs", [[], [Encryption({1: bytes(32)})]])
+@pytest.mark.parametrize(
+    ("declared", "foreign"),
+    [
+        ({"unique": Unique(key="{user}")}, {"unique": Unique(key="8")}),
+        ({"unique": Unique()}, {"unique": Unique(scope="space")}),
+        ({"unique": Unique(key=lambda user: str(user))}, {"order": "account.7"}),
+        ({"order": "account.{user}"}, {"order": "account.8"}),
+        ({"group": "exports"}, {"group": "@flow.1"}),
+    ],
+)
+def test_a_strict_outbox_takes_only_the_keys_of_the_function(tmp_path, codecs, declared, foreign):
+    strict, lax = App(strict=True, codecs=codecs), App(codecs=codecs)
+
+    @strict.job(**declared)
+    def export(user: int) -> None: ...
+
+    own = Outbox(strict)
+    with Kit(strict), closing(sqlite3.connect(tmp_path / "db")) as db:
+        own.create_table(db)
+        with pytest.raises(Misuse, match="or declare it on the function"):
+            own.add(db, export.options(**foreign).call(7))
+        good = own.add(db, export.call(7))
+        bad = Outbox(lax).add(db, export.options(**foreign).call(7))
+        db.commit()
+        assert Relay(own, f"sqlite:///{tmp_path}/db").run_once() == 1
+        assert (own.find(good.id).queue, own.find(bad.id)) == ("default", None)
 
 
 def test_the_id_of_a_row_cannot_name_another_key(db, relay):

@@ -4,6 +4,7 @@ import asyncio
 import dataclasses
 import functools
 import io
+import os
 import socket
 import tempfile
 import unittest
@@ -23,6 +24,7 @@ from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_
 from django.test.utils import CaptureQueriesContext
 from shop import tasks
 
+from coord import connect
 from coord.django import (
     Backend,
     call_of,
@@ -545,6 +547,50 @@ class AtomicRequests(TestCase):
                     kit.run()
                     assert tasks.ran == [("ordered",)]
                 assert len(kit.jobs()) == 1
+
+
+class StrictInKit(TestCase):
+    def setUp(self):
+        tasks.ran.clear()
+        options = {"strict": True, "defaults": {"order": "one", "unique": Unique(policy="keep")}}
+        self.enterContext(with_tasks(OPTIONS=options))
+        root.default_task_backend.discover()
+
+    def test_a_task_takes_the_path_of_production_within_the_transaction_of_a_test(self):
+        with Kit(get_app()) as kit:
+            with transaction.atomic():
+                result = tasks.echo.enqueue("kept")
+                with transaction.atomic():
+                    tasks.echo.enqueue("never")
+                    transaction.set_rollback(True)
+                kit.run()
+                assert (tasks.ran, OutboxRow.objects.count()) == ([], 1)
+            assert tasks.echo.get_result(result.id).status == "READY"
+            kit.run()
+            assert (tasks.ran, OutboxRow.objects.count()) == ([("kept",)], 0)
+            assert tasks.echo.get_result(result.id).status == "SUCCESSFUL"
+
+    def test_an_eager_kit_runs_a_task_that_is_left_to_the_relay(self):
+        with Kit(get_app(), eager=True):
+            tasks.echo.enqueue("now")
+            assert tasks.ran == [("now",)]
+
+    async def test_a_coroutine_enqueues_through_the_outbox(self):
+        async with AsyncKit(get_app()) as kit:
+            await tasks.echo.aenqueue("async")
+            assert await OutboxRow.objects.acount() == 1
+            await kit.run()
+        assert tasks.ran == [("async",)]
+
+
+class WithoutKit(SimpleTestCase):
+    def test_a_task_reaches_a_cluster_only_if_the_test_names_it(self):
+        with with_options(space=(space := f"{settings.SCRATCH.name}.stray/")), connect() as real:
+            tasks.echo.enqueue()
+            assert real.get(space, prefix=True).count == 0
+            get_app().configure(os.environ["COORD_ENDPOINTS"])
+            tasks.echo.enqueue()
+            assert real.get(space, prefix=True).count > 0
 
 
 class Admin(InKit, TestCase):
