@@ -149,7 +149,9 @@ async def saved_after(client: coord.aio.Client, revision: int) -> None:
     """Wait until the follower has stored its position."""
     positions = client.watch("coord-backup/", prefix=True, start_revision=revision)
     async with asyncio.timeout(2 * TIMEOUT_S), positions:
-        await anext(positions)
+        async for batch in positions:  # a declaration comes before the first one
+            if any(b'"index":' in event.kv.value for event in batch.events):
+                return
 
 
 def run_incidents(seeds: range) -> int:

@@ -122,9 +122,9 @@ class Member:
         """See Client."""
         return self.write(op.Txn((), tuple(success)))
 
-    def get(self, key: bytes) -> Any:
+    def get(self, key: bytes, *, prefix: bool = False) -> Any:
         """See Client."""
-        return self.read(ops.get(key))
+        return self.read(ops.get(key, prefix=prefix))
 
     def status(self) -> Any:
         """See Client."""

@@ -12,8 +12,9 @@ import errno
 import hashlib
 import os
 import secrets
+import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -139,8 +140,8 @@ class BlobStore:
 
     def read_unchecked(self, name: str) -> bytes:
         """Return a value that carries its own checksum; errors as for `read`."""
-        with self._opened(name) as file:
-            return file.read()
+        with self._finding(name):
+            return self._objects.read(name)
 
     def names(self) -> list[str]:
         """Return the names of all files, in any order.
@@ -206,12 +207,16 @@ class BlobStore:
 
     @contextmanager
     def _opened(self, name: str) -> Iterator[BinaryIO]:
+        with self._finding(name), self._objects.open(name) as file:
+            yield file
+
+    @contextmanager
+    def _finding(self, name: str) -> Iterator[None]:
         if _is_path(name):
             raise Undecodable(f"{name!r:.200} is not the name of a blob")
         with self._reaching():
             try:
-                with self._objects.open(name) as file:
-                    yield file
+                yield
             except FileNotFoundError:
                 if self._objects.has(_THERE):
                     raise Undecodable(f"{self.location(name)} has been deleted") from None
@@ -295,9 +300,19 @@ class _Folder:
     def open(self, name: str) -> BinaryIO:
         return (self._path / name).open("rb")
 
-    def create(self, name: str) -> AbstractContextManager[BinaryIO]:
-        writers = self._path.stat().st_mode & 0o022
-        return replacing(self._path / name, self._file_mode or 0o600 | writers << 1)
+    def read(self, name: str) -> bytes:
+        return (self._path / name).read_bytes()
+
+    @contextmanager
+    def create(self, name: str) -> Iterator[BinaryIO]:
+        folder = self._path.stat()
+        writers = folder.st_mode & 0o022
+        with replacing(self._path / name, self._file_mode or 0o600 | writers << 1) as file:
+            # A private file of root's would lock out the service that the folder belongs to.
+            if folder.st_uid and sys.platform != "win32" and os.geteuid() == 0:
+                with suppress(OSError):  # some file systems have no owners
+                    os.fchown(file.fileno(), folder.st_uid, folder.st_gid)
+            yield file
 
     def names(self) -> Iterator[str]:
         with os.scandir(self._path) as entries:

@@ -23,7 +23,7 @@ class ObjectStore:
         try:
             self._open_system()
         except (ImportError, ValueError) as error:
-            detail = f"{url}: {error}; URLs need fsspec, and s3:// also s3fs"
+            detail = f"{url}: {error}; URLs need fsspec, and s3:// the extra `s3`: pip install s3fs"
             raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
 
     def _open_system(self) -> None:
@@ -51,6 +51,10 @@ class ObjectStore:
         """Open an object for reading."""
         file: BinaryIO = self._system.open(f"{self._root}/{name}", "rb")
         return file
+
+    def read(self, name: str) -> bytes:
+        """Return a whole object. `open` takes one that is deleted meanwhile for a changed one."""
+        return bytes(self._system.cat_file(f"{self._root}/{name}"))
 
     def create(self, name: str) -> AbstractContextManager[BinaryIO]:
         """Open an object for writing; it is stored at the end of the block."""

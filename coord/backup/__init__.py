@@ -4,6 +4,7 @@ catalog      the names of objects, and from them what can be restored and what h
 description  its records: the retention, the writer, and what must be there (no I/O)
 entries      the content of a log, the hashes that tie logs together, and their merge (no I/O)
 archive      writes and reads objects: checksum, compression, encryption
+cluster_record  what the cluster knows of a backup: its declaration, its id and its position
 follower     saves what a cluster commits
 keeper       writes the records for a follower
 upkeep       deletes what has expired, and merges old logs

@@ -8,7 +8,7 @@
       10+n     32   SHA-256 of the object's name and all bytes before
 
 A part contains bytes of a snapshot as `coord snapshot save` writes it; all others contain Entries.
-A record (description.py) is empty.
+A record and an id (description.py) are empty.
 """
 
 import hashlib
@@ -20,7 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from coord.backup.catalog import Kind, ObjectName, parse_name
-from coord.backup.description import Listing, Record, parse_record
+from coord.backup.description import ID_SUFFIX, Listing, Record, parse_id, parse_record
 from coord.backup.entries import Entries
 from coord.errors import Corruption, ErrorCode, Misuse
 from coord.process.directory_sync import sync_directory_at
@@ -55,12 +55,11 @@ class Archive:
         Raises:
             Misuse: the key is not 32 bytes, base64 or hex, or the URL needs a missing package.
         """
-        place = place.removeprefix("file://")
-        self._folder = None if "://" in place else Path(place).expanduser().absolute()
-        place = str(self._folder or place.rstrip("/"))
-        self.place = re.sub(r"(?<=://)[^/]*@", "", place)
+        self.place = place_of(place)
         """The absolute path, or the URL without credentials."""
-        self._blobs = BlobStore(place, file_mode=0o600)
+        self.is_remote = "://" in self.place
+        self._folder = None if self.is_remote else Path(self.place)
+        self._blobs = BlobStore(self._folder or place.rstrip("/"), file_mode=0o600)
         try:
             self._cipher = None if key is None else Encryption({1: key})
         except Misuse:
@@ -93,7 +92,7 @@ class Archive:
             # A listing is not atomic, and may have missed both a merged log and those in it.
             later = self._list()
             logs = {name for name in listing.names if name.kind is Kind.LOG}
-            listing = Listing(list(logs.union(later.names)), later.stored)
+            listing = Listing(list(logs.union(later.names)), later.stored, later.ids)
         return listing
 
     def _list(self) -> Listing:
@@ -107,7 +106,12 @@ class Archive:
                 f"{' and '.join(lineages)}; move them to separate folders",
                 ErrorCode.WRONG_CLUSTER,
             )
-        return Listing(names, records)
+        return Listing(names, records, list(filter(None, map(parse_id, texts))))
+
+    def replace_ids(self, old: Collection[str], new: str) -> None:
+        """Give the backup another id, durably."""
+        self._blobs.delete(each + ID_SUFFIX for each in old)
+        self._blobs.write(new + ID_SUFFIX, [])
 
     def write_record(self, record: Record) -> None:
         """Store a record durably."""
@@ -220,9 +224,22 @@ class Archive:
             raise _misuse(f"{where} was encrypted with another key") from None
 
 
+def place_of(text: str) -> str:
+    """Return the absolute path of a folder, or a URL without its credentials."""
+    text = text.removeprefix("file://")
+    if "://" in text:
+        return without_credentials(text.rstrip("/"))
+    return str(Path(text).expanduser().absolute())
+
+
+def without_credentials(text: str) -> str:
+    """Return a text without the users and passwords of its URLs."""
+    return re.sub(r"(?<=://)[^/]*@", "", text)
+
+
 def _is_draft(text: str) -> bool:
     name, _, suffix = text.rpartition(".")
-    is_own = parse_name(name) or parse_record(name)
+    is_own = parse_name(name) or parse_record(name) or parse_id(name)
     return is_own is not None and re.fullmatch("[0-9a-f]{8}", suffix) is not None
 
 

@@ -1,15 +1,14 @@
 """The regular check of a backup that a follower is writing."""
 
-import os
-
 import msgspec
 
 from coord.backup import replay
 from coord.backup.archive import Archive
+from coord.backup.cluster_record import position_key
 from coord.backup.description import Listing, missing_end
 from coord.client.blocking import Client
 from coord.errors import NotDone
-from coord.protocol.backup_position import CHECK_SUFFIX, PREFIX, BackupCheck, BackupPosition
+from coord.protocol.backup_position import CHECK_SUFFIX, BackupCheck, BackupPosition, values_of
 
 _TRIES = 3
 
@@ -25,34 +24,32 @@ def check(archive: Archive) -> tuple[Listing, list[str]]:
     return checked, faults
 
 
-def check_with_cluster(archive: Archive, client: Client) -> tuple[Listing, list[str]]:
+def check_with_cluster(archive: Archive, client: Client) -> tuple[Listing, list[str], bytes]:
     """Like `check`; only the position in the cluster can show that the newest objects are missing.
+
+    Returns:
+        Also the key of that position, for `publish_check`.
 
     Raises:
         NotDone: the cluster has no position of this backup.
     """
-    key = _position_key(archive)
-    try:
-        position = msgspec.json.decode(client.get(key).kvs[0].value, type=BackupPosition)
-    except (IndexError, msgspec.MsgspecError):
+    key = position_key(archive.place, archive.listing().backup_id)
+    position = values_of(BackupPosition, client.get(key).kvs).get(key)
+    if position is None:
         raise NotDone(
             f"no follower has saved this cluster in {archive.place}; check the endpoints, and "
             "write PLACE as the follower does"
-        ) from None
+        )
     try:
         listing, faults = check(archive)
     except NotDone as error:
         listing, faults = archive.listing(), [str(error)]
     if not listing.reaches(position.cluster, position.unix_ms):
         faults.append(missing_end(position.cluster, position.unix_ms))
-    return listing, faults
+    return listing, faults, key
 
 
-def publish_check(archive: Archive, client: Client, faults: list[str]) -> None:
-    """Store the result of a check in the cluster, for its metrics."""
+def publish_check(client: Client, key: bytes, faults: list[str]) -> None:
+    """Store the result of a check in the cluster, for the doctor and the metrics."""
     result = BackupCheck(client.read_log().unix_ms, len(faults))
-    client.put(_position_key(archive) + CHECK_SUFFIX, msgspec.json.encode(result))
-
-
-def _position_key(archive: Archive) -> bytes:
-    return PREFIX + os.fsencode(archive.place)
+    client.put(key + CHECK_SUFFIX, msgspec.json.encode(result))

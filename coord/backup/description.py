@@ -14,6 +14,8 @@ import attrs
 from coord.backup.catalog import ObjectName, Span, spans_of, time_text
 
 _NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})-([0-9a-f]{16})((?:-\d+){7})\.about")
+ID_SUFFIX = ".id"
+_ID = re.compile(r"[0-9a-f]{16}\.id")
 TAKE_OVER = "coord backup follow PLACE --once --take-over"
 
 
@@ -52,6 +54,11 @@ class Record:
         )
 
 
+def parse_id(text: str) -> str | None:
+    """Return the id of a backup, from the name of the empty object that has it."""
+    return text.removesuffix(ID_SUFFIX) if _ID.fullmatch(text) else None
+
+
 def parse_record(text: str) -> Record | None:
     """Return the record of this name; None for any other file."""
     if (match := _NAME.fullmatch(text)) is None:
@@ -66,6 +73,12 @@ class Listing:
 
     names: list[ObjectName]
     stored: list[Record] = attrs.Factory(list)
+    ids: list[str] = attrs.Factory(list)
+
+    @property
+    def backup_id(self) -> str:
+        """What tells this backup from others of its cluster; empty if no 0.7.0 has written it."""
+        return min(self.ids, default="")
 
     @cached_property
     def spans(self) -> list[Span]:

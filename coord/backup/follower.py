@@ -9,7 +9,6 @@ Each listing is followed by a pass of upkeep, for which saving does not wait.
 
 import itertools
 import math
-import os
 import threading
 from collections.abc import Iterator
 from concurrent.futures import Future
@@ -19,6 +18,7 @@ import msgspec
 
 from coord.backup.archive import Archive
 from coord.backup.catalog import PART_BYTES, Kind, ObjectName, Span, time_text
+from coord.backup.cluster_record import ClusterRecord
 from coord.backup.description import Listing
 from coord.backup.entries import Entries, Link, entry_hash, last_link
 from coord.backup.keeper import Keeper, Wishes
@@ -27,7 +27,7 @@ from coord.client.blocking import Client
 from coord.client.snapshot_parts import snapshot_parts
 from coord.errors import Corruption, ErrorCode, Misuse, ProtocolError, Refused, Unavailable
 from coord.node.report import Report
-from coord.protocol.backup_position import PREFIX, BackupPosition
+from coord.protocol.backup_position import PREFIX
 from coord.protocol.codec import decode_batch
 from coord.protocol.limits import MIB
 from coord.protocol.requests import DeleteRange, LogReply
@@ -65,10 +65,14 @@ class _Position:
 class Follower:
     """Keeps one backup up to date; its owner calls `step` every few seconds, and then tidies."""
 
-    def __init__(self, client: Client, archive: Archive, wishes: Wishes, report: Report) -> None:
+    def __init__(
+        self, client: Client, archive: Archive, wishes: Wishes, report: Report, member: str = ""
+    ) -> None:
+        """Prepare; `member` is that of this machine, if it is a prepared server."""
         self._client = client
         self._archive = archive
         self._keeper = Keeper(archive, wishes, report)
+        self._record = ClusterRecord(client, archive, member)
         self._report = report
         self._position: _Position | None = None
         self._unfinished: list[ObjectName] = []  # the parts of a snapshot so far
@@ -150,6 +154,7 @@ class Follower:
         """List, and find the end of this cluster's newest span; None if a new one must begin."""
         unfinished, self._unfinished = self._unfinished, []
         self._archive.delete(unfinished)
+        self._record.read()
         listing, self._written = self._archive.listing(), []
         self._check_owner(listing, head)
         own = [span for span in listing.spans if span.end.cluster == head.cluster]
@@ -163,7 +168,8 @@ class Follower:
         except Corruption as error:
             self._report("backup is damaged", {"reason": str(error)})
         wishes = self._keeper.wishes
-        listing = self._keeper.admit(listing, head)
+        found, listing = listing, self._keeper.admit(listing, head)
+        self._record.identify(found, head.cluster)
         self._snapshot_ms = min(listing.settings.retention_ms or _SNAPSHOT_MS, _SNAPSHOT_MS)
         self._listed_ms, self._published_ms = head.unix_ms, 0
         if span is None or position is None:
@@ -359,10 +365,9 @@ class Follower:
 
     def _publish(self, end: ObjectName) -> None:
         """Tell the members how far the backup has got."""
-        value = msgspec.json.encode(BackupPosition(end.cluster, end.last, end.unix_ms))
         self._published_ms, self._unpublished_bytes = end.unix_ms, 0
         try:
-            self._client.put(PREFIX + os.fsencode(self._archive.place), value)
+            self._record.publish(end)
         except Unavailable as error:  # a cluster that is full needs its backup all the more
             self._report("backup position not stored", {"reason": str(error)})
 

@@ -3,6 +3,7 @@
 members           the status of each member, and the leader's list of members
 clusters, links   what these statuses tell about the cluster, and about who hears whom
 cluster_facts     reads clocks, progress and hashes of the data
-cluster_findings  turns these facts into findings; `network_findings` does so for links
+cluster_findings  turns these facts into findings; `network_findings` does so for links, and
+                  `renewal_findings` for backups and certificates
 finding           a finding and its severity
 """

@@ -13,8 +13,8 @@ from coord.diagnostics.links import SILENT_MS, Links
 from coord.diagnostics.links import joined as _and
 from coord.diagnostics.members import Member, leader_text, statuses_of
 from coord.diagnostics.network_findings import is_cut_off, misses_leader, network_findings
+from coord.diagnostics.renewal_findings import backup_findings, certificate_findings
 from coord.durations import span_text
-from coord.protocol import backup_position
 from coord.protocol.limits import SLOW_SYNC_MS as SLOW_SYNC_MS
 from coord.protocol.member_warnings import (
     EXPOSED_PAGE,
@@ -33,7 +33,6 @@ WAITS_MS = 60_000  # for a new member to start, to get its vote, or to be admitt
 CALLED_MS = 60_000  # ignore attempts to join that are older
 CLOCK_MS = 2_000.0
 ACCEPTED_ONLY = "connected, but no answer"  # in the error of a client: only the system answers
-BACKUP_AGE_MS = 300_000
 _DISK_WARNING_BYTES = 256 * 2**20  # before the alarm; twice what a snapshot of a full log needs
 FULL_SOON_S = 4 * 3_600
 
@@ -67,7 +66,8 @@ def cluster_findings(members: Sequence[Member], facts: ClusterFacts) -> Iterator
     yield from _newcomers(ours, facts.listed)
     yield from _contents(ours, facts)
     yield from _disks(ours)
-    yield from _backup(ours)
+    yield from backup_findings(ours)
+    yield from certificate_findings(ours)
     for page in sorted({page for status in ours for page in status.exposed_pages}):
         yield warning("certificates", f"{page}: {EXPOSED_PAGE}")
     yield from _clocks(facts.clocks)
@@ -76,24 +76,6 @@ def cluster_findings(members: Sequence[Member], facts: ClusterFacts) -> Iterator
         if status.longest_turn_ms > SLOW_TURN_MS:
             text = f"its event loop was blocked for up to {status.longest_turn_ms:.0f} ms at a time"
             yield warning(f"member {status.name}", text)
-
-
-def _backup(statuses: Sequence[StatusReply]) -> Iterator[Finding]:
-    newest = max(statuses, key=lambda status: (status.applied_index, status.backup_unix_ms))
-    age_ms = newest.unix_ms - newest.backup_unix_ms
-    if newest.backup_unix_ms and age_ms > BACKUP_AGE_MS:
-        yield warning(
-            "backup",
-            f"a continuous backup is {span_text(age_ms)} behind: start `coord backup follow`, or "
-            f"read its log. `coord get --prefix {backup_position.PREFIX.decode()}` lists all; "
-            "delete the key of one that is no longer wanted",
-        )
-    if newest.backup_faults:
-        yield warning(
-            "backup",
-            "the last check of a continuous backup has failed: `coord backup verify PLACE "
-            "--publish` names the faults, and the step that ends them",
-        )
 
 
 def own_statuses(members: Iterable[Member]) -> list[StatusReply]:

@@ -38,6 +38,13 @@ class Machine:
 
     root: Path = attrs.field(default=Path("/"), converter=_absolute)
 
+    @staticmethod
+    def of_connection(file: str | None) -> "Machine | None":
+        """Return the machine whose own connection file this is; None for any other file."""
+        path = _absolute(file or "/")
+        machine = Machine(path.parent.parent.parent)
+        return machine if path in map(machine.connection, USERS) else None
+
     @property
     def is_real(self) -> bool:
         """Whether the root is `/`. Only then are system users, owners and systemd touched."""

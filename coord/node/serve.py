@@ -299,6 +299,7 @@ class _Process:
         vitals.syncs = storage.sync_times
         vitals.syncing_ms = storage.syncing_ms
         vitals.report = report
+        vitals.certificates = self._links.files
         vitals.links.read = lambda: peers.links
         vitals.machine = Resources(config.data_dir.absolute(), config.memory_bytes)
         if self._http is not None:

@@ -607,6 +607,36 @@ class MachineStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """1: growth is refused; 2: also that of workers."""
 
 
+class BackupStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """One continuous backup, as a member knows it. Times are those of the members."""
+
+    keys: tuple[bytes, ...]
+    """Those that stand for it in the store."""
+    place: str
+    host: str
+    """The member or machine that has it; empty for a URL, or if it is unknown."""
+    since_unix_ms: int
+    """From when on it is watched."""
+    saved_unix_ms: int = 0
+    """Up to when it has saved everything; 0: nothing yet."""
+    checked_unix_ms: int = 0
+    """When it was last checked; 0: never."""
+    faults: int = 0
+    """What that check has found."""
+    failure: str = ""
+    """The last error of its follower, if that has not saved since."""
+
+    @property
+    def owes_position_unix_ms(self) -> int:
+        """Since when it has saved nothing."""
+        return self.saved_unix_ms or self.since_unix_ms
+
+    @property
+    def owes_check_unix_ms(self) -> int:
+        """Since when it has had no check."""
+        return max(self.checked_unix_ms, self.since_unix_ms)
+
+
 class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22):
     """The current state of the answering node."""
 
@@ -656,6 +686,10 @@ class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22
     """What the last checks of the continuous backups have found."""
     exposed_pages: tuple[str, ...] = ()
     """The consoles and gateways that say that they serve with a member's certificate."""
+    backups: tuple[BackupStatus, ...] = ()
+    """The continuous backups, also those that are only declared."""
+    certificates: tuple[tuple[str, int], ...] = ()
+    """Its files of certificates, each with the earliest expiry in Unix ms; 0: it is unreadable."""
 
 
 class HashReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=23):

@@ -82,10 +82,8 @@ groups:
           summary: "The last check of a backup has failed; `coord backup verify PLACE --publish` names the step that helps"
 
       - alert: CoordBackupNotVerified
-        expr: >-
-          max by (cluster) (coord_backup_timestamp_seconds{kind="continuous"})
-          unless max by (cluster) (coord_backup_check_timestamp_seconds) > time() - 6 * 3600
-        for: 26h
+        expr: time() - max by (cluster) (coord_backup_check_timestamp_seconds) > 32 * 3600
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: "A continuous backup was not checked for more than a day; run `coord backup verify PLACE --publish`"

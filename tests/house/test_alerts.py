@@ -169,7 +169,8 @@ def test_a_backup_must_be_checked_every_day(tmp_path):
         for rule in group["rules"]
         if rule["alert"] == "CoordBackupNotVerified"
     )
-    checks = {"daily": f"0x24 {DAY_S + 3600}x23 {2 * DAY_S}x10", "once": "0x60", "never": "_x60"}
+    checks = {"daily": f"0x24 {DAY_S + 3600}x23 {2 * DAY_S}x10", "once": "0x60"}
+    checks["just declared"] = f"_x40 {40 * 3600}x20"
     inputs = [
         {"series": f'coord_backup_{metric}{{kind="continuous",cluster="{name}"}}', "values": values}
         for name, checked in checks.items()
@@ -179,7 +180,7 @@ def test_a_backup_must_be_checked_every_day(tmp_path):
         )
     ]
     query = 'group by (cluster) (ALERTS{alertstate="firing"})'
-    test = query_test("checks", inputs, query, {'{cluster="once"}': 1, '{cluster="never"}': 1})
+    test = query_test("checks", inputs, query, {'{cluster="once"}': 1})
     test["interval"], test["promql_expr_test"][0]["eval_time"] = "1h", "47h"
     promtool(tmp_path, [{"name": "backup", "rules": [rule]}], [test], every="1h")
 

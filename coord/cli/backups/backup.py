@@ -1,7 +1,8 @@
 """`coord backup`: keep a continuous backup, check it, and copy keys out of it."""
 
+import errno
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 import attrs
@@ -9,12 +10,15 @@ import click
 
 import coord
 from coord.backup import replay
+from coord.backup.archive import place_of
 from coord.backup.catalog import time_text
 from coord.backup.check import check, check_with_cluster, publish_check
+from coord.backup.cluster_record import declare
 from coord.backup.description import Listing
 from coord.backup.follower import Follower
 from coord.backup.keeper import Wishes
 from coord.backup.prefix_copy import copy_prefix
+from coord.cli.access import access
 from coord.cli.arguments import BYTES, SECONDS
 from coord.cli.backups.backup_source import (
     key_option,
@@ -25,13 +29,17 @@ from coord.cli.backups.backup_source import (
 )
 from coord.cli.connection import Connector, cluster_options, with_client
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.errors import Corruption, MaybeDone, Unavailable
+from coord.errors import Corruption, MaybeDone, Misuse, Unavailable
+from coord.machine.layout import Machine
+from coord.node.report import Report
 from coord.node.server.logging import echo, make_log, report_to
 from coord.process.clock import SystemClock
+from coord.recipes.errors import StorageMisconfigured, StorageUnavailable
 from coord.workers.jobs.fleet.holds import RESTORE, hold_text
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
 
 _RETRY_MS = 1_000
+_CANNOT_WRITE = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
 _ONCE_MERGE_S = 30.0  # somebody waits for the command, and the next one goes on
 _DAY_MS = 86_400_000
 _RETENTION_MS_MIN = 600_000
@@ -85,8 +93,9 @@ def follow(
 ) -> None:
     """Save a snapshot and then every write to PLACE, until stopped.
 
-    The command continues where the backup ends, and waits out failures of the cluster and the
-    storage. It refuses the backup of another cluster. If there are users, it must run as root.
+    The command continues where the backup ends, and waits out outages of the cluster and the
+    storage. It ends with an error if the storage is full or denies access, and refuses the backup
+    of another cluster. If there are users, it must run as root.
 
     \b
     Example:
@@ -95,24 +104,62 @@ def follow(
     # "30" was hardly meant as seconds.
     if retention_ms is not None and retention_ms < _RETENTION_MS_MIN:
         raise click.UsageError("--retention: at least 10m; write days as in 30d")
-    archive = open_archive(place, encryption_key_file, may_be_new=True)
-    archive.set_up()
     report = report_to(make_log("backup", "info", "console"), SystemClock())
     click.get_current_context().call_on_close(echo.finish)
-    follower = Follower(client, archive, Wishes(retention_ms, take_over, accept_loss), report)
+    member = _own_member()
+
+    def tell_cluster(failure: str = "") -> None:
+        try:
+            declare(client, place, member=member, failure=failure)
+        except coord.CoordError as error:  # saving matters more
+            report("backup not declared", {"reason": str(error)})
+
+    def begin() -> Follower:
+        archive = open_archive(place, encryption_key_file, may_be_new=True)
+        archive.set_up()
+        wishes = Wishes(retention_ms, take_over, accept_loss)
+        return Follower(client, archive, wishes, report, member)
+
     if once:
-        click.echo(f"saved up to {time_text(follower.step().unix_ms)} in {archive.place}")
+        follower = begin()
+        click.echo(f"saved up to {time_text(follower.step().unix_ms)} in {place_of(place)}")
         follower.tidy(_ONCE_MERGE_S)
         if follower.fork:
-            raise Corruption(f"{archive.place} has a second writer: {follower.fork}")
+            raise Corruption(f"{place_of(place)} has a second writer: {follower.fork}")
         return
+    tell_cluster()
+    try:
+        _keep_saving(begin(), interval_ms, report, tell_cluster)
+    except (coord.CoordError, click.UsageError, OSError) as error:
+        tell_cluster(str(error))
+        raise
+
+
+def _own_member() -> str:
+    """Return the member of the prepared server whose connection file is in use; else ""."""
+    machine = Machine.of_connection(access().get("password_file"))
+    try:
+        return (machine and machine.member_name()) or ""
+    except Misuse:  # it has several, and the backup is known by its host
+        return ""
+
+
+def _keep_saving(
+    follower: Follower, interval_ms: int, report: Report, tell_cluster: Callable[[str], None]
+) -> None:
+    """Wait out outages, but raise an error that only an operator can end."""
     while True:
         try:
             follower.step()
             follower.start_tidying()
             time.sleep(interval_ms / 1000)
         except (Unavailable, MaybeDone) as error:
+            is_full = getattr(error.__cause__, "errno", None) in _CANNOT_WRITE
+            if isinstance(error, StorageMisconfigured) or is_full:
+                raise
             report("backup interrupted", {"reason": str(error)})
+            if isinstance(error, StorageUnavailable):
+                tell_cluster(str(error))
             time.sleep(max(interval_ms, _RETRY_MS) / 1000)
 
 
@@ -139,7 +186,7 @@ def status(place: str, form: Format) -> None:
 @click.option(
     "--publish", is_flag=True,
     help="Also check that the backup reaches as far as the cluster was told, and store the result "
-    "there, for its metrics.",
+    "there, for the doctor and the metrics.",
 )  # fmt: skip
 @write_out()
 @cluster_options
@@ -176,9 +223,9 @@ def verify(
     if publish:
         connector = click.get_current_context().find_object(Connector) or Connector()
         with connector.connect(endpoints, timeout_ms) as client:
-            listing, faults = check_with_cluster(archive, client)
+            listing, faults, key = check_with_cluster(archive, client)
             try:
-                publish_check(archive, client, faults)
+                publish_check(client, key, faults)
             except coord.CoordError as error:
                 # In an incident, the verdict matters more than its metric.
                 click.echo("warning: the cluster has not stored the result of this check", err=True)

@@ -5,38 +5,42 @@ While the backups keep up, entries come from the log in memory.
 
 from collections.abc import Sequence
 from sys import maxsize
-from typing import TypeVar
 
-import msgspec
-
+from coord.node.clients.backup_records import backups_of
+from coord.node.membership.directory import Directory
 from coord.node.membership.host_stats import HostStats
 from coord.node.settings import NodeSettings
 from coord.node.state.replica import Replica
 from coord.protocol import limits
-from coord.protocol.backup_position import CHECK_SUFFIX, PREFIX, BackupCheck, BackupPosition
+from coord.protocol.backup_position import PREFIX
 from coord.protocol.requests import LogReply, Range, RangeReply, ReadLog
 from coord.raft.core import RaftCore
 from coord.raft.messages import Entry, EntryKind
 from coord.wal.spool import Spool
 
-_POSITIONS = Range(PREFIX, PREFIX[:-1] + b"0", limit=100)
+_POSITIONS = Range(PREFIX, PREFIX[:-1] + b"0", limit=300)
 _GRACE_MS = 24 * 3_600_000  # the mistake to be undone may have deleted the positions too
-
-T = TypeVar("T")
 
 
 class BackupFeed:
     """The log of a member as backups see it."""
 
     def __init__(
-        self, settings: NodeSettings, core: RaftCore, replica: Replica, vitals: HostStats
+        self,
+        settings: NodeSettings,
+        core: RaftCore,
+        replica: Replica,
+        directory: Directory,
+        vitals: HostStats,
     ) -> None:
         self._spool: Spool | None = None
         self._settings = settings
         self._core = core
         self._replica = replica
         self._applier = replica.applying
+        self._directory = directory
         self._host_stats = vitals
+        self._started_unix_ms = 0
         self._saved_index = maxsize  # by the slowest backup
         self._seen_ms: float | None = None  # when there last was a position, or the start
         self._handled_index = 0  # the replica's `expiring_index` when nothing was left to spool
@@ -74,15 +78,16 @@ class BackupFeed:
         """Read the positions of the backups, and free what all of them have saved."""
         if self._applier.is_vacated:
             return
-        by_key = self._stored(BackupPosition)
-        positions, checks = by_key.values(), self._stored(BackupCheck) if by_key else {}
-        # The check of a backup that was given up no longer counts.
-        self._host_stats.backup_checks = tuple(
-            filter(None, [checks.get(key + CHECK_SUFFIX) for key in by_key])
-        )
-        self._host_stats.backup_unix_ms = min((each.unix_ms for each in positions), default=0)
+        reply = self._applier.store.read(_POSITIONS)
+        kvs = reply.kvs if isinstance(reply, RangeReply) else ()
+        found = []
+        if kvs:
+            self._started_unix_ms = self._started_unix_ms or self._host_stats.unix_ms()
+            members = {each.name for each in self._directory.members.values()}
+            found = backups_of(kvs, members, self._started_unix_ms)
+        self._host_stats.backups = tuple(status for status, _ in found)
         # A restore brings along the positions in the log of the old cluster.
-        own = [each.index for each in positions if each.cluster == self._settings.cluster]
+        own = [it.index for _, it in found if it and it.cluster == self._settings.cluster]
         if own or self._seen_ms is None:
             self._seen_ms = now_ms
         if own or now_ms - self._seen_ms > _GRACE_MS:
@@ -102,13 +107,3 @@ class BackupFeed:
                 self._handled_index = last
                 return
             spool.add(self._core.entries(first, last, limits.LOG_READ_BYTES))
-
-    def _stored(self, kind: type[T]) -> dict[bytes, T]:
-        """Return the values of one kind by their keys."""
-        reply, found = self._applier.store.read(_POSITIONS), {}
-        for kv in reply.kvs if isinstance(reply, RangeReply) else ():
-            try:
-                found[kv.key] = msgspec.json.decode(kv.value, type=kind)
-            except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-                continue  # the other kind, or the key of some other program
-        return found

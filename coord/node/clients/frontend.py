@@ -94,7 +94,7 @@ class Frontend:
             memory=group.memory,
             vitals=group.vitals,
         )
-        self.backups = BackupFeed(settings, consensus.core, replica, group.vitals)
+        self.backups = BackupFeed(settings, consensus.core, replica, directory, group.vitals)
         self._reads = Reads(draw(0, 2**30) << 32)
         self._read_server = ReadServer(
             settings=settings,

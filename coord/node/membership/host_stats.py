@@ -16,8 +16,7 @@ from coord.node.membership.memory_policy import MemoryPolicy
 from coord.node.membership.peer_links import PeerLinks
 from coord.node.peers import Degradation
 from coord.protocol import limits
-from coord.protocol.backup_position import BackupCheck
-from coord.protocol.requests import MachineStatus
+from coord.protocol.requests import BackupStatus, MachineStatus
 from coord.store.machine import Store
 
 _SAMPLE_MS = 60_000.0
@@ -35,9 +34,9 @@ class HostStats:
         self._memory = memory
         self.unix_ms: Callable[[], int] = lambda: 0
         """The wall clock; 0 where there is none."""
-        self.backup_checks: tuple[BackupCheck, ...] = ()
-        """The last one of each continuous backup that has had any."""
-        self.backup_unix_ms = 0
+        self.backups: tuple[BackupStatus, ...] = ()
+        """See StatusReply."""
+        self.certificates: Callable[[], tuple[tuple[str, int], ...]] = tuple
         """See StatusReply."""
         self.syncs: Histogram | None = None
         """Durations of log writes in seconds."""

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import lru_cache
 from pathlib import Path
 
 import attrs
@@ -41,8 +42,16 @@ class Links:
 
     def expiries(self) -> dict[tuple[str, ...], float]:
         """Return when the current files expire, in Unix seconds, by port and kind of file."""
+        return {labels: _expiry(path) for labels, path in self._paths().items()}
+
+    def files(self) -> tuple[tuple[str, int], ...]:
+        """Return the same files, each once and with its expiry in Unix ms."""
+        paths = dict.fromkeys(self._paths().values())
+        return tuple((path, round(1000 * _expiry(path))) for path in paths)
+
+    def _paths(self) -> dict[tuple[str, ...], str]:
         return {
-            (port, kind): _expiry(path)
+            (port, kind): path
             for port, files in (("client", self.client.tls), ("peer", self.peer.tls))
             if files is not None
             for kind, path in (("certificate", files.cert_file), ("authority", files.ca_file))
@@ -76,10 +85,15 @@ def _files(config: NodeConfig, tls: PortTls, port: str, *addresses: str) -> TlsF
 
 
 def _expiry(path: str) -> float:
-    from cryptography import x509  # nodes without TLS do not need this library
-
     try:
-        chain = x509.load_pem_x509_certificates(Path(path).read_bytes())
+        return _earliest_end(Path(path).read_bytes())
     except (OSError, ValueError):
         return 0.0  # raises the same alert: the member could not start again with this file
+
+
+@lru_cache(maxsize=8)  # each status asks, and a file of authorities can have hundreds
+def _earliest_end(pem: bytes) -> float:
+    from cryptography import x509  # nodes without TLS do not need this library
+
+    chain = x509.load_pem_x509_certificates(pem)
     return min(each.not_valid_after_utc for each in chain).timestamp()

@@ -75,18 +75,18 @@ def _refused(it: Watched) -> dict[str, float]:
 
 
 def _backup_s(it: Watched) -> dict[str, float]:
-    unix_ms = it.parts.vitals.backup_unix_ms
-    return {"continuous": unix_ms / 1000} if unix_ms else {}
+    times = [each.owes_position_unix_ms for each in it.parts.vitals.backups]
+    return {"continuous": min(times) / 1000} if times else {}
 
 
 def _backup_check_s(it: Watched) -> dict[str, float]:
-    times = [each.checked_unix_ms for each in it.parts.vitals.backup_checks]
+    times = [each.owes_check_unix_ms for each in it.parts.vitals.backups]
     return {"continuous": min(times) / 1000} if times else {}
 
 
 def _backup_faults(it: Watched) -> dict[str, float]:
-    checks = it.parts.vitals.backup_checks
-    return {"continuous": sum(each.faults for each in checks)} if checks else {}
+    backups = it.parts.vitals.backups
+    return {"continuous": sum(each.faults for each in backups)} if backups else {}
 
 
 def _log_bytes(it: Watched) -> int:
@@ -158,14 +158,14 @@ METRICS: tuple[Metric[Watched], ...] = (
     Metric(
         "coord_backup_timestamp_seconds",
         GAUGE,
-        "Up to when the slowest continuous backup has saved all writes.",
+        "Up to when the slowest continuous backup has saved all writes, or when it was declared.",
         _backup_s,
         labels=("kind",),
     ),
     Metric(
         "coord_backup_check_timestamp_seconds",
         GAUGE,
-        "When `coord backup verify --publish` has last run; the oldest of several backups.",
+        "The oldest last `coord backup verify --publish` of a backup, or else its declaration.",
         _backup_check_s,
         labels=("kind",),
     ),

@@ -92,13 +92,13 @@ def delete_during_an_outage(cluster, archive):
     cluster.write(op.DeleteRange(b"\0", b"\0"))
     deleted_ms = cluster.unix_ms
     for _ in range(5):
-        cluster.put(b"filler", bytes(1000))
+        cluster.put(b"filler", bytes(3000))
     cluster.lone.node.backups.close()
     return deleted_ms
 
 
 def test_a_delete_is_undone_to_the_millisecond_although_the_follower_was_down(archive, tmp_path):
-    cluster = Cluster(log_bytes_in_memory=1500)
+    cluster = Cluster(log_bytes_in_memory=4500)
     use, folder = cluster.lone.node.backups.use, tmp_path / "spool"
     use(Spool(folder, 1, pytest.fail))
     deleted_ms = delete_during_an_outage(cluster, archive)
@@ -297,7 +297,7 @@ def test_a_published_check_finds_a_missing_end_and_reaches_the_metrics(cluster, 
     def checked_faults():
         code = cluster.command("backup", "verify", archive.place, "--publish").exit_code
         cluster.lone.pass_ms(1100)
-        return code, [each.faults for each in cluster.lone.node.parts.vitals.backup_checks]
+        return code, [each.faults for each in cluster.lone.node.parts.vitals.backups]
 
     cluster.follower(archive).step()
     assert checked_faults() == (0, [0])

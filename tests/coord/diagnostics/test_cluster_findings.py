@@ -293,3 +293,20 @@ def test_a_snapshot_transfer_shows_its_progress() -> None:
 def test_a_lack_of_cpu_is_not_blamed_on_disks_or_cables(symptom: dict[str, Any]) -> None:
     (told,) = _told(*_three(machine=MachineStatus(cpu_wait_share=0.8), **symptom))
     assert told.startswith("warning member n3: lacks CPU time")
+
+
+@pytest.mark.parametrize(
+    ("days", "told"),
+    [
+        (15, ""),
+        (3, "warning member n3: a certificate in n3.crt expires in 3"),
+        (1, "error member n3: a certificate in n3.crt expires in"),
+        (-1, "error member n3: a certificate in n3.crt has expired"),
+        (-100, "error member n3: cannot read n3.crt"),
+    ],
+)
+def test_a_certificate_is_named_before_it_expires(days: int, told: str) -> None:
+    now_ms = 100 * 24 * HOUR_MS
+    files = (("n3.crt", now_ms + days * 24 * HOUR_MS),)
+    found = _told(*_three(unix_ms=now_ms, certificates=files))
+    assert [each[: len(told)] for each in found] == ([told] if told else [])

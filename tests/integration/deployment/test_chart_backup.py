@@ -47,7 +47,7 @@ def test_what_the_follower_saves_is_verified_and_restored(tmp_path, request):
         kept = client.put("key", "kept").revision
         follower = subprocess.Popen(command("Deployment"), env=env)
         request.addfinalizer(lambda: stop(follower))
-        wait_for(lambda: client.get("coord-backup/", prefix=True).count > 0, 90, str)
+        wait_for(lambda: any(each.saved_unix_ms for each in client.status().backups), 90, str)
         client.delete("key")
         subprocess.run(command("CronJob"), env=env, check=True, timeout=120)
         assert b'"faults":0' in client.get("coord-backup/", prefix=True).kvs[-1].value

@@ -8,7 +8,7 @@ as the broker of kombu and Celery.
 import logging
 import threading
 import uuid
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from unittest.mock import patch
 
 import fsspec
@@ -24,6 +24,7 @@ from coord.backup.description import Record
 from coord.client.client import Client
 from coord.errors import CoordError, ErrorCode, error_from
 from coord.recipes import BlobStore
+from coord.recipes.errors import Undecodable
 from coord.workers import Relay, StorageUnavailable
 from coord.workers.outbox.databases import connector
 from tests import shifted_clock
@@ -82,6 +83,14 @@ class Bucket:
         if fault and "list-type" in query and "max-keys" not in query:
             request["QUERY_STRING"] += "&max-keys=2"
         if fault in ("", "pages") or len(self.requests) <= self._passes:
+            return self._moto(request, start)
+        if fault == "deleted" and self.blob.name in request["PATH_INFO"]:
+            # As SeaweedFS, which checks a condition before it looks for the object.
+            is_changed = "HTTP_IF_MATCH" in request
+            start("412 Precondition Failed" if is_changed else "404 Not Found", [])
+            code = "PreconditionFailed" if is_changed else "NoSuchKey"
+            return [f"<Error><Code>{code}</Code><Message>no</Message></Error>".encode()]
+        if fault == "deleted":
             return self._moto(request, start)
         if fault == "time-out":
             self._over.wait(60)
@@ -254,6 +263,13 @@ def test_a_fault_on_a_later_page_gives_no_part_of_a_listing(bucket, fault):
     bucket.fill()
     with bucket.failing(fault, passes=1), pytest.raises(StorageUnavailable):
         bucket.store.names()
+
+
+@pytest.mark.parametrize("passes", [0, 1])
+def test_an_object_that_a_merge_deletes_while_it_is_read_is_missing(bucket, passes):
+    bucket.fill()
+    with bucket.failing("deleted", passes), suppress(Undecodable):
+        assert bucket.store.read_unchecked(bucket.blob.name) == b"value"
 
 
 def test_a_wrong_secret_and_a_missing_bucket_are_named_and_a_new_folder_is_empty(bucket):

@@ -89,3 +89,4 @@ def test_expiries_are_those_of_the_current_files(tmp_path: Path) -> None:
     assert links.peer.tls is not None
     Path(links.peer.tls.cert_file).write_text("half a file")
     assert links.expiries() == {("peer", "certificate"): 0}
+    assert links.files() == ((links.peer.tls.cert_file, 0),)

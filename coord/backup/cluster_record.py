@@ -1,0 +1,141 @@
+"""What a cluster knows of one backup: that it is declared, how far it has got, and its last check.
+
+coord.protocol.backup_position has the keys. All calls need the role root, and raise what the
+client raises.
+"""
+
+import os
+import secrets
+import socket
+import time
+
+import msgspec
+
+from coord.backup.archive import Archive, place_of, without_credentials
+from coord.backup.catalog import ObjectName
+from coord.backup.description import Listing
+from coord.client.blocking import Client
+from coord.errors import NotDone
+from coord.protocol.backup_position import (
+    CHECK_SUFFIX,
+    PREFIX,
+    BackupDeclaration,
+    BackupPosition,
+    Site,
+    values_of,
+)
+from coord.protocol.requests import DeleteRange, Put
+
+_FAILURE_CHARACTERS = 500
+
+
+def declare(client: Client, place: str, *, member: str = "", failure: str = "") -> None:
+    """Have a backup watched from now on, as this machine's; its storage is not opened.
+
+    Args:
+        client: of the cluster.
+        place: the folder or URL.
+        member: the name of this machine's member, if it is a prepared server.
+        failure: why its follower cannot save. Without one, an earlier one stays.
+    """
+    site = Site(socket.gethostname(), member)
+    key = _declaration_key(place_of(place), site)
+    before = values_of(BackupDeclaration, client.get(key).kvs).get(key)
+    if before is None or failure:
+        since_ms = before.declared_unix_ms if before else client.read_log().unix_ms
+        text = without_credentials(failure).encode(errors="replace").decode()
+        value = BackupDeclaration(since_ms, site, text[:_FAILURE_CHARACTERS])
+        client.put(key, msgspec.json.encode(value))
+
+
+def wait_until_saved(client: Client, place: str, *, member: str = "", timeout_ms: float) -> None:
+    """Wait until this machine's follower has saved since `declare`.
+
+    Raises:
+        NotDone: it has reported an error meanwhile, or the time is over. It stays declared.
+    """
+    place, until_s = place_of(place), time.monotonic() + timeout_ms / 1000
+    key = _declaration_key(place, Site(socket.gethostname(), member))
+    found = client.get(key)
+    kvs = found.kvs
+    with client.watch(key, start_revision=found.revision + 1) as changes:
+        while declared := values_of(BackupDeclaration, kvs).get(key):
+            left_ms = 1000 * (until_s - time.monotonic())
+            # An earlier failure may have been mended just now.
+            if left_ms <= 0 or (declared.failure and kvs[0].mod_revision > found.revision):
+                why = declared.failure or f"its follower has not within {timeout_ms / 1000:.0f} s"
+                raise NotDone(f"the backup in {place} saves nothing: {why}")
+            changes.take(timeout_ms=left_ms)
+            kvs = client.get(key).kvs
+
+
+def position_key(place: str, backup_id: str) -> bytes:
+    """Return the key of a backup's position; without an id, that of followers before 0.7.0."""
+    return PREFIX + os.fsencode(f"{place}#{backup_id}" if backup_id else place)
+
+
+class ClusterRecord:
+    """Gives a backup its id, and keeps its position in the cluster; for a follower."""
+
+    def __init__(self, client: Client, archive: Archive, member: str = "") -> None:
+        self._client = client
+        self._archive = archive
+        self._site = Site(socket.gethostname(), member)
+        self._place_key = position_key(archive.place, "")
+        self._positions: dict[bytes, BackupPosition] = {}  # of all backups with this path or URL
+        self._declarations: dict[bytes, BackupDeclaration] = {}
+        self._key = b""
+        self._replaced: set[bytes] = set()  # deleted with the next position
+
+    def read(self) -> None:
+        """Read the records. A listing after this has all that they say was saved."""
+        kvs = self._client.get(self._place_key + b"#", prefix=True).kvs
+        self._positions = values_of(BackupPosition, kvs)
+        self._declarations = values_of(BackupDeclaration, kvs)
+
+    def identify(self, listing: Listing, cluster: int) -> None:
+        """Take the id of a listing made after `read`, or store a new one."""
+        archive, backup_id = self._archive, listing.backup_id
+        is_new = not backup_id or self._is_copy(listing)
+        if is_new:
+            archive.replace_ids(listing.ids, backup_id := secrets.token_hex(8))
+        key = position_key(archive.place, backup_id)
+        if key == self._key:
+            return
+        self._key = key
+        self._replaced.add(self._place_key)
+        if not is_new:  # followers that began at the same time have each stored one
+            self._replaced.update(position_key(archive.place, each) for each in listing.ids)
+        # A place has one backup at a time. One that lives on elsewhere writes its record again.
+        for other, position in self._positions.items():
+            is_here = archive.is_remote or position.site.is_same(self._site)
+            is_of_member = bool(self._site.member) and position.site.member == self._site.member
+            is_left = position.cluster != cluster and not position.site.member
+            if is_of_member or (is_new and (is_here or is_left)):
+                self._replaced.add(other)
+        # A container has another host name after each start.
+        self._replaced.update(key for key, it in self._declarations.items() if not it.site.member)
+        self._replaced.discard(key)
+
+    def _is_copy(self, listing: Listing) -> bool:
+        """Whether another machine has saved more under this id than the folder has."""
+        position = self._positions.get(position_key(self._archive.place, listing.backup_id))
+        if position is None or self._archive.is_remote or position.site.is_same(self._site):
+            return False
+        return not listing.reaches(position.cluster, position.unix_ms)
+
+    def publish(self, end: ObjectName) -> None:
+        """Tell the members how far the backup has got."""
+        before = self._positions.get(self._key)
+        since_ms = before.since_unix_ms if before and before.cluster == end.cluster else end.unix_ms
+        site = Site() if self._archive.is_remote else self._site
+        position = BackupPosition(end.cluster, end.last, end.unix_ms, since_ms, site)
+        gone = {_declaration_key(self._archive.place, self._site)}
+        gone.update(key + suffix for key in self._replaced for suffix in (b"", CHECK_SUFFIX))
+        put = Put(self._key, msgspec.json.encode(position))
+        self._client.txn(success=[put, *map(DeleteRange, sorted(gone))])
+        self._positions[self._key], self._replaced = position, set()
+
+
+def _declaration_key(place: str, site: Site) -> bytes:
+    return PREFIX + os.fsencode(f"{place}#declared@{site.name}")

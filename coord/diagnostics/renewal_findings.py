@@ -1,0 +1,66 @@
+"""Detects backups, checks of backups and certificates whose renewal is overdue. Pure functions.
+
+Each is watched from its declaration on. The times are those of the alerts in deploy/prometheus.
+"""
+
+import shlex
+from collections.abc import Iterator, Sequence
+
+from coord.diagnostics.finding import Finding, error, warning
+from coord.durations import span_text
+from coord.protocol.backup_position import PREFIX
+from coord.protocol.requests import BackupStatus, StatusReply
+
+_HOUR_MS = 3_600_000
+BACKUP_AGE_MS = 300_000
+CHECK_AGE_MS = 32 * _HOUR_MS  # a daily one may begin late, and take hours
+CERTIFICATE_WARNING_MS = 14 * 24 * _HOUR_MS
+CERTIFICATE_ERROR_MS = 2 * 24 * _HOUR_MS
+
+
+def backup_findings(statuses: Sequence[StatusReply]) -> Iterator[Finding]:
+    """Yield findings about each continuous backup; there is at least one status."""
+    newest = max(statuses, key=lambda it: (bool(it.backups), it.applied_index, it.backup_unix_ms))
+    if newest.backup_unix_ms and not newest.backups:  # members of 0.6.0 tell only the worst
+        saved_ms, faults = newest.backup_unix_ms, newest.backup_faults
+        worst = BackupStatus((), "", "", newest.unix_ms, saved_ms, faults=faults)
+        yield from _backup(worst, newest.unix_ms)
+    for backup in newest.backups:
+        yield from _backup(backup, newest.unix_ms)
+
+
+def _backup(backup: BackupStatus, now_ms: int) -> Iterator[Finding]:
+    on = f" on {backup.host}" if backup.host else ""
+    name = f"the backup in {backup.place}{on}" if backup.place else "a continuous backup"
+    place = shlex.quote(backup.place or "PLACE")
+    verify = f"`coord backup verify {place} --publish`{on}"
+    age_ms, unchecked_ms = now_ms - backup.owes_position_unix_ms, now_ms - backup.owes_check_unix_ms
+    if age_ms > BACKUP_AGE_MS or (backup.failure and not backup.saved_unix_ms):
+        age = span_text(max(age_ms, 0))
+        state = f"is {age} behind" if backup.saved_unix_ms else f"has saved nothing in {age}"
+        keys = [shlex.quote(key.decode(errors="replace")) for key in backup.keys]
+        drop = "; ".join(f"coord del {key}" for key in keys or [f"{PREFIX.decode()}PLACE"])
+        helps = f"start `coord backup follow {place}`, or read its log"
+        text = f"{name} {state}: {helps}. If it is no longer wanted: {drop}"
+        yield warning("backup", text, backup.failure)
+    elif unchecked_ms > CHECK_AGE_MS:
+        text = f"{name} has had no check for {span_text(unchecked_ms)}: run {verify} every day"
+        yield warning("backup", text)
+    if backup.faults:
+        helps = "names the faults, and the step that ends them"
+        yield warning("backup", f"the last check of {name} has failed: {verify} {helps}")
+
+
+def certificate_findings(statuses: Sequence[StatusReply]) -> Iterator[Finding]:
+    """Yield findings about the certificates and authorities in the settings of members."""
+    for status in statuses:
+        about = f"member {status.name}"
+        for file, ends_ms in status.certificates:
+            left_ms = ends_ms - status.unix_ms
+            if not ends_ms:
+                yield error(about, f"cannot read {file}, and would not start again: put it back")
+            elif left_ms < CERTIFICATE_WARNING_MS:
+                span = span_text(abs(left_ms))
+                when = f"expires in {span}" if left_ms > 0 else f"has expired {span} ago"
+                text = f"a certificate in {file} {when}: renew it, as with `coord cert renew`"
+                yield (error if left_ms < CERTIFICATE_ERROR_MS else warning)(about, text)
