@@ -43,7 +43,8 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
     """Return a schedule with another `job`, other `args` or other JOB_OPTIONS.
 
     Limits that are named after arguments follow them. Another function brings its declared
-    options, except for those that were set for this schedule.
+    options, except for those that were set for this schedule. A `retry_for` stays a time, unless
+    the settings replace it by another number of attempts.
 
     Raises:
         Misuse: an option is invalid, or the function does not take the arguments.
@@ -56,6 +57,12 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
         catalog.require(name)
         kept = {each: kept[each] for each in kept if kept[each] != getattr(declared, each)}
     changes = kept | {each: settings[each] for each in JOB_OPTIONS if each in settings}
+    time_ms = old.retry_for_ms
+    if name == old.name and changes["backoff"] != old.backoff:  # a declared time becomes its own
+        time_ms = time_ms or retry_time.with_time(old, declared.retry_for_ms).retry_for_ms
+    if time_ms and "attempts_max" not in settings:
+        changes.pop("attempts_max", None)
+        changes["retry_for_ms"] = time_ms
     given = settings.get("args", old.args)
     args, unread = readable_args(old.name or name, given, catalog)
     if name == old.name and "args" not in settings:
@@ -69,7 +76,7 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
     job = replace(job, **{each: getattr(made, each) for each in (*_IN_JOB, "skip_if_dead")})
     return replace(
         schedule,
-        job=retry_time.with_time(job, old.retry_for_ms),
+        job=retry_time.with_time(job, time_ms),
         queue=options.queue,
         priority=options.priority,
         expires_ms=options.expires_after_ms,

@@ -120,8 +120,10 @@ class ScheduleKind(Kind[Schedule]):
         yield ("holidays", "working_days", "days_off")
         if stored.keys() & WHEN != declared.keys() & WHEN:
             yield WHEN
+        if _TIME in stored or _TIME in declared:
+            yield (_TIME, "attempts_max", "backoff")
         if stored.get("job") != declared.get("job"):
-            of_job = ("job", "pipeline", "args", *JOB_OPTIONS)
+            of_job = ("job", "pipeline", "args", _TIME, *JOB_OPTIONS)
             yield [each for each in {*stored, *declared} if each.partition(".")[0] in of_job]
 
     def check_comparable(self, stored: Schedule, declared: Schedule) -> None:

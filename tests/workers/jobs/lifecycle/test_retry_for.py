@@ -2,6 +2,7 @@
 
 from datetime import timedelta
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -120,6 +121,42 @@ def test_the_time_that_a_schedule_or_stage_gives_is_a_time(way: str, is_beside_o
     assert len(runs) == (send.default_options.attempts_max if is_beside_older else 31)
     has_time = [kv.key for kv in stored if b'"retry_for_ms":300000' in kv.value]
     assert bool(has_time) is not is_beside_older
+
+
+@pytest.mark.parametrize(
+    ("edit", "attempts_made"),
+    [
+        ({"backoff": Backoff(base=50)}, None),
+        ({"max_attempts": 3}, 3),
+        ({"max_attempts": 4, "backoff": Backoff(base=50)}, 4),
+    ],
+)
+@pytest.mark.parametrize("time_s", [100, 300], ids=["declared", "own"])
+@pytest.mark.parametrize("is_redeclared", [False, True])
+def test_only_a_number_of_attempts_replaces_the_time_of_a_schedule(
+    edit: dict[str, Any], attempts_made: int | None, time_s: int, is_redeclared: bool
+) -> None:
+    app, runs = App(), list[int]()
+    send = failing(app, runs)
+    with Kit(app) as kit:
+        app.schedule("s", "1 0 * * *", send.options(retry_for=time_s).call("a"))
+        app.schedules.edit("s", **edit)
+        app.schedules.edit("s", args={"to": "b"})
+        if is_redeclared:  # the edit holds against that
+            app.schedule("s", "1 0 * * *", send.options(retry_for=time_s + 1).call("a"))
+        kit.advance(minutes=20)
+    assert len(runs) == (attempts_made or 1 + time_s // 10)
+
+
+def test_a_schedule_keeps_its_own_time_for_a_function_with_another_backoff() -> None:
+    app, runs = App(), list[int]()
+    send = failing(app, runs)
+    app.job(name="other", backoff=Backoff(base=50))(lambda to: send(to))
+    with Kit(app) as kit:
+        app.schedule("s", "1 0 * * *", send.options(retry_for=300).call("a"))
+        app.schedules.edit("s", job="other")
+        kit.advance(minutes=20)
+    assert len(runs) == 31
 
 
 def test_definitions_leave_a_declared_time_to_the_worker() -> None:
