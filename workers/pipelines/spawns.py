@@ -12,7 +12,7 @@ from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import TxnOp
 from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import Job, decode_job, encode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import inherit_run
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of, stage_of
@@ -56,6 +56,17 @@ def group_ends_in(group: str, stage: str) -> bool:
     return family is not None and family[1] == stage
 
 
+def for_older_workers(own: Job, spawned: bytes) -> bytes:
+    """Return an encoded job from `joined` without a `retry_for` that its page would have.
+
+    Below `retry_time.LEVEL`, the steward may be unable to read such a page. The attempts remain.
+    """
+    job = decode_job(spawned)
+    if job is None or not job.retry_for_ms or job.group in ("", own.group):
+        return spawned
+    return encode_job(msgspec.structs.replace(job, retry_for_ms=0))
+
+
 def fed_pages(places: Places, job: Job) -> list[bytes]:
     """Return the prefixes of the pages of the later stages that a job may add to."""
     family = stage_of(job.group)
@@ -73,7 +84,8 @@ def adding(
     family = stage_of(job.group)
     assert family is not None, "joined gave it a stage"
     pages = PipelinePlaces(places).pages(*family)
-    value = encode((JobTemplate.of(queue, priority, job),))
+    call = JobTemplate.of(queue, priority, job)
+    value = encode((msgspec.structs.replace(call, retry_for_ms=job.retry_for_ms),))
     if not job.unique:
         return ops.put(pages + b"s", value, sequence=True)
     name = KEYED_PAGES + job.unique.encode()

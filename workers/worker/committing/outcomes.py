@@ -4,6 +4,8 @@ import asyncio
 import contextlib
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from coord.errors import CoordError
 from coord.workers.child_protocol import (
     Failed,
@@ -17,6 +19,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.states import State
 from coord.workers.limits.pauses import pause_limit
+from coord.workers.pipelines.spawns import for_older_workers
 from coord.workers.worker.claiming.intake import Intake
 from coord.workers.worker.committing.runaway_guard import RunawayGuard
 from coord.workers.worker.committing.verdicts import Verdicts
@@ -75,9 +78,14 @@ class Outcomes:
                 finished.append(held)
                 if self._breaker.streaks:
                     self._breaker.on_success(held)
+                verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
                 if outcome.spawned:
                     self._runaways.add(held, outcome.spawned)
-                verdicts.append((held, judge(held, outcome, self._name, now_unix_ms, self._draw)))
+                if held.job.feeds and (older := _for_older_workers(held, verdict)) != verdict:
+                    held.verdict = older  # a next session would send it at once
+                    self._context.spawn(self._settle_by_level(held, verdict, older))
+                else:
+                    verdicts.append((held, verdict))
                 continue
             self._settle_all(verdicts)  # in order
             verdicts = []
@@ -150,6 +158,9 @@ class Outcomes:
             held.job = uncorrected
         self._settle(held, verdict)
 
+    async def _settle_by_level(self, held: HeldJob, verdict: Verdict, older: Verdict) -> None:
+        self._settle(held, verdict if await self._context.corrects_attempts() else older)
+
     async def _pause_and_settle(self, held: HeldJob, asked: Snoozed, verdict: Verdict) -> None:
         """Pause a limit before the verdict frees a slot of it."""
         context = self._context
@@ -158,6 +169,13 @@ class Outcomes:
         except CoordError as error:
             context.log.warning("cannot pause a limit", limit=asked.pause, error=str(error))
         self._settle(held, verdict)
+
+
+def _for_older_workers(held: HeldJob, verdict: Verdict) -> Verdict:
+    if not isinstance(verdict, End):
+        return verdict
+    jobs = (replace(it, value=for_older_workers(held.job, it.value)) for it in verdict.spawned)
+    return replace(verdict, spawned=tuple(jobs))
 
 
 def _may_be_our_fault(held: HeldJob, failure: Failed) -> bool:

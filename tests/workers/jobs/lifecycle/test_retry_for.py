@@ -99,17 +99,27 @@ def failing(app: App, runs: list[int]) -> JobType[[str], None]:
     return send
 
 
-@pytest.mark.parametrize("way", ["schedule", "edited schedule", "stage", "template", "nightly"])
+@pytest.mark.parametrize(
+    "way", ["schedule", "edited schedule", "stage", "template", "nightly", "spawn"]
+)
 @pytest.mark.parametrize("is_beside_older", [False, True])
 def test_the_time_that_a_schedule_or_stage_gives_is_a_time(way: str, is_beside_older: bool) -> None:
     app, runs = App(), list[int]()
     send = failing(app, runs).options(retry_for=300)
     calls = (template(send, to="a"),) if way == "template" else listed(send.call("a"))
     pipeline = Pipeline("p", (Stage("s", calls),))
+
+    @app.job
+    def feed(ctx: Context) -> None:
+        ctx.spawn(send.call("a"), stage="s")
+
+    if way == "spawn":
+        feeding = Stage("first", listed(feed.call()), feeds=("s",))
+        pipeline = Pipeline("p", (feeding, Stage("s", after=("first",))))
     with Kit(app) as kit:
         if is_beside_older:
             kit.client.put(Places().workers + b"old", b"")
-        if way in ("stage", "template"):
+        if way in ("stage", "template", "spawn"):
             kit.pipelines.start(pipeline)
         else:
             app.schedule("s", "1 0 * * *", pipeline if way == "nightly" else send.call("a"))
