@@ -38,7 +38,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     permit/NAME                workers may pass the slots of this limit on    value: Permit
     group/GROUP/open/ID        a job of the group that has not ended
     group/GROUP/ended/ID       a job of the group that has ended          value: Ending
-    group/GROUP/kept/ID        one that was cancelled or expired, for replay   value: Job
+    group/GROUP/kept/ID        one that was cancelled or expired, for replay   value: Job, or none
     group/@error/Q/KIND/STATE/MS/ITEM   a dead or retrying job, by its error   value: ErrorKind
     group/@run/SCHEDULE/N      how a run of a schedule has ended          value: RunOutcome
     group/@run/SCHEDULE/N/steps   whether durable functions have recorded steps in that run

@@ -16,11 +16,24 @@ from coord.protocol.requests import ErrorReply, Reply, WriteOp
 from coord.recipes.parts.claims import Claimer
 from coord.testing import local
 from coord.testing.local import LocalCluster, in_loop
-from coord.workers import Gate, GateStore, Limit, LimitStore, Signal
+from coord.workers import (
+    App,
+    Flow,
+    Gate,
+    GateStore,
+    Kit,
+    Limit,
+    LimitStore,
+    Pipeline,
+    Signal,
+    Stage,
+    listed,
+)
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.run import RunState
 from coord.workers.testing.running_worker import result, working
 
 APP = """
@@ -98,11 +111,13 @@ async def test_a_worker_takes_no_more_jobs_while_outcomes_are_refused(
 
 
 @pytest.mark.parametrize("size_bytes", [0, 15_000])
+@pytest.mark.parametrize("group", ["", "import"])
 @in_loop
-async def test_a_backlog_can_be_purged(size_bytes: int) -> None:
+async def test_a_backlog_can_be_purged(size_bytes: int, group: str) -> None:
     cluster = Exhausted()
     store = JobStore(cluster.client())
-    jobs = [await store.enqueue("default", Job("one", {"a": "x" * size_bytes})) for _ in range(70)]
+    job = Job("one", {"a": "x" * size_bytes}, group=group)
+    jobs = [await store.enqueue("default", job) for _ in range(70)]
     waiting = asyncio.create_task(store.wait(jobs[0]))
     await store.counts("default")
     cluster.has_alarm = cluster.use_reserve = True
@@ -110,6 +125,76 @@ async def test_a_backlog_can_be_purged(size_bytes: int) -> None:
     assert not any((await store.counts("default")).values())
     with pytest.raises(UnknownJob):
         await asyncio.wait_for(waiting, 30)
+
+
+@pytest.mark.parametrize("size_bytes", [0, 15_000])
+@pytest.mark.parametrize(
+    "kind", ["group", "stage", "scheduled", "scheduled group", "scheduled stage", "children"]
+)
+def test_so_can_the_jobs_of_groups_and_schedules(
+    kind: str, size_bytes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app, name, text, write = App(), "n" * 60, "x" * size_bytes, LocalCluster.write
+
+    @app.job(queue=name)
+    def one(text: str) -> None: ...
+
+    @app.job
+    def parent(flow: Flow) -> None:
+        list(flow.fan_out([one.call(text)], concurrency=1))
+
+    def exhausted(cluster: LocalCluster, op: WriteOp) -> Reply:
+        is_allowed = GrowthFilter(cluster.store, AlarmLevel.EXHAUSTED).allows(op, use_reserve=True)
+        return write(cluster, op) if is_allowed else ErrorReply(ErrorCode.NO_SPACE)
+
+    call = one.options(group=name if "group" in kind else "").call(text)
+    pipeline = Pipeline(name, (Stage(name, listed(call)),)) if "stage" in kind else None
+    with Kit(app) as kit:
+        app.jobs.pause(name)
+        if "scheduled" in kind:
+            app.schedule(name, "1 0 * * *", pipeline or call)
+        elif pipeline:
+            kit.pipelines.start(pipeline)
+        else:
+            app.enqueue_many([parent.call() if kind == "children" else call])
+        kit.advance(minutes=2)
+        monkeypatch.setattr(LocalCluster, "write", exhausted)
+        assert app.jobs.purge_waiting(name) == 1
+        monkeypatch.undo()
+        kit.advance(minutes=2)
+        assert not app.jobs.counts(name)[State.READY]
+        if kind == "children":  # it has learnt of the end
+            assert app.jobs.counts("default")[State.DONE] == 1
+        elif pipeline:
+            ((started, _),) = kit.pipelines.list(ended=True)
+            assert kit.pipelines.explain(started, brief=True).stages[0].failures == 1
+            kit.pipelines.retry(started)  # which must not run it without its arguments
+            kit.advance(minutes=2)
+            assert "1 jobs are no longer stored" in kit.pipelines.status(started).cause
+            (failure,) = kit.pipelines.failures(started, name)
+            kit.pipelines.give_up(failure.job, "purged")
+            kit.advance(minutes=2)
+            assert kit.pipelines.status(started).state is RunState.DONE
+
+
+def test_a_purge_keeps_more_jobs_for_a_repair_than_fit_into_a_request() -> None:
+    app, sizes = App(), list[int]()
+
+    @app.job
+    def one(text: str) -> None:
+        sizes.append(len(text))
+
+    with Kit(app) as kit:
+        app.jobs.pause("default")
+        calls = listed(*[one.call("x" * 30_000)] * 64)
+        started = kit.pipelines.start(Pipeline("p", (Stage("s", calls),)))
+        kit.advance(minutes=1)
+        assert app.jobs.purge_waiting("default") == 64
+        app.jobs.resume("default")
+        kit.advance(minutes=1)
+        kit.pipelines.retry(started)
+        kit.advance(minutes=1)
+    assert sizes == [30_000] * 64
 
 
 @pytest.fixture

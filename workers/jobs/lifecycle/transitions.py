@@ -560,9 +560,18 @@ def end_held(
 
 
 def end_steps(
-    places: Places, job_id: JobId, job: Job, ending: JobOutcome, lease: int = 0
+    places: Places,
+    job_id: JobId,
+    job: Job,
+    ending: JobOutcome,
+    lease: int = 0,
+    *,
+    keeps_copy: bool = True,
 ) -> list[TxnOp]:
-    """Return the operations that end a job; the caller must delete it from its current place."""
+    """Return the operations that end a job; the caller must delete it from its current place.
+
+    See `end_waiting` for `keeps_copy`.
+    """
     at, item, name = places.queue(job_id.queue), job_id.item.encode(), str(job_id).encode()
     steps: list[TxnOp] = []
     if ending.state is State.DEAD:
@@ -591,7 +600,9 @@ def end_steps(
             job = started_anew(job)  # as its group may keep it
     if job.unique and not job.unique_until_unix_ms:
         steps.append(ops.delete(places.unique(job.unique) + name))
-    return steps + _end_in_group(places, name, job, ending, lease) if job.group else steps
+    if job.group:
+        steps += _end_in_group(places, name, job, ending, lease, keeps_copy=keeps_copy)
+    return steps
 
 
 @lru_cache(maxsize=1024)
@@ -601,7 +612,7 @@ def _counting(places: Places, queue: str) -> tuple[tuple[Compare, ...], bytes]:
 
 
 def _end_in_group(
-    places: Places, name: bytes, job: Job, ending: JobOutcome, lease: int
+    places: Places, name: bytes, job: Job, ending: JobOutcome, lease: int, *, keeps_copy: bool
 ) -> list[TxnOp]:
     steps: list[TxnOp] = []
     if job.has_parent:
@@ -618,7 +629,8 @@ def _end_in_group(
             ops.put(places.group_ended(job.group) + name, encode_ending(ending), lease=own)
         )
         if ending.state in (State.CANCELLED, State.EXPIRED):
-            steps.append(ops.put(places.group_kept(job.group) + name, encode_job(job), lease=own))
+            copy = encode_job(job) if keeps_copy else b""  # the keys are counted, also empty ones
+            steps.append(ops.put(places.group_kept(job.group) + name, copy, lease=own))
         if not (job.is_staged and ending.state is State.DONE):
             # Whoever may write a queue can name any group in a job. For a stage, the worker has
             # checked that before the run.
@@ -819,7 +831,14 @@ def _none(start: bytes, end: bytes) -> Compare:
 
 
 def end_waiting(
-    places: Places, job_id: JobId, kv: KeyValue, job: Job, ending: JobOutcome, lease: int = 0
+    places: Places,
+    job_id: JobId,
+    kv: KeyValue,
+    job: Job,
+    ending: JobOutcome,
+    lease: int = 0,
+    *,
+    keeps_copy: bool = True,
 ) -> Move:
     """Return the step that ends a job that is ready, parked or waits for its time.
 
@@ -830,6 +849,7 @@ def end_waiting(
         job: its decoded value.
         ending: the ending to store.
         lease: the lease for stored data, which is kept for `job.kept_ms`.
+        keeps_copy: whether its group keeps the job, without which no repair can run it again.
     """
     name = str(job_id).encode()
     steps: list[TxnOp] = [ops.delete(kv.key)]
@@ -839,7 +859,7 @@ def end_waiting(
     steps += [ops.delete(places.waiting(limit) + name) for limit in job.limits]
     steps += forget_left(places, job_id, kv, job)
     steps.append(ops.delete(places.cancel(job_id)))
-    steps += end_steps(places, job_id, job, ending, lease)
+    steps += end_steps(places, job_id, job, ending, lease, keeps_copy=keeps_copy)
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), tuple(steps))
 
 

@@ -1,5 +1,7 @@
 """Cancels one job, whatever its state."""
 
+from msgspec.structs import replace
+
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.recipes.errors import Contended
@@ -65,15 +67,19 @@ async def undoing(site: Site, found: JobStatus, reason: str, by: str = "") -> Mo
     return Move(move.compare, (*move.ops, asking))
 
 
-async def cancelled(site: Site, found: JobStatus, reason: str, log: str = "") -> Move:
+async def cancelled(
+    site: Site, found: JobStatus, reason: str, log: str = "", *, is_bare: bool = False
+) -> Move:
     """Return the step that ends a waiting job as cancelled.
+
+    If it `is_bare`, a full store takes it: nothing is kept but a short ending for the job's group.
 
     Raises:
         Refused: its value is not a job; purge it instead.
     """
     if found.job is None:
         raise Refused(f"the value at {found.id} is not a job", ErrorCode.MALFORMED)
-    job = found.job
+    job = replace(found.job, result_ttl_ms=0, tags=(), history=()) if is_bare else found.job
     now = site.timer.now_unix_ms()
     ending = JobOutcome(
         State.CANCELLED,
@@ -88,7 +94,8 @@ async def cancelled(site: Site, found: JobStatus, reason: str, log: str = "") ->
     )
     kept_ms = job.kept_ms
     lease = await site.leases.lease_for(kept_ms) if kept_ms else 0
-    return end_waiting(site.places, found.id, found.kv, job, ending, lease)
+    keeps_copy = job.is_staged and not is_bare  # only the repair of a pipeline reads it
+    return end_waiting(site.places, found.id, found.kv, job, ending, lease, keeps_copy=keeps_copy)
 
 
 async def take(site: Site, move: Move) -> bool:

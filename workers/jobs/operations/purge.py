@@ -8,9 +8,6 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
-import attrs
-from msgspec.structs import replace
-
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused, Unavailable
 from coord.protocol.requests import TxnOp, TxnReply
@@ -31,6 +28,7 @@ log = logging.getLogger("coord.workers")
 
 Warn: TypeAlias = Callable[[str], object] | None
 CHUNK_JOBS = 64  # per transaction; each job needs about ten operations
+_NEED_FEWER = (ErrorCode.DUPLICATE_KEY, ErrorCode.REQUEST_TOO_LARGE)
 REASON = "purged"
 NOT_UNDONE = "warning: if it has planned undos, they have not run; only a cancellation runs them"
 
@@ -118,45 +116,40 @@ async def drop(site: Site, chunk: Sequence[JobStatus], warn: Warn = None) -> int
 
 
 async def _drop(site: Site, chunk: Sequence[JobStatus]) -> list[JobId]:
+    is_bare = False
     for _ in range(TRIES_MAX):
         try:
-            return await _drop_at_once(site, chunk)
+            return await _drop_at_once(site, chunk, is_bare=is_bare)
         except Refused as error:
             # The lease for endings has expired, such as after this machine was suspended; nothing
             # was done.
             if not site.leases.forget_if_lost(error):
                 raise
         except Misuse as error:
-            # A durable function and one of its children cannot end in the same transaction.
-            if error.code is not ErrorCode.DUPLICATE_KEY or len(chunk) == 1:
+            # A durable function and one of its children cannot end in the same transaction, and
+            # the copies that a pipeline keeps may not fit into one.
+            if error.code not in _NEED_FEWER or not (half := len(chunk) // 2):
                 raise
-            return [job_id for found in chunk for job_id in await _drop(site, [found])]
+            return await _drop(site, chunk[:half]) + await _drop(site, chunk[half:])
         except Unavailable as error:
             # The record of a cancelled job is as large as the job, and a full store refuses it.
-            unkept = list(map(_without_record, chunk))
-            if error.code is not ErrorCode.NO_SPACE or unkept == list(chunk):
+            if error.code is not ErrorCode.NO_SPACE or is_bare:
                 raise
-            chunk = unkept
+            is_bare = True
     raise Contended
 
 
-def _without_record(found: JobStatus) -> JobStatus:
-    """Return a job whose ending is not kept, unless a group needs it."""
-    if found.job is None or found.job.group:
-        return found
-    return attrs.evolve(found, job=replace(found.job, result_ttl_ms=0))
-
-
-async def _drop_at_once(site: Site, chunk: Sequence[JobStatus]) -> list[JobId]:
-    steps: list[TxnOp] = [(await _dropping(site, found)).nested() for found in chunk]
+async def _drop_at_once(site: Site, chunk: Sequence[JobStatus], *, is_bare: bool) -> list[JobId]:
+    steps: list[TxnOp] = [(await _dropping(site, each, is_bare=is_bare)).nested() for each in chunk]
     reply = await send(site.client, site.places, (), steps)
     replies = zip(chunk, reply.replies, strict=True)
     return [found.id for found, each in replies if isinstance(each, TxnReply) and each.succeeded]
 
 
-async def _dropping(site: Site, found: JobStatus) -> Move:
+async def _dropping(site: Site, found: JobStatus, *, is_bare: bool) -> Move:
     if found.state in WAITING and found.job is not None:
-        return await cancelled(site, found, REASON, NOT_UNDONE if found.job.is_durable else "")
+        note = NOT_UNDONE if found.job.is_durable else ""
+        return await cancelled(site, found, REASON, note, is_bare=is_bare)
     if found.state is State.DEAD:
         return purge_dead(site.places, found.id, found.kv, found.job)
     unchanged = ops.modified(found.kv.key, "==", found.kv.mod_revision)
