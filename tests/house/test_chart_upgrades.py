@@ -7,14 +7,24 @@ import shutil
 
 import pytest
 
-from tests.house.test_chart import CHART, ON, ROOT, helm, needs_helm, only, rendered
+from tests.house.test_chart import (
+    CHART,
+    MAIL,
+    ON,
+    ROOT,
+    containers,
+    helm,
+    needs_helm,
+    only,
+    rendered,
+)
 
 pytestmark = needs_helm
 NEXT = {"image": {"tag": "next"}}
 SURVIVOR = {"restore": {"from": "survivor", "member": 1}}
-KINDS = ("StatefulSet", "Pod", "Secret", "Job", "PersistentVolumeClaim", "NetworkPolicy")
+KINDS = ("StatefulSet", "Pod", "Secret", "Job", "PersistentVolumeClaim", "NetworkPolicy", "Service")
 NAMES = (
-    *("a", "coord", "other", "other-0"),
+    *("a", "coord", "other", "other-0", "data-other-0", "coord-members", "other-members"),
     *(
         f"{name}-{kind}"
         for name in ("coord", "other")
@@ -88,6 +98,27 @@ def test_a_new_release_has_tls_between_members_and_keeps_it(chart_seeing):
     first = rendered({"users": ON}, chart=chart_seeing())
     assert "PEER_TRUSTED_CA_FILE" in str(only("StatefulSet", first))
     assert rendered({"users": ON}, chart=chart_seeing(*first)) == first
+
+
+def preloading(chart):
+    workers = {"a": MAIL, "b": MAIL | {"preload": True}, "c": MAIL | {"preload": False}}
+    found = containers(rendered({"workers": workers}, chart=chart))
+    return ["--preload" in each["args"] for each in found if each["name"] == "worker"]
+
+
+def test_the_workers_of_a_new_release_preload_also_if_they_come_later(chart_seeing):
+    assert preloading(chart_seeing()) == [True, True, False]
+    second = rendered({}, chart=chart_seeing(*rendered({}, chart=chart_seeing())))
+    recreated = [each for each in second if each["kind"] != "StatefulSet"]
+    assert preloading(chart_seeing(*recreated)) == [True, True, False]
+    never = {"workerDefaults": {"preload": False}, "workers": {"a": MAIL}}
+    assert "--preload" not in str(rendered(never, chart=chart_seeing()))
+
+
+def test_those_of_any_other_release_preload_only_if_asked(chart_seeing):
+    assert preloading(CHART) == [False, True, False]  # which does not see the cluster
+    for old in (rendered({}), [an("PersistentVolumeClaim", "data-coord-0")]):
+        assert preloading(chart_seeing(*old)) == [False, True, False]
 
 
 def test_reused_values_of_the_last_release_give_the_defaults_and_no_tls(chart_seeing):

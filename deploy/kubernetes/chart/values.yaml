@@ -55,7 +55,6 @@ workers: {}
 #    app: shop.jobs:app
 #    image: {repository: shop, tag: "1.4"}
 #    queues: [mail]
-#    extraArgs: [--preload]
 #    autoscaling: {enabled: true, minReplicas: 0, maxReplicas: 20}
 
 # What each worker has unless it says otherwise.
@@ -65,6 +64,9 @@ workerDefaults:
   mergeLists: true
   # With autoscaling or a changed `space`, a worker does not start in another space.
   checkSpace: true
+  # Whether a worker's processes share one import of the application. Without this value, they do
+  # in a release that `helm install` has made anew with this chart.
+  # preload: true
   queues: [default]
   slots: 4
   replicas: 1

@@ -33,6 +33,18 @@
 {{- end }}
 {{- end }}
 
+{{/* "true" if workers preload unasked. Children then share what the import creates, so only a release that is known to be new
+gets it, and not one that takes over old data. Its headless Service, which no upgrade recreates, remembers that. */}}
+{{- define "coord.preloads" -}}
+{{- if include "coord.isConnected" . }}
+{{- $name := include "coord.fullname" . }}
+{{- $service := lookup "v1" "Service" .Release.Namespace (printf "%s-members" $name) }}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name) }}
+{{- $isOld := or $service $claim (.Values.restore).from (include "coord.installedEnv" . | fromJson) }}
+{{- dig "metadata" "annotations" "coord/preload" (ternary "" "true" (not (empty $isOld))) $service }}
+{{- end }}
+{{- end }}
+
 {{- define "coord.initialCluster" -}}
 {{- $name := include "coord.fullname" . }}
 {{- range $number := until (int .Values.members.initial) }}

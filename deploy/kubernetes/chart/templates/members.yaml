@@ -33,6 +33,10 @@ apiVersion: v1
 kind: Service
 metadata:
   {{- include "coord.metadata" (list $ "members") | nindent 2 }}
+  {{- if include "coord.preloads" . }}
+  annotations:
+    coord/preload: "true"
+  {{- end }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

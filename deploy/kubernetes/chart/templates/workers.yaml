@@ -46,6 +46,9 @@ spec:
             - --grace={{ $worker.graceSeconds }}
             - --listen-http=http://*:7414
             - --log-format=json
+            {{- if dig "preload" (include "coord.preloads" $) $worker }}
+            - --preload
+            {{- end }}
             {{- range $worker.extraArgs }}
             - {{ quote . }}
             {{- end }}
