@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import logging
 import socket
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
@@ -33,8 +34,14 @@ from coord.recipes.parts.waits import through_outages, while_kept
 
 T = TypeVar("T")
 _NAME_BYTES_MAX = 200
+_NOT_ENDED = (
+    "the end of an attempt at the build %s was not stored, "
+    "so it will count as the loss of its builder: %s"
+)
 Result = Text | PathLike[str]
 Compute = Callable[[Leadership], Result | Awaitable[Result]]
+
+log = logging.getLogger("coord")
 
 
 @define
@@ -164,8 +171,10 @@ class Builder:
 
     async def _end(self, leadership: Leadership, attempt: Attempt) -> None:
         if not (session := leadership._session).lost.is_set():
-            with suppress(CoordError):  # it counts as a crash then, once the session has ended
+            try:
                 await _answered(session, partial(self._versions.end, attempt, leadership.token))
+            except CoordError as error:  # the caller gets the error that has ended the attempt
+                log.warning(_NOT_ENDED, self._versions.prefix.decode(errors="replace"), error)
 
     async def _publish(
         self, leadership: Leadership, candidacy: Candidacy, newest: Newest

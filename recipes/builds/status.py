@@ -19,6 +19,7 @@ from attrs import field, frozen
 
 from coord.durations import span_text
 from coord.protocol.model import KeyValue
+from coord.recipes.errors import StorageUnavailable
 from coord.recipes.parts.decoding import UNREADABLE
 
 T = TypeVar("T")
@@ -49,6 +50,7 @@ class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
         crashes: how many earlier attempts at this wish have lost their builder.
         error: why the last attempt that failed did so, which may be an earlier one.
         has_ended: its builder has failed or stopped, and lived to say so.
+        needs_storage: that failure was one of the storage for large values.
     """
 
     number: int
@@ -59,11 +61,14 @@ class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
     crashes: int = 0
     error: str = ""
     has_ended: bool = False
+    needs_storage: bool = False
 
     def ended(self, failure: BaseException | None) -> "Attempt":
         """Return this attempt after its end, without a failure if it was only stopped."""
-        error = self.error if failure is None else _error_text(failure)
-        return msgspec.structs.replace(self, error=error, has_ended=True)
+        if failure is None:
+            return msgspec.structs.replace(self, has_ended=True)
+        error, is_storage = _error_text(failure), isinstance(failure, StorageUnavailable)
+        return msgspec.structs.replace(self, error=error, has_ended=True, needs_storage=is_storage)
 
 
 class Stamp(msgspec.Struct, frozen=True):
@@ -147,6 +152,11 @@ class Status:
         return lost if self.has_crashed else self.attempt.error
 
     @property
+    def needs_storage(self) -> bool:
+        """Whether the last attempt that failed did so at the storage for large values."""
+        return self.attempt is not None and self.attempt.needs_storage
+
+    @property
     def pause_s(self) -> float:
         """How long the next leader waits before it computes."""
         return pause_after(self.attempts - 1) if self.attempts and self.error else 0.0
@@ -154,7 +164,9 @@ class Status:
     def next_attempt(self, builder: str, now_unix_ms: int) -> Attempt:
         """Return the attempt that a leader begins now."""
         told = (self.wish, self.revision, self.crashes, self.error)
-        return Attempt(self.attempts + 1, builder, now_unix_ms, *told)
+        return Attempt(
+            self.attempts + 1, builder, now_unix_ms, *told, needs_storage=self.needs_storage
+        )
 
     def running_ms(self, now_unix_ms: int) -> int:
         """Return for how long the attempt has run; 0 if none runs."""

@@ -40,7 +40,6 @@ from coord.recipes.election import Leadership
 from coord.recipes.errors import (
     Contended,
     NotLeader,
-    StorageMisconfigured,
     StorageUnavailable,
     Undecodable,
     session_ends,
@@ -53,7 +52,6 @@ T = TypeVar("T")
 Load = Callable[[Path], Any]
 _NAMES = (b"result", b"blob", b"folder")
 _SHOWN_BYTES = 200
-_STORAGE_ERRORS = (StorageUnavailable.__name__, StorageMisconfigured.__name__)
 _NOT_DELETED = "old results of a build were not deleted; its next leader tries again: %s"
 _NOT_LISTED = (
     "coord doctor and the metrics may not find this build: %s; "
@@ -232,8 +230,8 @@ class Versions:
         Raises:
             StorageUnavailable: the last result was large. If that is unknown, it only warns.
         """
-        found, has_failed = newest.found, newest.status.error.startswith(_STORAGE_ERRORS)
-        is_large = has_failed or bool(found and found.content.reference)
+        found = newest.found
+        is_large = newest.status.needs_storage or bool(found and found.content.reference)
         if self._has_blobs and (is_large or found is None):
             try:
                 await asyncio.to_thread(self._results.check)

@@ -211,6 +211,38 @@ async def test_a_blob_store_that_is_not_set_up_is_noticed_before_the_computation
     assert (await small.take_part(None, lambda _: "needs none")).version == 1
 
 
+@pytest.mark.parametrize("base", [StorageUnavailable, Exception])
+@in_loop
+async def test_an_error_of_the_storage_is_known_by_its_class(tmp_path, base) -> None:
+    name = "BucketGone" if base is StorageUnavailable else "StorageUnavailableToo"
+    kind = type(name, (base,), {})
+
+    def compute(_: object) -> str:
+        raise kind("no")
+
+    build = Build(LocalCluster().client(), "b/", blobs=BlobStore(tmp_path))
+    with pytest.raises(kind):
+        await build.take_part(None, compute)
+    with pytest.raises(base, match="set it up once" if base is StorageUnavailable else "^no$"):
+        await build.take_part(None, compute)
+
+
+@in_loop
+async def test_an_end_that_cannot_be_stored_is_logged(monkeypatch, caplog) -> None:
+    async def refuse(*_: object) -> None:
+        raise Refused("not for you")
+
+    def compute(_: object) -> str:
+        raise ValueError("its own")
+
+    build = Build(LocalCluster().client(), "b/")
+    monkeypatch.setattr(type(build._versions), "end", refuse)
+    with pytest.raises(ValueError, match="its own"):
+        await build.take_part(None, compute)
+    assert "build b/ was not stored, so it will count as the loss" in caplog.text
+    assert "not for you" in caplog.text
+
+
 @pytest.mark.parametrize("said", ["\ud800", "x" * 2_000_000], ids=["no text", "long"])
 @in_loop
 async def test_any_error_and_any_damaged_record_can_be_stored_over(said: str) -> None:
