@@ -1,1 +1,1 @@
-"""What a process takes from its system: clock, user, parent, forks, standard error and files."""
+"""What a process takes from its system: clock, user, parent, forks, service manager and files."""

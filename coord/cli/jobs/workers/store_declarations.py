@@ -31,6 +31,7 @@ log = structlog.get_logger("workers")
 @click.option("--log-level")
 @click.option("--log-format")
 @click.option("--parent-pid", type=int)
+@click.option("--announce", is_flag=True)
 @with_job_store
 async def store_declarations(
     store: JobStore,
@@ -38,16 +39,20 @@ async def store_declarations(
     worker: str,
     log_level: str,
     log_format: str,
-    parent_pid: int,
+    parent_pid: int | None,
+    announce: bool,
 ) -> None:
     """Store them unless another release is in the way, and log each change."""
-    die_with_parent(parent_pid, signal.SIGKILL)
+    if parent_pid is not None:
+        die_with_parent(parent_pid, signal.SIGKILL)
     loaded, output = named_app(), configure_log(log_level, log_format)
     assert loaded is not None
     app, manifests = loaded.app, ManifestStore(store, Catalog(loaded.app))
     # The worker's digest, because it is the one that was announced.
     release = Release(store.client, store.places, app._release[0], digest)
     try:
+        if announce:
+            await release.announce()
         async with release.locked():
             if await release.obstacle(worker, app.names):
                 raise click.exceptions.Exit(HELD_UP)

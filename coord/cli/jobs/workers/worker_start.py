@@ -41,6 +41,7 @@ from coord.config import LOG_FORMATS, LOG_LEVELS
 from coord.monitoring.address import http_address_fault
 from coord.process.echo import end_if_unread
 from coord.process.parent_death import die_with_parent
+from coord.process.supervisor import Supervisor
 from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.recipes.parts.timer import SteadyTimer
 from coord.workers.errors import AppNotLoaded
@@ -335,6 +336,7 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     help="Refuse to start in any other job space. Default: COORD_EXPECT_SPACE.",
 )
 @click.option("--parent-pid", type=int, hidden=True)
+@click.option("--reload-pid", type=int, hidden=True, help="For ExecReload of the systemd unit.")
 @access_options
 @endpoints_option("those of the application, else the embedded store")
 @click.option(
@@ -382,6 +384,12 @@ def run_worker(options: dict[str, Any], beside: Beside | None = None) -> int:
         settings = _settings(**options)
     except ValueError as error:
         raise click.UsageError(str(error)) from error
+    if options.get("reload_pid"):
+        from coord.cli.jobs.workers.new_release import hand_release_to  # no worker imports an App
+
+        crew = settings.crew
+        hand_release_to(options["reload_pid"], crew.app, crew.include, _applying(options))
+        return ExitCode.OK
     try:
         names = ("read_from", "reload", "until_empty", "expect_space")
         serving = {name: options[name] for name in names}
@@ -496,6 +504,7 @@ async def _work(
 ) -> WorkerCounters:
     shutdown, pool = Shutdown(), ChildPool(settings.crew, SteadyTimer(), RunTimes())
     shut_down_on_signals(shutdown)
+    supervisor = Supervisor()
     saved = times(Path.cwd()) if reload else None  # before any child imports these files
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(pool.stop)
@@ -532,11 +541,13 @@ async def _work(
         file = pool.application.declared_in
         if takes_embedded_jobs and (shared := claim_space(places.space, file)):
             structlog.get_logger("workers").warning(shared)
+        _become_ready(supervisor, worker, relays)  # an outage of the cluster is no failed start
         keeper = DeclarationKeeper(client, places, worker, pool, applying, settings.ttl_ms)
         if applying:
             stack.push_async_callback(keeper.leave)
             await unless(shutdown.at_least(Urgency.DRAIN), keeper.start(), None)
-        if until_empty or not reload:  # otherwise, an edit may yet name an outbox
+        follows_reloads = reload or supervisor.is_present
+        if until_empty or not follows_reloads:  # otherwise, an edit may yet name an outbox
             relays = [each for each in relays if each.is_needed(pool)]
         if until_empty:
             tasks = [
@@ -550,7 +561,7 @@ async def _work(
         if reload:
             tasks.append(call_on_change(Path.cwd(), lambda: _restart(worker, relays), saved))
         if applying:
-            tasks.append(keeper.run(follows_reloads=reload))
+            tasks.append(keeper.run(follows_reloads=follows_reloads))
         for each in tasks:
             stack.push_async_callback(_cancel, asyncio.create_task(each))
         await worker.run()
@@ -604,6 +615,12 @@ async def _served(
         yield
     finally:
         server.close()
+
+
+def _become_ready(supervisor: Supervisor, worker: Worker, relays: Sequence[RelayProcess]) -> None:
+    if supervisor.is_present:  # elsewhere, HUP means that the terminal is gone
+        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, _restart, worker, relays)
+        supervisor.tell_ready()
 
 
 def _restart(worker: Worker, relays: Sequence[RelayProcess]) -> None:
