@@ -7,6 +7,7 @@ from enum import StrEnum
 import attrs
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from coord.errors import ErrorCode, Misuse
@@ -53,6 +54,11 @@ def read_certificate(pem: bytes) -> Certificate:
         )
     except ValueError:
         raise Misuse("no certificate in PEM form", ErrorCode.INVALID_OPTION) from None
+
+
+def fingerprint(pem: bytes) -> str:
+    """Return the SHA-256 of the first certificate in a PEM file, as browsers show it."""
+    return x509.load_pem_x509_certificate(pem).fingerprint(SHA256()).hex(":").upper()
 
 
 def is_signed_by(pem: bytes, authorities: bytes) -> bool:

@@ -110,8 +110,8 @@ def self_signed(name: str, hosts: Iterable[str], now: datetime, days: int) -> Pa
     return _signed(_for_use(builder, Kind.MEMBER, hosts), key, key)
 
 
-def renew(authority: Pair, old: Pair, now: datetime, days: int) -> bytes:
-    """Renew `old` for the same key, valid from now.
+def renew(authority: Pair, old: Pair, now: datetime, days: int, hosts: Iterable[str] = ()) -> bytes:
+    """Renew `old` for the same key, valid from now, and for `hosts` if any are given.
 
     If an authority is renewed, the certificates that it signed remain valid.
 
@@ -127,7 +127,11 @@ def renew(authority: Pair, old: Pair, now: datetime, days: int) -> bytes:
         ends = _within(authority, now, ends)
     issuer = found.subject if is_itself else signer.subject
     builder = _builder(found.subject, issuer, signer_key, now, ends, key)
+    if names := [as_san(host) for host in dict.fromkeys(hosts)]:
+        builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
     for extension in found.extensions:
+        if names and isinstance(extension.value, x509.SubjectAlternativeName):
+            continue
         if not isinstance(extension.value, x509.AuthorityKeyIdentifier | x509.SubjectKeyIdentifier):
             builder = builder.add_extension(extension.value, critical=extension.critical)
     return _signed(builder, key, signer_key).certificate

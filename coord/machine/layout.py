@@ -1,5 +1,6 @@
 """Where the files of a prepared machine lie, and who its users are."""
 
+import re
 from pathlib import Path
 
 import attrs
@@ -9,6 +10,9 @@ from coord.errors import ErrorCode, Misuse
 
 MEMBER_ACCOUNT, WORKER_ACCOUNT, CONSOLE_ACCOUNT = "coord", "coord-worker", "coord-console"
 """The system users. There are three, so that no job or page can read the member's key and data."""
+
+WORKER_HOME = "/var/lib/coord-worker"
+"""Where jobs may write; the worker's unit has systemd create it."""
 
 PROGRAMS_ROLE = "programs"
 """The role for the keys of an application outside its job space."""
@@ -30,6 +34,11 @@ PAGE = "page"
 
 def _absolute(path: Path | str) -> Path:
     return Path(path).absolute()
+
+
+def _found(file: Path, pattern: str) -> str:
+    found = re.search(pattern, file.read_text() if file.exists() else "", re.MULTILINE)
+    return found[1] if found else ""
 
 
 @attrs.frozen
@@ -69,6 +78,25 @@ class Machine:
     def backups(self) -> Path:
         """The default place of the continuous backup."""
         return self.root / "var/backups/coord-continuous"
+
+    @property
+    def backup_place(self) -> str:
+        """The place of the continuous backup, as its unit has it; "" if that does not say."""
+        return _found(self.units / "coord-backup-follow.service", r"^ExecStart=.* follow (\S+)")
+
+    @property
+    def space(self) -> str:
+        """The job space, as the console has it; "" without one."""
+        return _found(self.etc / "console.env", r"^COORD_SPACE=(\S+)")
+
+    def side_services(self) -> list[str]:
+        """Return the units that it has beside a member, the workers first."""
+        files = sorted(self.etc.glob("worker-*.toml"))
+        workers = [f"coord-worker@{each.stem.removeprefix('worker-')}" for each in files]
+        names = [each.name for each in sorted(self.units.glob("coord-*")) if each.is_file()]
+        others = [name for name in names if name.endswith((".service", ".timer"))]
+        has_workers = "coord-worker@.service" in others
+        return [*(workers if has_workers else ()), *(name for name in others if "@." not in name)]
 
     def settings(self, name: str) -> Path:
         """Return the settings file of a member."""

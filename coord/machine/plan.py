@@ -18,6 +18,7 @@ from coord.machine.layout import CONSOLE_ACCOUNT, MEMBER_ACCOUNT, PAGE, WORKER_A
 
 PORT = 7411
 CERTIFICATE_DAYS = 365
+BACKUP_UNIT, CONSOLE_UNIT, WORKER_UNIT = "coord-backup-follow", "coord-console", "coord-worker@app"
 _CONSOLE_OFFSET = 69  # 7480 beside 7411
 _GRACE_S = 60  # TimeoutStopSec of the worker's unit leaves room for it
 _READERS = {"worker": WORKER_ACCOUNT, "backup": MEMBER_ACCOUNT}
@@ -26,13 +27,18 @@ _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 @attrs.frozen
 class Entry:
-    """A file, or a folder if it has no content; `owner` is a system user, or "" for this one."""
+    """A file, or a folder if it has no content; `owner` is a system user, or "" for this one.
+
+    While the path `joins_until` is missing, the content is added to a file that the operator has
+    made beforehand.
+    """
 
     path: Path
     purpose: str
     content: bytes | None = attrs.field(default=None, repr=False)
     mode: int = 0o644
     owner: str = "root"
+    joins_until: Path | None = None
 
 
 @attrs.frozen(kw_only=True)
@@ -42,6 +48,7 @@ class Server:
     Attributes:
         name: name of its member.
         host: the name or IP address at which others reach it.
+        names: further hosts for its certificates.
         authority: signs its certificates.
         passwords: of the cluster's users, by name.
         port: for other members. Clients use the next one.
@@ -60,6 +67,7 @@ class Server:
     authority: Pair = attrs.field(repr=False)
     passwords: Mapping[str, str] = attrs.field(repr=False)
     port: int = PORT
+    names: tuple[str, ...] = ()
     join: tuple[str, ...] = ()
     others: tuple[str, ...] = ()
     app: str = ""
@@ -85,11 +93,8 @@ class Server:
 
     @property
     def listen_host(self) -> str:
-        """Where it listens. A name may stand for an address that is not this machine's own."""
-        try:
-            return str(ipaddress.ip_address(self.host))
-        except ValueError:
-            return "0.0.0.0"
+        """Where it listens."""
+        return listen_host_of(self.host)
 
     @property
     def ports(self) -> tuple[int, ...]:
@@ -102,9 +107,9 @@ class Server:
         """The units to enable, the member first."""
         return (
             f"coord@{self.name}",
-            *("coord-backup-follow", "coord-backup-verify.timer", "coord-cert-renew.timer"),
-            *(("coord-console",) if self.has_console else ()),
-            *(("coord-worker@app",) if self.app else ()),
+            *(BACKUP_UNIT, "coord-backup-verify.timer", "coord-cert-renew.timer"),
+            *((CONSOLE_UNIT,) if self.has_console else ()),
+            *((WORKER_UNIT,) if self.app else ()),
         )
 
 
@@ -138,8 +143,21 @@ def places_of_options(machine: Machine, server: Server) -> dict[str, tuple[str, 
     }
 
 
+def listen_host_of(host: str) -> str:
+    """Return where a server listens. A name may stand for an address that is not its own."""
+    try:
+        return str(ipaddress.ip_address(host))
+    except ValueError:
+        return "0.0.0.0"
+
+
+def bracketed(host: str) -> str:
+    """Return a host as it stands before a port."""
+    return f"[{host}]" if ":" in host else host
+
+
 def _certificates(machine: Machine, server: Server) -> Iterator[Entry]:
-    authority, hosts = server.authority, (server.host, *_LOOPBACK)
+    authority, hosts = server.authority, (server.host, *server.names, *_LOOPBACK)
     now = datetime.now(UTC).replace(microsecond=0)
     member = issue_member(authority, server.name, hosts, now, CERTIFICATE_DAYS)
     page = issue_server(authority, "console", hosts, now, CERTIFICATE_DAYS)
@@ -180,7 +198,8 @@ def _settings(machine: Machine, server: Server) -> Iterator[Entry]:
     }
     yield Entry(machine.settings(server.name), "settings of the member", _toml("serve", member))
     backup = _variables(COORD_ENDPOINTS=machine.connection("backup"))
-    yield Entry(machine.etc / "backup.env", "variables of the backup", backup, 0o600)
+    unit = machine.units / f"{BACKUP_UNIT}.service"
+    yield Entry(machine.etc / "backup.env", "variables of the backup", backup, 0o600, "root", unit)
     if "://" not in server.backup:
         folder = Path(_backup_place(machine, server))
         yield Entry(folder, "continuous backup", None, 0o700, MEMBER_ACCOUNT)
@@ -195,9 +214,11 @@ def _settings(machine: Machine, server: Server) -> Iterator[Entry]:
     if server.app:
         settings = {"app": server.app, "queues": "*", "grace": _GRACE_S, "preload": True}
         worker = _toml("worker", settings)
-        yield Entry(machine.etc / "worker-app.toml", "settings of the worker", worker)
+        yield Entry(file := machine.etc / "worker-app.toml", "settings of the worker", worker)
         variables = _variables(COORD_ENDPOINTS=machine.connection("worker"))
-        yield Entry(machine.etc / "worker-app.env", "variables of its jobs", variables, 0o600)
+        yield Entry(
+            file.with_suffix(".env"), "variables of its jobs", variables, 0o600, "root", file
+        )
 
 
 def _units(machine: Machine, server: Server) -> Iterator[Entry]:
@@ -226,6 +247,7 @@ def member_unit(machine: Machine) -> Entry:
 def _unit(machine: Machine, name: str, own_changes: Mapping[str, str]) -> Entry:
     changes = {
         "/opt/coord/bin/coord": _program(machine),
+        "/opt/coord/bin": _plain(Path(sys.executable).parent),
         "/etc/coord": _plain(machine.etc),
         "/var/lib/coord": _plain(machine.data("")),
         **own_changes,
@@ -276,7 +298,7 @@ def _toml(table: str, values: Mapping[str, object]) -> bytes:
 
 
 def _at(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return f"{bracketed(host)}:{port}"
 
 
 def _misuse(detail: str) -> Misuse:

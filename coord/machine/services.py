@@ -1,6 +1,7 @@
 """Calls systemctl, and other programs of the system."""
 
 import shlex
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -29,6 +30,32 @@ def systemctl(machine: Machine, *arguments: str) -> bool:
         return False
     run(program, *arguments)
     return True
+
+
+def follow_address(machine: Machine) -> None:
+    """Restart those services beside the member that run, so that they read a new address."""
+    for unit in machine.side_services():
+        if not unit.endswith(".timer"):
+            systemctl(machine, "try-restart", unit)
+
+
+def state_of(machine: Machine, unit: str) -> str:
+    """Return systemd's word for the state of a unit, such as active, inactive or failed."""
+    asked = _ask(systemctl_of(machine) or "systemctl", "is-active", unit)
+    return asked.stdout.strip() or ("inactive" if asked.returncode else "active")
+
+
+def last_log(machine: Machine, unit: str) -> str:
+    """Return the last lines of a unit's log; "" where there is no journal."""
+    if not (machine.is_real and shutil.which("journalctl")):
+        return ""
+    return _ask("journalctl", "--unit", unit, "--lines=12", "--output=cat", "--no-pager").stdout
+
+
+def _ask(*command: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False
+    )
 
 
 def run(*command: str) -> None:

@@ -5,9 +5,11 @@ import sys
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+import attrs
+
 from coord.client.config.url import file_text, read_connection
 from coord.errors import NotDone
-from coord.machine.layout import MEMBER_ACCOUNT, PAGE, USERS, Machine
+from coord.machine.layout import MEMBER_ACCOUNT, PAGE, USERS, WORKER_ACCOUNT, WORKER_HOME, Machine
 from coord.machine.plan import Entry
 from coord.machine.services import run
 from coord.process.directory_sync import sync_directory_at
@@ -39,6 +41,9 @@ def write(machine: Machine, entries: Sequence[Entry]) -> None:
         for entry in entries:
             if entry.content is None and entry.path.is_dir():
                 _adopt(entry)
+    for entry in entries:
+        if entry.joins_until and not entry.joins_until.exists() and entry.path.exists():
+            _complete(machine, entry)
     for entry in missing(entries):
         put(machine, entry)
 
@@ -94,6 +99,12 @@ def is_empty(folder: Path) -> bool:
     return not folder.is_dir() or all(each.name == "lost+found" for each in folder.iterdir())
 
 
+def _complete(machine: Machine, entry: Entry) -> None:
+    """Put the entry's variables before the operator's, which thus prevail."""
+    if (content := entry.content or b"") not in (own := entry.path.read_bytes()):
+        put(machine, attrs.evolve(entry, content=content + own))
+
+
 def _adopt(entry: Entry) -> None:
     """Let a service write to a folder that the operator has made, such as a mounted one."""
     if entry.path.stat().st_uid == pwd.getpwnam(entry.owner).pw_uid:
@@ -115,4 +126,6 @@ def _add_account(name: str) -> None:
     try:
         pwd.getpwnam(name)
     except KeyError:
-        run("useradd", "--system", "--user-group", "--no-create-home", "--shell=/bin/false", name)
+        home = WORKER_HOME if name == WORKER_ACCOUNT else "/nonexistent"
+        options = ("--system", "--user-group", "--no-create-home", "--shell=/bin/false")
+        run("useradd", *options, f"--home-dir={home}", name)

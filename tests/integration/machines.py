@@ -38,7 +38,7 @@ cluster-token = "shop"
 """
 # Only members are run.
 STAND_IN = f"""#!/bin/sh
-case "$*" in *coord@*) ;; *) exit 0;; esac
+case "$*" in *coord@*) ;; is-active*) exit 3;; *) exit 0;; esac
 exec {sys.executable} -S {SYSTEMCTL} "$@"
 """
 

@@ -1,6 +1,7 @@
 """Stands in for systemctl where there is no systemd: starts and stops what unit files say.
 
-Knows start, stop, restart, enable and disable with --now, of services; timers never fire.
+Knows start, stop, restart, try-restart, is-active, and enable and disable with --now, of services.
+Timers never fire, and no start waits until its service is ready.
 STAND_IN_ROOT holds the units, and takes their logs and process ids.
 """
 
@@ -54,13 +55,18 @@ def launch(unit: str) -> subprocess.Popen[bytes]:
 
 def start(unit: str) -> None:
     """Start a unit unless it runs; it outlives this process."""
-    pid_file = ROOT / f"{unit}.pid"
-    if pid_file.exists() and is_running(int(pid_file.read_text())):
+    if is_active(unit):
         return
     process = launch(unit)
     if ("Type", "oneshot") in settings_of(unit):
         sys.exit(process.wait())
-    pid_file.write_text(str(process.pid))
+    (ROOT / f"{unit}.pid").write_text(str(process.pid))
+
+
+def is_active(unit: str) -> bool:
+    """Whether the process of a unit runs."""
+    pid_file = ROOT / f"{unit}.pid"
+    return pid_file.exists() and is_running(int(pid_file.read_text()))
 
 
 def stop(unit: str) -> None:
@@ -94,9 +100,14 @@ def main() -> None:
     words = [word for word in sys.argv[1:] if not word.startswith("--")]
     verb, *units = words
     is_now = "--now" in sys.argv
-    for unit in units:
+    for unit in (each.removesuffix(".service") for each in units):
         if unit.endswith(".timer"):
             continue
+        if verb == "is-active":
+            sys.exit(0 if is_active(unit) else 3)
+        if verb == "try-restart" and is_active(unit):
+            stop(unit)
+            start(unit)
         if verb in ("stop", "restart") or (verb == "disable" and is_now):
             stop(unit)
         if verb in ("start", "restart") or (verb == "enable" and is_now):

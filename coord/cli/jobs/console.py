@@ -17,9 +17,10 @@ from coord.cli.nodes.console_process import check_installed
 from coord.cli.option_help import CommonFirstCommand
 from coord.cli.own_store import warn_own_store
 from coord.cli.recipes.connection import until_signalled
-from coord.cli.security.page_certificate import reported
+from coord.cli.security.page_certificate import hosts_of, reported
 from coord.client.config.credentials import Access
 from coord.process.parent_death import die_with_parent
+from coord.process.supervisor import Supervisor
 from coord.workers.codecs.sealing import sealer
 from coord.workers.jobs.store import JobStore
 
@@ -51,7 +52,8 @@ def _base_path(text: str) -> str:
     "names",
     metavar="NAME",
     multiple=True,
-    help="A host name in the URL of the page, such as that of a proxy. May be repeated.",
+    help="A host name in the URL of the page that its certificate does not have, such as that of a "
+    "proxy. May be repeated.",
 )
 @click.option(
     "--base-path",
@@ -141,8 +143,10 @@ def console(
         context = server.tls_context(tls)
         listening = server.listen(listen, allow_remote=allow_remote)
         async with reported("console", cert_file, endpoints), Sessions(open_jobs) as sessions:
+            known = (*names, *hosts_of(cert_file))
+            Supervisor().tell_ready()
             await server.serve(
-                sessions, listening, names, context, application, base_path, decodes=decode
+                sessions, listening, known, context, application, base_path, decodes=decode
             )
 
     if parent_pid is None:  # or the command that has started it says which store it is

@@ -26,7 +26,14 @@ from coord.cli.members.operator import (
     wait_option,
 )
 from coord.cli.servers.machine_options import root_option, service_options
-from coord.cli.servers.server import beside_kept_files, refuse_unusable_ports, show, start
+from coord.cli.servers.readiness import start, wait_until_working
+from coord.cli.servers.server import (
+    beside_kept_files,
+    next_steps,
+    refuse_unusable_backup,
+    refuse_unusable_ports,
+    show,
+)
 from coord.errors import Misuse
 from coord.machine import writer
 from coord.machine.layout import MEMBER_ACCOUNT, Machine
@@ -48,7 +55,8 @@ def join(machine: Machine, text: str, services: dict[str, Any], wait_ms: int) ->
 
     The command writes certificates, settings and units, starts them, and waits until the member
     votes. If the inviting machine was made by `coord server set-up`, this one becomes its equal,
-    with a console and a backup of its own. After an error, the command can be repeated.
+    with a console and a backup of its own. After an error, the command can be repeated;
+    once the member votes, `coord server set-up` does the rest.
 
     Other users of this machine can see command lines; with INVITATION -, it is read from the
     standard input.
@@ -67,19 +75,22 @@ def join(machine: Machine, text: str, services: dict[str, Any], wait_ms: int) ->
         _refuse_other_use(member, parcel, entries)
         if server is not None:
             entries = beside_kept_files(machine, server, entries)
+            refuse_unusable_backup(server)
             if not member.file.exists():
                 refuse_unusable_ports(server, f"The invitation is for {server.peer}")
-        show(entries, dry_run=False)
+        show(entries, [], dry_run=False)
         writer.write(machine, entries)
         if parcel.brings_data:
             writer.hand_over(machine, member.data)
-        if server is None:
-            systemctl(machine, "daemon-reload")
-        if start(machine, server) if server else systemctl(machine, "enable", "--now", member.unit):
+        systemctl(machine, "daemon-reload")
+        if systemctl(machine, "enable", "--now", member.unit):
             wait_for_member(client, member.config(), wait_ms)
     if server is not None:
         with coord.connect(str(machine.connection("root"))) as root:
             invitation.sweep(root)
+        if (started := start(machine, server)) is not None:
+            wait_until_working(machine, server, started)
+        click.echo(next_steps(machine, server))
 
 
 def _server(parcel: Parcel, services: Mapping[str, Any]) -> Server | None:

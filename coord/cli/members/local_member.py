@@ -70,9 +70,7 @@ class LocalMember:
     @property
     def space(self) -> str:
         """The job space of its prepared machine, as its console has it."""
-        file = self.machine.etc / "console.env"
-        found = re.search(r"(?m)^COORD_SPACE=(\S+)", file.read_text() if file.exists() else "")
-        return found[1] if found else "coord/"
+        return self.machine.space or "coord/"
 
     def settings(self) -> Settings:
         """Return its settings; none without a file."""

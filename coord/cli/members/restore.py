@@ -6,16 +6,20 @@ from typing import Any
 
 import click
 
+from coord.certificates.hosts import plain_host
 from coord.cli.backups.backup_source import PathOrUrl, point_options
 from coord.cli.members.local_member import LocalMember
 from coord.cli.members.operator import ASK_MS, Operator, as_operator, check_services, wait_option
-from coord.cli.members.service import client_option, peer_option
+from coord.cli.members.service import client_option, note_members, peer_option
 from coord.cli.servers.founding import add_users
 from coord.config import NodeConfig, parse_initial_cluster
 from coord.errors import CoordError, Corruption, ErrorCode, Misuse, Refused
 from coord.machine import writer
+from coord.machine.address import moved_files, wider_certificates
+from coord.machine.services import follow_address, systemctl_of
 from coord.protocol.requests import StatusReply
 from coord.transport.addresses import secured
+from coord.wal.disk import ReadOnlyDisk
 from coord.wal.identity import IDENTITY_NAME
 from coord.wal.origin import ORIGIN_NAME, decode_origin
 
@@ -70,7 +74,7 @@ def restore(
     member = operator.member
     if (source is None) != (how["majority_lost"] or how["salvage"]):
         raise click.UsageError("give either BACKUP, or --majority-lost or --salvage")
-    check_services(member.machine)
+    has_services = _has_services(member)
     changes = member.moved(peer, client)
     config = member.config(changes)
     initial_cluster = initial_cluster or f"{member.name}={config.advertise_peer}"
@@ -93,6 +97,7 @@ def restore(
         click.echo(f"its old data are in {aside}")
     member.take_data(fresh)
     founding = None if member.is_prepared else initial_cluster  # add_users has founded it
+    _follow_move(member, config)
     member.change({**changes, "initial-cluster": founding, "join": None})
     operator.service("enable", "--now")
     if is_foreign:
@@ -101,7 +106,7 @@ def restore(
             "continuous backup an empty folder",
             err=True,
         )
-    if is_alone:
+    if is_alone and has_services:
         try:
             operator.wait(config, wait_ms, ErrorCode.LOG_IN_FAILED)
         except Refused as error:
@@ -109,6 +114,32 @@ def restore(
         # Or it would one day found an empty cluster without log-ins on a new disk.
         member.change({"initial-cluster": None})
         click.echo(f"on each other member: coord member rejoin --via {config.advertise_client}")
+
+
+def _has_services(member: LocalMember) -> bool:
+    """Tell whether systemd runs it. In containers, the operator must have stopped it."""
+    if systemctl_of(member.machine) is not None or not member.is_prepared:
+        check_services(member.machine)
+        return True
+    if member.has_data:
+        ReadOnlyDisk(str(member.data)).close()  # refused while a member has the folder
+    return False
+
+
+def _follow_move(member: LocalMember, config: NodeConfig) -> None:
+    """Let the certificates and services of a prepared server have the addresses of `config`."""
+    if not (member.is_prepared and member.file.exists()):
+        return
+    machine, before, now = member.machine, member.config().advertise_client, config.advertise_client
+    changed = wider_certificates(machine, map(plain_host, (config.advertise_peer, now)))
+    if before != now:
+        files = moved_files(machine, member.name, plain_host(before), plain_host(now))
+        changed += [each for each in files if each.path != member.file]
+    for entry in changed:
+        writer.put(machine, entry)
+    if before != now:
+        note_members(member, [now])
+        follow_address(machine)
 
 
 def _refuse_running_cluster(operator: Operator, config: NodeConfig) -> None:

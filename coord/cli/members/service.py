@@ -17,6 +17,7 @@ from coord.client.config.settings import endpoints_from
 from coord.config import NodeConfig, parse_initial_cluster
 from coord.errors import ErrorCode, Misuse, Refused, Unavailable
 from coord.machine import writer
+from coord.machine.services import systemctl
 
 peer_option = click.option(
     "--peer", metavar="ADDRESS", help="Its address for members. Default: that of its settings."
@@ -132,7 +133,8 @@ def rejoin(operator: Operator, via: str | None, delete: bool, wait_ms: int) -> N
 def leave(operator: Operator) -> None:
     """Remove this machine's member from its cluster, and delete its data and settings.
 
-    It is refused if too few of the other members would answer.
+    It is refused if too few of the other members would answer. On a server of `coord server
+    set-up`, workers, console, backup and timers stop too; running jobs get their grace period.
 
     \b
     Example:
@@ -142,6 +144,8 @@ def leave(operator: Operator) -> None:
     check_services(member.machine)
     with operator.connect(member.config()) as client:
         others = client.remove_member(member.name).members
+    for unit in member.machine.side_services() if member.is_prepared else ():
+        systemctl(member.machine, "disable", "--now", unit)
     operator.service("disable", "--now")
     note_members(member, [each.client for each in others])
     member.delete_data()

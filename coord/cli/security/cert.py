@@ -150,6 +150,8 @@ def issue(
 def renew(names: tuple[str, ...], path: Path, days: int | None) -> None:
     """Renew certificates; without NAMES, those with less than a third of their lifetime left.
 
+    Without NAMES, a certificate of another authority is left as it is.
+
     Keys, names and hosts are kept. Renewing an authority does not invalidate what it signed. Copy
     the new files to the members and clients; running members read them without a restart.
 
@@ -239,13 +241,16 @@ def _print(found: "Iterable[tuple[Path, Certificate]]", form: Format) -> None:
 
 
 def _ending(folder: "CertificateFolder", now: datetime) -> list[str]:
-    """Return the names of certificates that are due for renewal."""
-    from coord.certificates.certificate import read_certificate
-    from coord.certificates.folder import read_pem
+    """Return the names of the authority's own certificates that are due for renewal."""
+    from coord.certificates.certificate import is_signed_by, read_certificate
+    from coord.certificates.folder import AUTHORITY, read_pem
 
-    found = {
-        name: read_certificate(read_pem(folder.certificate_file(name))) for name in folder.names()
-    }
+    pems = {name: read_pem(folder.certificate_file(name)) for name in folder.names()}
+    found = {name: read_certificate(pem) for name, pem in pems.items()}
+    for name, pem in pems.items():
+        if name != AUTHORITY and not is_signed_by(pem, pems[AUTHORITY]):
+            ends = _day(found.pop(name).ends)
+            click.echo(f"{folder.certificate_file(name)} is of another authority, and ends {ends}")
     ending = [
         name for name, each in found.items() if each.ends - now < (each.ends - each.begins) / 3
     ]

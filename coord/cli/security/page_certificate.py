@@ -1,4 +1,4 @@
-"""Warns when a console or a gateway serves with a certificate that could act as a member."""
+"""The certificate of a console or a gateway: its hosts, and whether it could act as a member."""
 
 import asyncio
 import contextlib
@@ -40,6 +40,16 @@ async def reported(what: str, cert_file: str | None, endpoints: str | None) -> A
         telling.cancel()
         await asyncio.wait([telling])
         await client.close()
+
+
+def hosts_of(cert_file: str | None) -> tuple[str, ...]:
+    """Return the hosts for which a certificate is valid; none without one."""
+    if not cert_file:
+        return ()
+    from coord.certificates.certificate import read_certificate  # slow
+    from coord.certificates.folder import read_pem
+
+    return read_certificate(read_pem(Path(cert_file))).hosts
 
 
 def is_a_members(cert_file: Path, cacert: str) -> bool:

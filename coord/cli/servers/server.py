@@ -1,6 +1,5 @@
 """`coord server`: prepares a machine for production."""
 
-import asyncio
 import os
 import re
 import secrets
@@ -13,8 +12,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from coord import aio
-from coord.certificates.certificate import read_certificate
+from coord.certificates.certificate import fingerprint
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.certificates.hosts import plain_host
 from coord.certificates.issuer import make_authority
@@ -22,17 +20,16 @@ from coord.cli.backups.backup_source import PathOrUrl, point_options
 from coord.cli.security.cert import AUTHORITY_DAYS
 from coord.cli.servers.founding import add_users
 from coord.cli.servers.machine_options import root_option, service_options
+from coord.cli.servers.readiness import start, wait_until_working
 from coord.cli.servers.server_connection import connection
 from coord.cli.settings_file import read_settings
-from coord.errors import CoordError, Misuse, NotDone
+from coord.errors import Misuse
 from coord.machine import writer
+from coord.machine.address import moved_files, wider_certificates
 from coord.machine.layout import USERS, Machine
-from coord.machine.plan import PORT, Entry, Server, places_of_options, plan
-from coord.machine.services import systemctl
+from coord.machine.plan import CONSOLE_UNIT, PORT, Entry, Server, bracketed, places_of_options, plan
+from coord.machine.services import follow_address, systemctl
 from coord.process.directory_sync import sync_directory_at
-
-_START_MS = 60_000
-_WORKER_S = 30.0
 
 
 @click.group(name="server")
@@ -50,8 +47,10 @@ server.add_command(connection)
 
 @server.command(name="set-up")
 @click.option(
-    "--host", help="The name or IP address at which others reach this machine. Needed only once."
-)
+    "--host", "hosts", multiple=True,
+    help="The name or IP address at which others reach this machine. Needed only once, or to "
+    "change it. Repeat it for further names in the certificates.",
+)  # fmt: skip
 @click.option("--name", help="Name of the member. Default: n1.")
 @click.option(
     "--port", type=click.IntRange(1, 65_000),
@@ -71,7 +70,7 @@ server.add_command(connection)
 @root_option
 def set_up(
     machine: Machine,
-    host: str | None,
+    hosts: tuple[str, ...],
     name: str | None,
     port: int | None,
     services: dict[str, Any],
@@ -82,10 +81,11 @@ def set_up(
     """Make this machine a server with TLS, log-ins, a backup, the console and a worker.
 
     The command writes certificates, a connection file for each user, settings and the units of
-    systemd, and starts the services. Log-ins are required before the member first listens.
+    systemd, and starts the services. Log-ins are required before the member first listens. It
+    succeeds only once all of them work, and the backup has saved.
 
-    It only adds what is missing, so you can repeat it, also to add a worker. It changes no file
-    that exists. To add a machine to a cluster, use `coord member invite` instead.
+    You can repeat it, also to add a worker, to change the address or to add a name. Data, passwords
+    and your edits stay. To add a machine to a cluster, use `coord member invite` instead.
 
     \b
     Example:
@@ -99,7 +99,7 @@ def set_up(
         raise click.UsageError("--until, --revision and --cluster need --from")
     if source is None and point["hold"]:
         raise click.UsageError("--hold needs --from")
-    wanted = _wanted(machine, host, name, port, services)
+    wanted = _wanted(machine, hosts, name, port, services)
     data = machine.data(wanted.name)
     unfinished = data.with_name(f"{data.name}.new")
     is_new = _needs_data(machine, wanted, unfinished)
@@ -111,43 +111,74 @@ def set_up(
         hint = "--host must be a name or an address of this machine, and --port chooses others"
         refuse_unusable_ports(wanted, hint)
     entries = beside_kept_files(machine, wanted, plan(machine, wanted))
-    show(entries, dry_run=dry_run)
+    refuse_unusable_backup(wanted)
+    changed = wider_certificates(machine, (wanted.host, *wanted.names))
+    has_moved = (before := _known(machine).get("host", wanted.host)) != wanted.host
+    if has_moved:
+        _refuse_foreign_address(machine, wanted, before)
+        changed += moved_files(machine, wanted.name, before, wanted.host)
+    show(entries, changed, dry_run=dry_run)
     if dry_run:
         return
     if is_new:
         writer.make_folder(data.parent)
         unfinished.mkdir(mode=0o700, exist_ok=True)
     writer.write(machine, entries)
+    _change(machine, wanted, changed, has_moved=has_moved)
     if is_new:
         _create_data(machine, wanted, unfinished, source, point)
-    if start(machine, wanted):
-        asyncio.run(_check_services(machine, wanted, is_held=point["hold"]))
-    click.echo("\n".join(_next_steps(machine, wanted)))
+    if (started := start(machine, wanted)) is not None:
+        wait_until_working(machine, wanted, started)
+    elif has_moved:
+        click.echo(f"once it runs again: coord member move {wanted.name} {wanted.peer}", err=True)
+    click.echo(next_steps(machine, wanted))
 
 
-def start(machine: Machine, wanted: Server) -> bool:
-    """Enable and start the services; return False if the machine has no systemd."""
-    systemctl(machine, "daemon-reload")
-    return all([systemctl(machine, "enable", "--now", unit) for unit in wanted.services])
+def _change(machine: Machine, wanted: Server, changed: list[Entry], *, has_moved: bool) -> None:
+    """Replace files, and restart the services that read them only when they start."""
+    for entry in changed:
+        writer.put(machine, entry)
+    if has_moved:
+        follow_address(machine)  # first: the last jobs report to the old address
+        systemctl(machine, "restart", wanted.services[0])
+    elif changed and (machine.units / f"{CONSOLE_UNIT}.service").exists():
+        systemctl(machine, "try-restart", CONSOLE_UNIT)
+
+
+def _refuse_foreign_address(machine: Machine, wanted: Server, before: str) -> None:
+    """Refuse an address at which the member would have to listen, and cannot."""
+    settings = read_settings(str(machine.settings(wanted.name)), "serve")
+    if f"{bracketed(before)}:" in str(settings.get("listen-peer")):
+        hint = "The first --host is the address of this machine, and any further one only a name"
+        refuse_unusable_ports(wanted, hint, ports=(0,))  # its own services hold the real ones
+
+
+def refuse_unusable_backup(wanted: Server) -> None:
+    """Refuse a bucket whose package is not installed."""
+    if "://" in wanted.backup:
+        from coord.backup.archive import Archive  # slow to import
+
+        Archive(wanted.backup)
 
 
 def _wanted(
-    machine: Machine, host: str | None, name: str | None, port: int | None, services: dict[str, Any]
+    machine: Machine,
+    hosts: tuple[str, ...],
+    name: str | None,
+    port: int | None,
+    services: dict[str, Any],
 ) -> Server:
     """Return the server that the options describe, with all that the machine has already."""
-    typed = {"name": name, "host": host and plain_host(host), "port": port}
-    known = _known(machine)
-    for option, value in typed.items():
+    known, plain = _known(machine), tuple(map(plain_host, hosts))
+    for option, value in (("name", name), ("port", port)):
         if value is not None and known.get(option, value) != value:
             raise Misuse(f"this machine is prepared with --{option} {known[option]}, which stays")
+    typed = {"name": name, "host": plain and plain[0], "names": plain[1:], "port": port}
     given = {"name": "n1", **known, **{key: value for key, value in typed.items() if value}}
     if "host" not in given:
         raise click.UsageError("give --host: the name or IP address at which others reach this one")
     folder = CertificateFolder(machine.tls)
-    own = folder.certificate_file("member")
-    if own.exists() and given["host"] not in read_certificate(own.read_bytes()).hosts:
-        raise Misuse(f"{own} is not valid for {given['host']}; delete it to get a new one")
-    if own.exists() or folder.certificate_file(AUTHORITY).exists():
+    if any(folder.certificate_file(each).exists() for each in ("member", AUTHORITY)):
         authority = folder.read(AUTHORITY)
     else:
         authority = make_authority(datetime.now(UTC).replace(microsecond=0), AUTHORITY_DAYS)
@@ -191,15 +222,15 @@ def _needs_data(machine: Machine, wanted: Server, unfinished: Path) -> bool:
     return True
 
 
-def refuse_unusable_ports(wanted: Server, hint: str) -> None:
+def refuse_unusable_ports(wanted: Server, hint: str, ports: tuple[int, ...] = ()) -> None:
     """Refuse a server that cannot listen on this machine, with a hint at what helps."""
     family = socket.AF_INET6 if ":" in wanted.listen_host else socket.AF_INET
-    for port in wanted.ports:
+    for port in ports or wanted.ports:
         try:
             socket.create_server((wanted.listen_host, port), family=family).close()
         except OSError as error:
             why = os.strerror(error.errno or 0)
-            where = f"port {port} of {wanted.listen_host}"
+            where = f"port {port} of {wanted.listen_host}" if port else wanted.listen_host
             raise Misuse(f"cannot listen on {where}: {why}. {hint}") from error
 
 
@@ -227,11 +258,13 @@ def beside_kept_files(machine: Machine, wanted: Server, entries: list[Entry]) ->
     return entries
 
 
-def show(entries: list[Entry], *, dry_run: bool) -> None:
-    """Print which of the entries are written, and which are kept."""
-    new, width = writer.missing(entries), max(len(str(each.path)) for each in entries)
-    for entry in entries:
-        verb = "keep" if entry not in new else "would write" if dry_run else "write"
+def show(entries: list[Entry], changed: list[Entry], *, dry_run: bool) -> None:
+    """Print which of the entries are written, which are changed, and which are kept."""
+    listed = {each.path: each for each in (*entries, *changed)}.values()
+    new, width = writer.missing(entries), max(len(str(each.path)) for each in listed)
+    for entry in listed:
+        verb = "change" if entry in changed else "write" if entry in new else "keep"
+        verb = f"would {verb}" if dry_run and verb != "keep" else verb
         click.echo(f"{verb:<{11 if dry_run else 5}} {entry.path!s:<{width}}  {entry.purpose}")
 
 
@@ -266,45 +299,15 @@ def _create_data(
     shutil.rmtree(unfinished)
 
 
-async def _check_services(machine: Machine, wanted: Server, *, is_held: bool) -> None:
-    """Wait for the member and a worker, since systemd reports success once a process exists."""
-    async with aio.connect(str(machine.connection("root")), timeout_ms=_START_MS) as client:
-        try:
-            await client.auth.status()
-        except CoordError as error:
-            see = f"see journalctl -u coord@{wanted.name}"
-            raise NotDone(f"the member does not serve: {error}; {see}") from error
-        # A worker registers only once the jobs are released.
-        if wanted.app and not is_held and not await _worker_appears(client, wanted.space):
-            click.echo(
-                f"coord: warning: no worker has started in the job space {wanted.space} after "
-                f"{_WORKER_S:.0f} s; see journalctl -u coord-worker@app",
-                err=True,
-            )
-
-
-async def _worker_appears(client: aio.Client, space: str) -> bool:
-    from coord.workers.jobs.keys import Places  # slow to import
-    from coord.workers.worker_registry import living_workers
-
-    places = Places(os.fsencode(space))
-    try:
-        async with asyncio.timeout(_WORKER_S), client.watch(places.workers, prefix=True) as watch:
-            # By host, because restored data may still list the workers of another machine.
-            while all(
-                each.host != socket.gethostname() for each in await living_workers(client, places)
-            ):
-                await anext(watch)
-    except TimeoutError:
-        return False
-    return True
-
-
-def _next_steps(machine: Machine, wanted: Server) -> list[str]:
-    console = f"{wanted.page}, user console; coord server connection console --only-password"
-    return [
+def next_steps(machine: Machine, wanted: Server) -> str:
+    """Return how people and programs reach a server."""
+    lines = [
         f"\n{wanted.name} is prepared at {wanted.client}, with TLS and log-ins",
         f"commands here:  export COORD_ENDPOINTS={machine.connection('root')}",
         "programs:       coord server connection app --out app.conn",
-        *([f"console:        {console}"] if wanted.has_console else []),
     ]
+    if wanted.has_console:
+        password = "coord server connection console --only-password"
+        lines.append(f"console:        {wanted.page}, user console; {password}")
+        lines.append(f"its SHA-256:    {fingerprint((machine.tls / 'console.crt').read_bytes())}")
+    return "\n".join(lines)

@@ -1,16 +1,21 @@
 """What `coord server set-up` writes, keeps and refuses; no member runs here."""
 
 import os
+import re
 import shutil
 import socket
 import subprocess
+import sys
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
-from coord.certificates.certificate import Kind, read_certificate
+from coord.certificates.certificate import Kind, fingerprint, read_certificate
+from coord.certificates.folder import CertificateFolder
+from coord.certificates.issuer import issue_server, make_authority
 from coord.cli.jobs.workers.worker_start import start
 from coord.cli.main import main
 from coord.cli.settings_file import read_settings
@@ -123,14 +128,9 @@ def test_the_jobs_of_a_backup_can_be_held(machine, first, monkeypatch):
     def restore(data_dir, hold, **_):
         held.append(hold)
 
-    async def check_services(machine, wanted, is_held):
-        held.append(is_held)
-
     monkeypatch.setattr("coord.cli.backups.snapshot.restore", restore)
-    monkeypatch.setattr("coord.cli.servers.server.start", lambda *_: True)
-    monkeypatch.setattr("coord.cli.servers.server._check_services", check_services)
     set_up(machine, *first, "--from", __file__, "--hold")
-    assert held == [True, True]
+    assert held == [True]
 
 
 def test_an_interrupted_run_leaves_no_data_and_is_completed(machine, first, monkeypatch):
@@ -158,7 +158,7 @@ def test_lost_data_never_become_an_empty_store(machine, first):
 @pytest.mark.parametrize(
     ("words", "cause"),
     [
-        (("--host", "127.0.0.2"), "prepared with --host 127.0.0.1"),
+        (("--host", "192.0.2.1"), "cannot listen on 192.0.2.1"),
         (("--name", "n2"), "prepared with --name n1"),
         (("--from", __file__), "has data already"),
         (("--revision", "3"), "need --from"),
@@ -202,7 +202,7 @@ def test_a_real_machine_gets_its_accounts_and_owners(machine, first, monkeypatch
 
     monkeypatch.setattr(Machine, "is_real", True)
     monkeypatch.setattr("coord.cli.servers.server.os.geteuid", lambda: 0)
-    monkeypatch.setattr("coord.cli.servers.server.start", lambda *_: False)
+    monkeypatch.setattr("coord.cli.servers.server.start", lambda *_: None)
     monkeypatch.setattr("coord.machine.plan._program", lambda _: "coord")
     monkeypatch.setattr(writer, "pwd", SimpleNamespace(getpwnam=account))
     monkeypatch.setattr(writer, "run", useradd)
@@ -249,6 +249,79 @@ def test_new_addresses_leave_the_passwords(machine, first):
     }
     assert machine.passwords() == passwords
     assert machine.connection("root").stat().st_mode & 0o777 == 0o600
+
+
+def hosts_of(machine, name):
+    return read_certificate((machine.tls / f"{name}.crt").read_bytes()).hosts
+
+
+@pytest.mark.parametrize(
+    ("host", "listens"), [("127.0.0.1", "127.0.0.1"), ("coord.example.org", "0.0.0.0")]
+)
+def test_another_address_changes_only_the_host_in_every_file(machine, first, host, listens):
+    if host == "127.0.0.1" and sys.platform != "linux":
+        pytest.skip("this machine has one loopback address")
+    old, port = "127.0.0.2" if host == "127.0.0.1" else "127.0.0.1", int(first[-1])
+    set_up(machine, "--host", old, "--port", str(port), "-A", "shop")
+    writer.set_addresses(machine, ("tls://127.0.0.20:1", f"tls://{old}:{port + 1}"))
+    with machine.settings("n1").open("a") as file:
+        file.write(f'listen_http = "http://{old}:9"  # mine\n')
+    before, passwords = files(machine), machine.passwords()
+    assert "would change" in set_up(machine, "--host", host, "--dry-run")
+    assert files(machine) == before
+    set_up(machine, "--host", host)
+    after = files(machine)
+    assert [path.name for path in after if f"{old}:".encode() in after[path]] == []
+    assert {path.suffix for path in after if after[path] != before[path]} <= {
+        *(".crt", ".conn", ".toml", ".env")
+    }
+    assert machine.passwords() == passwords
+    assert after[machine.tls / "ca.crt"] == before[machine.tls / "ca.crt"]
+    assert {read_connection(str(each)).addresses for each in machine.etc.glob("*.conn")} == {
+        ("tls://127.0.0.20:1", f"tls://{host}:{port + 1}")
+    }
+    settings = read_settings(str(machine.settings("n1")), "serve")
+    assert settings["advertise-peer"] == f"tls://{host}:{port}"
+    assert settings["listen-http"] == f"http://{listens}:9"
+    assert {host, old} <= {*hosts_of(machine, "member")} & {*hosts_of(machine, "console")}
+    assert "change" not in set_up(machine, "--host", host).split()
+
+
+def test_a_further_name_changes_only_the_certificates(machine, first):
+    set_up(machine, *first)
+    before = files(machine)
+    said = set_up(machine, *first, "--host", "Coord.Example.org")
+    changed = {path.name for path, content in files(machine).items() if content != before[path]}
+    assert changed == {"member.crt", "console.crt"}
+    assert "coord.example.org" in hosts_of(machine, "member")
+    assert fingerprint((machine.tls / "console.crt").read_bytes()) in said
+
+
+def test_a_certificate_of_a_company_outlasts_set_up_and_renewal(machine, first):
+    set_up(machine, *first)
+    long_ago = datetime.now(UTC) - timedelta(days=300)
+    own = issue_server(make_authority(long_ago, 900), "page", ["a.example.org"], long_ago, 365)
+    CertificateFolder(machine.tls).add("console", own, replace=True)
+    set_up(machine, *first, "--host", "b.example.org")
+    renewal = CliRunner().invoke(main, ["cert", "renew", "--dir", str(machine.tls)])
+    assert (renewal.exit_code, "another authority" in renewal.output) == (0, True)
+    assert CertificateFolder(machine.tls).read("console") == own
+
+
+@pytest.mark.parametrize("name", ["backup.env", "worker-app.env"])
+def test_variables_that_were_written_beforehand_get_the_connection_once(machine, first, name):
+    machine.etc.mkdir(parents=True)
+    (file := machine.etc / name).write_text("SECRET=mine\n")
+    set_up(machine, *first, "-A", "shop")
+    assert re.fullmatch(r"COORD_ENDPOINTS=\S+\nSECRET=mine\n", file.read_text())
+    assert file.stat().st_mode & 0o777 == 0o600
+    file.write_text("SECRET=mine\n")
+    set_up(machine, "-A", "shop")
+    assert file.read_text() == "SECRET=mine\n"
+
+
+def test_the_page_is_short():
+    assert len((REPOSITORY / "docs/guide/first-server.md").read_text().split()) <= 1038
 
 
 def test_the_worker_has_time_for_its_jobs_and_stops_before_the_member(machine, first):
