@@ -1,13 +1,14 @@
 # One server with TLS and log-ins: a member, workers, the console and a continuous backup.
 #
-#     make image                                    # builds the image coord
 #     APP=shop APP_DIR=/srv/app docker compose -f deploy/compose.yaml up -d
 #
-# deploy/README.md says how to log in, and how to connect your programs.
+# deploy/README.md says how to log in, connect your programs, and restore the backup.
 name: coord
 
 x-service: &service
   image: coord
+  # The service set-up builds it. No registry has it, or else another project under this name.
+  pull_policy: never
   restart: unless-stopped
   # The check of the image asks the port of a member.
   healthcheck: {disable: true}
@@ -19,6 +20,8 @@ services:
   # secrets that it needs, so no job can read the key of the member or the password of root.
   set-up:
     image: coord
+    build: {context: .., dockerfile: deploy/Containerfile}
+    pull_policy: never
     user: root
     healthcheck: {disable: true}
     environment:
@@ -33,11 +36,12 @@ services:
         cp app.conn /secrets/app/
         cp backup.conn /secrets/backup/
         cp page.conn tls/console.crt tls/console.key /secrets/console/
-        chown -R 999:999 tls/member.key /server/var /backup \
+        chown -R 999:999 tls/member.key /server/var /backup /home/coord \
             /secrets/worker /secrets/app /secrets/backup /secrets/console
     volumes:
       - server:/server
       - backup:/backup
+      - worker-home:/home/coord
       - worker-secrets:/secrets/worker
       - app-secrets:/secrets/app
       - backup-secrets:/secrets/backup
@@ -45,6 +49,7 @@ services:
 
   member:
     image: coord
+    pull_policy: never
     restart: unless-stopped
     command: [--config, /server/etc/coord/n1.toml, --name, n1, --data-dir, /server/var/lib/coord/n1]
     environment:
@@ -56,7 +61,7 @@ services:
 
   worker:
     <<: *service
-    # If your jobs need other packages, build an image FROM coord that has them.
+    # If your jobs need other packages, build an image FROM coord that has them, or pull it yourself.
     image: ${APP_IMAGE:-coord}
     entrypoint: [coord, worker, start, --app, "${APP:?name the module of your App}", --queues, "*", --grace, "60", --preload]
     # TERM goes to the worker alone. This is more than --grace, twice --cleanup and --ttl together.
@@ -64,7 +69,10 @@ services:
     working_dir: /srv/app
     environment:
       COORD_ENDPOINTS: /secrets/worker/worker.conn
+      HOME: /home/coord
+      STATE_DIRECTORY: /home/coord
     volumes:
+      - worker-home:/home/coord
       - ${APP_DIR:?name the folder of your application}:/srv/app:ro
       - worker-secrets:/secrets/worker:ro
     deploy: {replicas: 2}
@@ -85,8 +93,36 @@ services:
       COORD_ENDPOINTS: /secrets/backup/backup.conn
     volumes: [backup-secrets:/secrets/backup:ro, backup:/backup]
 
+  # The doctor reports a check that fails or does not come.
+  daily-check:
+    <<: *service
+    init: true
+    entrypoint: [sh, -c]
+    command: ["while sleep 600; do coord backup verify /backup --publish; sleep 85800; done"]
+    environment:
+      COORD_ENDPOINTS: /secrets/backup/backup.conn
+    volumes: [backup-secrets:/secrets/backup:ro, backup:/backup]
+
+  # As root, who alone may read the key of the authority. Services notice the new files by themselves.
+  renewal:
+    <<: *service
+    user: root
+    init: true
+    network_mode: none
+    entrypoint: [sh, -ec]
+    command:
+      - |
+        while sleep 600; do
+            coord cert renew --dir /server/etc/coord/tls
+            cp /server/etc/coord/tls/console.crt /secrets/console/new.crt
+            mv /secrets/console/new.crt /secrets/console/console.crt
+            sleep 85800
+        done
+    volumes: [server:/server, console-secrets:/secrets/console]
+
 volumes:
   server:
+  worker-home:
   backup:
   worker-secrets:
   app-secrets:

@@ -67,6 +67,7 @@ def test_the_container_file_uses_what_there_is() -> None:
     lines = [line for line in (FILES / "Containerfile").read_text().splitlines() if line[0] != "#"]
     steps = [line.split(" ", 1) for line in lines]
     settings = [what.partition("=")[0] for step, what in steps if step == "ENV"]
+    settings.remove("PATH")
     names = {
         f"--{name.removeprefix('COORD_SERVE_').lower().replace('_', '-')}" for name in settings
     }

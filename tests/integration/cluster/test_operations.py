@@ -134,6 +134,7 @@ def test_the_container_file_makes_a_member_that_counts_as_healthy(site: Site) ->
         return machine.placed(text)
 
     settings = dict(placed(what).split("=", 1) for step, what in steps if step == "ENV")
+    del settings["PATH"]
     told = dict(steps)
     files = {"CERT": "members.crt", "KEY": "members.key", "TRUSTED_CA": "ca.crt"}
     settings |= {f"COORD_SERVE_{k}_FILE": str(site.certs.path / v) for k, v in files.items()}

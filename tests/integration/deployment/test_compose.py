@@ -8,17 +8,20 @@ import os
 import re
 import shutil
 import subprocess
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
+from coord.certificates.folder import AUTHORITY, CertificateFolder
+from coord.certificates.issuer import renew
 from coord.testing.local_cluster import free_base_port, wait_for
 from tests.integration.servers import Host
 
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.long,
-    pytest.mark.timeout(300),
+    pytest.mark.timeout(600),
     pytest.mark.skipif(shutil.which("docker-compose") is None, reason="needs docker-compose"),
 ]
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
@@ -53,6 +56,8 @@ class Containers:
         changes |= {
             "--host member": f"--host 127.0.0.1 --port {self.port}",
             "chown -R 999:999": "ls",  # it only needs to find them
+            "sleep 600": "true",
+            "sleep 85800": "exit",
             **{f"//*:{7411 + n}": f"//127.0.0.1:{self.port + n}" for n in (0, 1, 3)},
             "0.0.0.0:7480": f"127.0.0.1:{self.port + 69}",
         }
@@ -60,13 +65,15 @@ class Containers:
             rf"(?<![\w/-])({'|'.join(map(re.escape, changes))})", lambda old: changes[old[0]], text
         )
 
-    def start(self, name):
+    def start(self, name, *command):
         service = self.services[name]
         entry = service.get("entrypoint") or json.loads(IMAGE.partition("ENTRYPOINT ")[2])
-        variables = dict(re.findall(r"(?m)^ENV (\w+)=(.*)", IMAGE)) | service["environment"]
+        variables = dict(re.findall(r"(?m)^ENV (\w+)=(.*)", IMAGE)) | service.get("environment", {})
+        del variables["PATH"]
+        words = command or (*entry, *(service.get("command") or ()))
         with (self.host.root / f"{name}.log").open("ab") as log:
             process = subprocess.Popen(
-                [self.placed(name, word) for word in (*entry, *(service.get("command") or ()))],
+                [self.placed(name, word) for word in words],
                 cwd=self.placed(name, service.get("working_dir", "/")),
                 env=self.host.environment | {k: self.placed(name, v) for k, v in variables.items()},
                 stdout=log,
@@ -75,25 +82,60 @@ class Containers:
         self.started.append(process)
         return process
 
+    def up(self):
+        assert self.start("set-up").wait() == 0, self.host.logs()
+        self.start("member")
+        self.host.run("coord schedule list --timeout 120 --endpoints app-secrets/app.conn")
+        for name in sorted(self.services.keys() - {"set-up", "member", "daily-check", "renewal"}):
+            self.start(name)
+        self.host.wait_for_log("console", "console at https://")
 
-def test_the_services_run_a_job_and_refuse_a_stranger(services, tmp_path):
+    def stop(self):
+        for process in self.started:
+            process.terminate()
+        wait_for(lambda: None not in [each.poll() for each in self.started], 90, self.host.logs)
+
+
+def test_the_image_is_built_and_never_pulled(services):
+    assert {(each["image"], each["pull_policy"]) for each in services.values()} == {
+        ("coord", "never")
+    }
+    build = services["set-up"]["build"]
+    assert Path(build["context"], build["dockerfile"]) == DEPLOY / "Containerfile"
+
+
+def test_the_services_run_a_job_renew_certificates_and_are_restored(services, tmp_path):
     pytest.importorskip("starlette")
     host = Host(tmp_path)
     containers = Containers(host, services)
+    (restore,) = re.findall(r"--entrypoint coord set-up (.*)", (DEPLOY / "README.md").read_text())
     try:
-        for _ in range(2):  # as at every `up`
-            assert containers.start("set-up").wait() == 0, host.logs()
-        for name in sorted(services.keys() - {"set-up"}):
-            containers.start(name)
-        job = "import shop; print(shop.add.enqueue(1, 2).result(timeout=120))"
-        host.wait_for_log("worker", "slots for")
-        assert host.python(job, COORD_ENDPOINTS="app-secrets/app.conn") == "3"
-        host.wait_for_log("console", "console at https://")
+        containers.up()
+        host.wait_for_log("worker", "application loaded")
         host.wait_for_log("backup", "snapshot saved")
+        program = "import shop; it = shop.add.enqueue(1, 2); print(it.id, it.result(timeout=120))"
+        job, total = host.python(program, COORD_ENDPOINTS="app-secrets/app.conn").split()
+        assert total == "3"
         stranger = "coord get a --endpoints console-secrets/page.conn"
         assert "give a user" in host.run(stranger, fails=True)
         assert [path.name for path in (tmp_path / "worker-secrets").iterdir()] == ["worker.conn"]
+        assert containers.start("daily-check").wait() == 0, host.logs()
+
+        tls, long_ago = CertificateFolder(tmp_path / "server/etc/coord/tls"), timedelta(days=300)
+        old = renew(tls.read(AUTHORITY), tls.read("console"), datetime.now(UTC) - long_ago, 365)
+        tls.replace_certificate("console", old)
+        assert containers.start("renewal").wait() == 0, host.logs()
+        served = (tmp_path / "console-secrets/console.crt").read_bytes()
+        assert old != served == tls.read("console").certificate
+
+        assert containers.start("set-up", "coord", *restore.split()).wait() != 0
+        host.wait_for_log("set-up", "is in use")
+        containers.stop()
+        shutil.rmtree(tmp_path / "server/var/lib/coord/n1")
+        assert containers.start("set-up", "coord", *restore.split()).wait() == 0, host.logs()
+        assert containers.start("set-up").wait() == 0, host.logs()
+        containers.start("member")
+        shown = host.run(f"coord job show {job} --timeout 120 --endpoints app-secrets/app.conn")
+        assert "done" in shown.split()
     finally:
-        for process in containers.started:
-            process.terminate()
-        wait_for(lambda: None not in [each.poll() for each in containers.started], 90, host.logs)
+        containers.stop()
