@@ -29,7 +29,7 @@ ONLY_PARSED = {
     r": member (invite|join|start|restart|rejoin|restore|leave)": "tests/integration has machines",
     r"^docs/guide/production.md: doctor": "it needs a deployed application",
     r"^docs/guide/first-server.md": (
-        "tests/integration/deployment/test_first_server.py types its lines"
+        "tests/integration/deployment/test_real_servers.py types its lines"
     ),
     r"^deploy/": "it needs Kubernetes",
     r"^benchmarks/|^docs/commands/bench": "it is a measurement",

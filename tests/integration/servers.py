@@ -14,7 +14,6 @@ from coord.testing.local_cluster import wait_for
 
 SYSTEMCTL = Path(__file__).with_name("systemctl.py")
 SHOP = """
-import subprocess
 from coord.workers import App
 
 app = App()
@@ -26,12 +25,6 @@ def add(a: int, b: int) -> int:
 @app.job
 def chain() -> str:
     return add.enqueue(20, 22).id
-
-@app.job(max_attempts=1)
-def convert(folder: str) -> str:
-    script = "touch begun; until [ -e finish ]; do sleep 0.1; done"
-    subprocess.run(["sh", "-c", script], cwd=folder, check=True)
-    return "converted"
 
 @app.periodic("0 0 29 2 *")
 @app.job
