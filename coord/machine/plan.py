@@ -108,6 +108,7 @@ class Server:
         return (
             f"coord@{self.name}",
             *(BACKUP_UNIT, "coord-backup-verify.timer", "coord-cert-renew.timer"),
+            "coord-passwords",
             *((CONSOLE_UNIT,) if self.has_console else ()),
             *((WORKER_UNIT,) if self.app else ()),
         )

@@ -4,7 +4,7 @@ import contextlib
 import os
 import shlex
 import sys
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -57,7 +57,13 @@ from coord.store.snapshots.restart import (
 )
 
 if TYPE_CHECKING:
+    from coord.backup.archive import Archive
+    from coord.backup.description import Listing
+    from coord.backup.replay import Restored
     from coord.node.data_folder.offline import OfflineMember
+
+Amend = Callable[[Iterator[bytes], Mapping[bytes, bytes], int, int], Mapping[bytes, bytes]]
+"""Takes a backup's pieces, the keys added to it, its revision and lineage; returns new values."""
 
 
 @click.group(name="snapshot")
@@ -200,7 +206,10 @@ def restore(
     revision: int | None,
     cluster: int | None,
     encryption_key_file: Path | None,
-    if_open: Callable[[], None] | None = None,  # for commands that invoke this one
+    # For commands that invoke this one:
+    if_open: Callable[[], None] | None = None,
+    when_checked: Callable[[], bool] = lambda: False,  # see _checked_point; it may be called twice
+    amend: Amend | None = None,
 ) -> None:
     """Create the data folder of one member of a new cluster from FILE.
 
@@ -244,11 +253,11 @@ def restore(
         if bump_revision:
             raise click.UsageError("--bump-revision could repeat revisions of a continuous backup")
         archive = open_archive(source, encryption_key_file)
-        point = restore_point(archive, until, revision, cluster, scratch=scratch)
+        point = _checked_point(archive, until, revision, cluster, scratch, when_checked)
         click.echo(f"restoring {point_text(point)}")
         pieces = partial(point.store.snapshot, has_history=False)
         index = int(point.store.applied_index)
-        revision = point.highest_revision
+        saved_revision, revision = int(point.store.revision), point.highest_revision
         lineage = point.lineage(cluster_token)
     elif (until, revision, cluster) != (None, None, None):
         raise click.UsageError(
@@ -258,7 +267,7 @@ def restore(
         backup = click.get_current_context().with_resource(open_backup(file, scratch))
         found = _survey(file, pieces_of(backup), cluster_token)
         pieces, revision, index = partial(pieces_of, backup), found.revision, found.applied_index
-        lineage = found.lineage
+        lineage, saved_revision = found.lineage, revision
     else:
         offline = read_folder(file, salvage)
         # A damaged folder may not name its members any more.
@@ -268,12 +277,15 @@ def restore(
         pieces = partial(store.snapshot, has_history=False)
         revision, index = int(store.revision), offline.last_index
         lineage = offline.lineage if offline.token in ("", cluster_token) else 0
+        saved_revision = revision
+    when_checked()
     # Files of version 0.1.0 do not contain the cluster id; it is derived from names and token.
     lineage = lineage or config.cluster
     values = log_ins_to_keep(keep_log_ins, pieces()) if keep_log_ins else {}
     if if_open is not None and not values and not requires_log_ins(pieces()):
         if_open()
     added = list(values)
+    values |= amend(pieces(), values, saved_revision, lineage) if amend else {}
     if new_root_password_file is not None:
         values[password_key(ROOT)] = kept_password(read_password(new_root_password_file))
     holds, sessions = _holds(pieces()) if hold else ({}, ())
@@ -294,9 +306,34 @@ def restore(
         risk = "revisions can go back if the cluster was restored since this backup was saved"
         click.echo(f"warning: {why}, so {risk}", err=True)
     if offline is None:
-        click.echo(_what_goes_back(is_held=hold), err=True)
+        click.echo(_what_goes_back(is_held=hold, keeps_users=amend is not None), err=True)
     else:
         _tell_of_folder(offline, salvage=salvage, majority_lost=majority_lost)
+
+
+def _checked_point(
+    archive: "Archive",
+    until: str | None,
+    revision: int | None,
+    cluster: int | None,
+    scratch: Path,
+    when_checked: Callable[[], bool],
+) -> "Restored":
+    """Build the chosen point, and call `when_checked`, which tells if it has stopped a member."""
+
+    def ends(listing: "Listing") -> set[tuple[int, int]]:
+        return {(span.end.cluster, span.end.last) for span in listing.spans}
+
+    listing = archive.listing()
+    point = restore_point(archive, until, revision, cluster, listing, scratch)
+    if not when_checked() or (until, revision) != (None, None):
+        return point
+    if ends(later := archive.listing()) == ends(listing):
+        return point
+    # The cluster has acknowledged more meanwhile, and the newest point must have it.
+    point.store.retire()
+    del point
+    return restore_point(archive, until, revision, cluster, later, scratch)
 
 
 def _tell_of_folder(offline: "OfflineMember", *, salvage: bool, majority_lost: bool) -> None:
@@ -306,14 +343,15 @@ def _tell_of_folder(offline: "OfflineMember", *, salvage: bool, majority_lost: b
         click.echo(what_is_taken(offline))
 
 
-def _what_goes_back(*, is_held: bool) -> str:
+def _what_goes_back(*, is_held: bool, keeps_users: bool) -> str:
     """Name the effects of restoring a backup that nothing reports later."""
     when = "after `coord backup release`" if is_held else "at once, unless you restore with --hold"
+    but = ", except the passwords of the server's own users" if keeps_users else ""
     return (
         f"note: jobs and steps that have run since this backup run again {when}\n"
         "note: jobs that were created since, as by a schedule or a pipeline, get another id and "
         "`flow.key`, so a service that knows them by these will repeat their work\n"
-        "note: tokens and passwords that were revoked or changed since are valid again"
+        f"note: tokens and passwords that were revoked or changed since are valid again{but}"
     )
 
 

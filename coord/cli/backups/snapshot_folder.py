@@ -1,6 +1,6 @@
 """Reads and describes the data folder of a stopped member for `coord snapshot`."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -63,9 +63,18 @@ def log_ins_to_keep(folder: Path, pieces: Iterable[bytes]) -> dict[bytes, bytes]
 
 def requires_log_ins(pieces: Iterable[bytes]) -> bool:
     """Tell whether the store in the pieces of a snapshot requires log-ins."""
+    return _requires_log_ins(_rows(pieces))
+
+
+def keys_in(pieces: Iterable[bytes], prefixes: tuple[bytes, ...]) -> dict[bytes, bytes]:
+    """Return the values of the keys with some prefixes, from the pieces of a snapshot."""
+    return {kv.key: kv.value for kv in _rows(pieces) if kv.key.startswith(prefixes)}
+
+
+def _rows(pieces: Iterable[bytes]) -> Iterator[KeyValue]:
     reader = BlockReader()
     blocks = (block for piece in pieces for block in reader.feed(piece))
-    return _requires_log_ins(kv for block in blocks if type(block) is KeyRows for kv in block.rows)
+    return (kv for block in blocks if type(block) is KeyRows for kv in block.rows)
 
 
 def _requires_log_ins(kvs: Iterable[KeyValue]) -> bool:

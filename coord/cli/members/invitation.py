@@ -21,6 +21,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from coord.certificates.issuer import Pair
+from coord.client import ops
 from coord.client.auth import permission
 from coord.client.blocking import Client, connect
 from coord.client.config.credentials import Access
@@ -29,10 +30,13 @@ from coord.errors import ErrorCode, Misuse, Refused
 PREFIX = "coord-invitation-"
 """Begins an invitation, and the names of its key, user and role."""
 
+_INVITED = b"coord-invited/"  # and a member's name; the value is the name of its invitation
 _KEY_BYTES = 32
 _NONCE = bytes(12)  # each key encrypts one message
 _CHECK_BYTES = 4
-_SPENT = "the invitation has expired or was used; make another with `coord member invite`"
+_SPENT = (
+    "the invitation has expired or was used or withdrawn; make another with `coord member invite`"
+)
 
 
 class Parcel(msgspec.Struct, frozen=True, kw_only=True):
@@ -119,7 +123,7 @@ def deposit(
     log_in: Callable[[str, str], Client],
     certify: Callable[[str], Pair] | None = None,
 ) -> Invitation:
-    """Store a parcel, and return its invitation.
+    """Store a parcel, and return its invitation; an earlier one for that member ends.
 
     Args:
         client: with the role root.
@@ -130,7 +134,11 @@ def deposit(
     """
     made = Invitation(parcel.others, secrets.token_bytes(_KEY_BYTES))
     sealed = AESGCM(made.key).encrypt(_NONCE, msgspec.msgpack.encode(parcel), None)
-    client.put(made.name, sealed, lease=client.grant(ttl_ms).lease)
+    withdraw(client, parcel.name)
+    lease, index = client.grant(ttl_ms).lease, _INVITED + parcel.name.encode()
+    client.txn(
+        success=[ops.put(made.name, sealed, lease=lease), ops.put(index, made.name, lease=lease)]
+    )
     if client.auth.status().enabled:
         password = secrets.token_urlsafe()  # forgotten here, so only the token ever logs in
         client.auth.add_role(made.name, [permission("readwrite", made.name)])
@@ -170,6 +178,16 @@ def opened(invitation: Invitation, timeout_ms: float) -> Iterator[tuple[Parcel, 
             raise Refused(_SPENT, ErrorCode.KEY_NOT_FOUND) from None
         yield msgspec.msgpack.decode(packed, type=Parcel), client
         client.delete(invitation.name)
+
+
+def withdraw(client: Client, member: str) -> None:
+    """End the invitation for a member, and those of 0.6.0, which do not tell whom they are for."""
+    parcels = client.get(PREFIX, prefix=True).kvs  # first, so that none lacks its index yet
+    index = client.get(_INVITED, prefix=True).kvs
+    of_others = {kv.value for kv in index if kv.key != _INVITED + member.encode()}
+    for kv in parcels:
+        if kv.lease and kv.key not in of_others:
+            client.delete(kv.key)
 
 
 def sweep(client: Client) -> None:

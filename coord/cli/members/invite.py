@@ -66,8 +66,8 @@ def invite(
     Run it on a member, as root of the cluster. The new machine gets a certificate of its own and
     this member's settings, and uses the same ports unless PORT names another for members.
 
-    The invitation works once. Until then, it gives its holder all data, so keep it secret. If it is
-    not used, `coord member remove NAME` makes the cluster forget the name.
+    The invitation works once. Until then, it gives its holder all data, so keep it secret. It ends
+    with the next invitation for NAME, and with `coord member remove NAME`.
 
     \b
     Example:

@@ -25,6 +25,7 @@ from coord.cli.members.operator import (
     wait_for_member,
     wait_option,
 )
+from coord.cli.security.server_passwords import ServerPasswords
 from coord.cli.servers.machine_options import root_option, service_options
 from coord.cli.servers.readiness import start, wait_until_working
 from coord.cli.servers.server import (
@@ -86,6 +87,8 @@ def join(machine: Machine, text: str, services: dict[str, Any], wait_ms: int) ->
         if systemctl(machine, "enable", "--now", member.unit):
             wait_for_member(client, member.config(), wait_ms)
     if server is not None:
+        with (passwords := ServerPasswords(machine)).reader() as reader:
+            passwords.sync(reader)  # they may have changed since the invitation
         with coord.connect(str(machine.connection("root"))) as root:
             invitation.sweep(root)
         if (started := start(machine, server)) is not None:

@@ -7,7 +7,7 @@ import click
 import coord
 from coord.cli.connection import with_client
 from coord.cli.exits import ExitCode
-from coord.cli.members import invite, join, restore, service
+from coord.cli.members import invitation, invite, join, restore, service
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.diagnostics.clusters import reported_members
 from coord.errors import Unavailable
@@ -121,12 +121,13 @@ def remove(client: coord.Client, form: Format, name: str) -> None:
     """Remove the member NAME, which then exits. A leader first hands over its leadership.
 
     The removal is refused if too few of the other members would answer; the message says what to do
-    first.
+    first. In any case, an unused invitation for NAME ends.
 
     \b
     Example:
         coord member remove n3
     """
+    invitation.withdraw(client, name)
     _print_result(client.remove_member(name), form, f"{name} is no longer a member")
 
 

@@ -1,27 +1,36 @@
 """`coord member restore`: other data for this machine's member, with all else as it was."""
 
 import shutil
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import click
 
+from coord.auth.places import STAMP
 from coord.certificates.hosts import plain_host
 from coord.cli.backups.backup_source import PathOrUrl, point_options
+from coord.cli.members import invitation
 from coord.cli.members.local_member import LocalMember
 from coord.cli.members.operator import ASK_MS, Operator, as_operator, check_services, wait_option
+from coord.cli.members.restored_users import Keys, requires_log_ins, restored_users
 from coord.cli.members.service import client_option, note_members, peer_option
-from coord.cli.servers.founding import add_users
+from coord.cli.security import server_passwords
+from coord.cli.security.server_passwords import ServerPasswords
+from coord.cli.servers.founding import UserChanges, add_users
+from coord.client import ops
 from coord.config import NodeConfig, parse_initial_cluster
 from coord.errors import CoordError, Corruption, ErrorCode, Misuse, Refused
 from coord.machine import writer
 from coord.machine.address import moved_files, wider_certificates
 from coord.machine.services import follow_address, systemctl_of
-from coord.protocol.requests import StatusReply
+from coord.protocol.requests import RangeReply, StatusReply
 from coord.transport.addresses import secured
 from coord.wal.disk import ReadOnlyDisk
 from coord.wal.identity import IDENTITY_NAME
 from coord.wal.origin import ORIGIN_NAME, decode_origin
+
+_OF_ACCESS = (STAMP, server_passwords.PREFIX, invitation.PREFIX.encode())
 
 
 @click.command(name="restore")
@@ -60,12 +69,14 @@ def restore(
 ) -> None:
     """Begin a new cluster on this machine with the data of BACKUP.
 
-    BACKUP is a file of `coord snapshot save`, or the place of a continuous backup. Stop the other
-    members first, and afterwards run `coord member rejoin` on each.
+    BACKUP is a file of `coord snapshot save`, or the place of a continuous backup. It is checked
+    before the member is stopped. The other members must be stopped too, or the command ends after
+    that check. Afterwards, run `coord member rejoin` on each.
 
-    Certificates and settings stay. Users are those of the backup; if it requires no log-ins and the
-    member did, the member's stay too. If you log in and there are none to keep, it is refused. The
-    old data are kept as NAME.old, and are left in place if the backup cannot be used.
+    Certificates and settings stay, and so do the passwords and removals of the users of `coord
+    server set-up`. Other users are those of the backup; if it requires no log-ins and the member
+    did, the member's stay too. If you log in and there are none to keep, it is refused. The old
+    data are kept as NAME.old.
 
     \b
     Example:
@@ -82,20 +93,14 @@ def restore(
     if member.is_prepared and not is_alone:
         raise click.UsageError("leave out --initial-cluster, and let the other members rejoin")
     operator.refuse_plain(config)
-    if member.file.exists():
-        _refuse_running_cluster(operator, config)
-    operator.service("stop")
     fresh = member.data.with_name(f"{member.name}.restored")
-    try:
-        _restore_into(fresh, operator, config, source, initial_cluster, how)
-    except CoordError:
-        shutil.rmtree(fresh, ignore_errors=True)
-        click.echo(f"nothing was changed; to go on: systemctl start {member.unit}", err=True)
-        raise
+    passwords = _stop_for_new_data(fresh, operator, config, source, initial_cluster, how)
     is_foreign = _cluster_of(member.data) not in (0, _cluster_of(fresh))
     if aside := member.set_data_aside():
         click.echo(f"its old data are in {aside}")
     member.take_data(fresh)
+    for user, password in passwords.items():
+        ServerPasswords(member.machine).write(user, password)
     founding = None if member.is_prepared else initial_cluster  # add_users has founded it
     _follow_move(member, config)
     member.change({**changes, "initial-cluster": founding, "join": None})
@@ -142,6 +147,37 @@ def _follow_move(member: LocalMember, config: NodeConfig) -> None:
         follow_address(machine)
 
 
+def _stop_for_new_data(
+    fresh: Path,
+    operator: Operator,
+    config: NodeConfig,
+    source: str | None,
+    initial_cluster: str,
+    how: dict[str, Any],
+) -> dict[str, str]:
+    """Like `_restore_into`; the member is stopped once the backup is known to have the point."""
+    member, is_stopped = operator.member, False
+
+    def stop() -> bool:
+        nonlocal is_stopped
+        if not is_stopped:
+            if member.file.exists():
+                _refuse_running_cluster(operator, config)
+            operator.service("stop")
+            is_stopped = True
+        return True
+
+    if source is None or Path(source).resolve() == member.data.resolve():
+        stop()  # its own folder can be read only then
+    try:
+        return _restore_into(fresh, operator, config, source, initial_cluster, how, stop)
+    except CoordError:
+        shutil.rmtree(fresh, ignore_errors=True)
+        go_on = f"; to go on: systemctl start {member.unit}" if is_stopped else " or stopped"
+        click.echo(f"nothing was changed{go_on}", err=True)
+        raise
+
+
 def _refuse_running_cluster(operator: Operator, config: NodeConfig) -> None:
     """Refuse while other members could go on without this one, as a second cluster."""
     with operator.connect(config) as client:
@@ -184,35 +220,65 @@ def _restore_into(
     source: str | None,
     initial_cluster: str,
     how: dict[str, Any],
-) -> None:
-    from coord.cli.backups import snapshot  # slow to import
+    when_checked: Callable[[], bool],
+) -> dict[str, str]:
+    """Make the new data; return the passwords that the files of a prepared server must have."""
+    from coord.cli.backups import snapshot, snapshot_folder  # slow to import
 
-    member = operator.member
+    member, changes = operator.member, UserChanges({})
+    server = ServerPasswords(member.machine)
 
-    def run(**more: Any) -> None:
-        shutil.rmtree(folder, ignore_errors=True)  # of an earlier attempt
-        click.get_current_context().invoke(
-            snapshot.restore,
-            source=source or str(member.data),
-            name=member.name,
-            data_dir=folder,
-            initial_cluster=initial_cluster,
-            cluster_token=config.cluster_token,
-            keep_log_ins=_last_data(member) if source else None,
-            **how,
-            **more,
+    def amend(pieces: Iterator[bytes], added: Keys, revision: int, lineage: int) -> Keys:
+        nonlocal changes
+        saved = {**snapshot_folder.keys_in(pieces, _OF_ACCESS), **added}
+        last = saved if source is None and not how["salvage"] else None
+        if source is not None:
+            last = _last_access(member, revision, lineage)
+        values, changes, warnings = restored_users(
+            member.machine.passwords(),
+            saved,
+            last if last and requires_log_ins(last) else None,
+            server.candidates if server.is_usable else lambda _user, _keys: (),
         )
+        for text in warnings:
+            click.echo(f"coord: warning: {text}", err=True)
+        # They may have been used or withdrawn since.
+        return values | {key: b"" for key in saved if key.startswith(invitation.PREFIX.encode())}
 
     writer.make_folder(folder.parent)
-    if not member.is_prepared:
-        run(if_open=lambda: _object_to_open_data(operator))
-        return
-    # The machine's services must be able to log in, whatever passwords the backup has.
+    shutil.rmtree(folder, ignore_errors=True)  # of an earlier attempt
+    click.get_current_context().invoke(
+        snapshot.restore,
+        source=source or str(member.data),
+        name=member.name,
+        data_dir=folder,
+        initial_cluster=initial_cluster,
+        cluster_token=config.cluster_token,
+        keep_log_ins=_last_data(member) if source else None,
+        if_open=None if member.is_prepared else lambda: _object_to_open_data(operator),
+        when_checked=when_checked,
+        amend=amend if member.is_prepared else None,
+        **how,
+    )
+    if member.is_prepared:
+        add_users(member.machine, member.name, config.advertise_peer, folder, member.space, changes)
+    return changes.passwords
+
+
+def _last_access(member: LocalMember, revision: int, lineage: int) -> Keys | None:
+    """Return the member's keys of users, unless they are lost or older than a backup."""
+    from coord.cli.backups.snapshot_folder import read_folder  # slow to import
+    from coord.node.clients.guard import kept_in
+
     try:
-        run(new_root_password_file=str(member.machine.connection("root")))
-    except Refused:  # it has no user root
-        run()
-    add_users(member.machine, member.name, config.advertise_peer, folder, member.space)
+        found = read_folder(member.data)
+    except (Corruption, Misuse, OSError):  # the warnings of `restored_users` tell what that costs
+        return None
+    if found.lineage == lineage and found.store.revision < revision:
+        return None
+    published = found.store.read(ops.get(server_passwords.PREFIX, prefix=True))
+    assert isinstance(published, RangeReply), published
+    return {kv.key: kv.value for kv in (*kept_in(found.store), *published.kvs)}
 
 
 def _last_data(member: LocalMember) -> Path | None:

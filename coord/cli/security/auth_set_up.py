@@ -63,7 +63,7 @@ def require_log_ins(
         roles: those of each new user.
         own_roles: for those that are not ready-made, the prefixes that they may read and write.
     """
-    if not _logs_in(connect, ROOT, passwords[ROOT]):
+    if not logs_in(connect, ROOT, passwords[ROOT]):
         with connect() as anybody:  # refused if log-ins are required already
             _set_user(anybody, ROOT, passwords[ROOT], [ROOT])
     with connect(user=ROOT, password=passwords[ROOT]) as root:
@@ -77,12 +77,13 @@ def require_log_ins(
             else:
                 add_ready_made(root, role, RoleRecipe(role, key_bytes(space)))
         for name, password in passwords.items():
-            if name != ROOT and not _logs_in(connect, name, password):  # setting it ends sessions
+            if name != ROOT and not logs_in(connect, name, password):  # setting it ends sessions
                 _set_user(root, name, password, roles[name])
         root.auth.enable()
 
 
-def _logs_in(connect: Connect, user: str, password: str) -> bool:
+def logs_in(connect: Connect, user: str, password: str) -> bool:
+    """Tell whether a password is that of a user."""
     try:
         with connect(user=user, password=password) as client:
             client.status()
@@ -102,6 +103,7 @@ def _set_user(client: coord.Client, name: str, password: str, roles: Sequence[st
         raise
     if name in known:
         client.auth.set_password(name, password)
+        click.echo(f"the password of {name} is set")
     else:
         client.auth.add_user(name, password, roles)
-    click.echo(f"the password of {name} is set")
+        click.echo(f"the password of {name} is set, as a new user")

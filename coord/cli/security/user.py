@@ -1,18 +1,28 @@
 """`coord user`: manage users and their roles."""
 
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 import click
 
 import coord
+from coord.auth.names import normal_name
+from coord.cli.access import access
 from coord.cli.connection import with_client
 from coord.cli.other_names import GroupWithOtherNames
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.cli.security.near_names import near_names
 from coord.cli.security.new_password import new_password, new_password_options
+from coord.cli.security.server_passwords import NOW, ServerPasswords, server_of
 from coord.client.auth import UserInfo
+from coord.errors import HistoryCompacted, MaybeDone, Unavailable
+from coord.machine.layout import Machine
 
+_RETRY_S = 1.0
+_AGAIN_MS = 60_000  # a killed command may have set a password without saying so
 _OTHER_NAMES = {
     "get": "show",
     "delete": "remove",
@@ -60,7 +70,7 @@ def add(client: coord.Client, name: str, roles: tuple[str, ...], **password: Any
     for role in roles:
         with near_names(client, role=role):
             client.auth.role(role)
-    client.auth.add_user(name, new_password(name, **password), roles)
+    _set_password(client, name, password, partial(client.auth.add_user, name, roles=roles))
     click.echo(f"User {name} created")
 
 
@@ -115,6 +125,9 @@ def show(client: coord.Client, form: Format, name: str) -> None:
 def passwd(client: coord.Client, name: str, **password: Any) -> None:
     """Change the password of the user NAME. Existing log-ins end at once.
 
+    For a user of `coord server set-up`, run it as root on one of the servers. The connection files
+    of all servers then get the new password, and their services go on.
+
     \b
     Example:
         coord user passwd ann
@@ -122,8 +135,71 @@ def passwd(client: coord.Client, name: str, **password: Any) -> None:
     """
     with near_names(client, user=name):
         client.auth.user(name)
-        client.auth.set_password(name, new_password(name, **password))
+        _set_password(client, name, password, partial(client.auth.set_password, name))
     click.echo("Password updated")
+
+
+def _set_password(
+    client: coord.Client, name: str, options: dict[str, Any], set_to: Callable[[str | None], None]
+) -> None:
+    """Read a new password and set it, also in the files of servers that keep it."""
+    name = normal_name("user", name)
+    own_file = access().get("password_file")
+    server = None if options["no_password"] else server_of(client, name, own_file)
+    password = new_password(name, **options)
+    if server is None or not password:
+        set_to(password)
+    elif late := server.change(client, name, password, partial(set_to, password)):
+        click.echo(
+            f"coord: warning: the files of {', '.join(late)} still have the old password. A server "
+            "follows once its service coord-passwords runs, which `coord server set-up` adds",
+            err=True,
+        )
+
+
+@user.command(name="sync")
+@click.argument(
+    "folder", default="/etc/coord", type=click.Path(path_type=Path, exists=True, file_okay=False)
+)
+@click.option("--follow", is_flag=True, help="Go on until stopped, as the service does.")
+def sync(folder: Path, follow: bool) -> None:
+    """Write the passwords that were changed on other servers into the connection files in FOLDER.
+
+    On a machine of `coord server set-up`, the service coord-passwords does this. FOLDER is
+    /etc/coord by default.
+
+    \b
+    Example:
+        coord user sync
+    """
+    machine = Machine.of_connection(str(folder / "root.conn"))
+    if machine is None or not (server := ServerPasswords(machine)).is_usable:
+        raise click.UsageError(
+            f"cannot read root.conn and tls/ca.key in {folder}; run this as root on a machine of "
+            "`coord server set-up`"
+        )
+    while True:
+        try:
+            _sync(server, follow=follow)
+        except (Unavailable, MaybeDone, HistoryCompacted) as error:
+            if not follow:
+                raise
+            click.echo(f"coord: trying again: {error}", err=True)
+            time.sleep(_RETRY_S)
+        else:
+            return
+
+
+def _sync(server: ServerPasswords, *, follow: bool) -> None:
+    with server.reader() as client:
+        while True:
+            changed, revision = server.sync(client)
+            for name in changed:
+                click.echo(f"{server.machine.connection(name)} has the new password")
+            if not follow:
+                return
+            with client.watch(NOW, prefix=True, start_revision=revision + 1) as changes:
+                changes.take(timeout_ms=_AGAIN_MS)
 
 
 @user.command(name="remove")

@@ -9,9 +9,12 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+import attrs
+
 import coord
 from coord.cli.nodes.processes import STOP_DEADLINE_S
 from coord.cli.security.auth_set_up import require_log_ins
+from coord.cli.security.server_passwords import ServerPasswords
 from coord.errors import NotDone, Unavailable
 from coord.machine.layout import PROGRAMS_ROLE, USERS, Machine
 from coord.recipes.builds.status import LISTED
@@ -22,19 +25,46 @@ _PROBE_MS = 1_000
 _PROBES_MAX = 900  # a large store takes minutes to load
 
 
-def add_users(machine: Machine, name: str, peer: str, folder: Path, space: str = "coord/") -> None:
+@attrs.define
+class UserChanges:
+    """The users that shall exist with these passwords, be removed, or have no password."""
+
+    passwords: dict[str, str] = attrs.field(repr=False)
+    removed: list[str] = attrs.Factory(list)
+    locked: list[str] = attrs.Factory(list)
+
+
+def add_users(
+    machine: Machine,
+    name: str,
+    peer: str,
+    folder: Path,
+    space: str = "coord/",
+    changes: UserChanges | None = None,
+) -> None:
     """Give a data folder the users of the machine's connection files, and require log-ins.
 
     The folder is empty, or that of the only member of a cluster. If it has a user root, the
     password must be the machine's. Users and roles that it has keep their permissions.
+    `changes` take the place of the files, and their passwords are published for all servers.
 
     Raises:
         NotDone: no member starts on the folder. The call can be repeated after any error.
     """
-    passwords = machine.passwords()
+    passwords = changes.passwords if changes else machine.passwords()
     with _private_member(machine, name, peer, folder) as address:
         connect = partial(coord.connect, address, timeout_ms=_TIMEOUT_MS, user="", password="")
         require_log_ins(connect, passwords, space, USERS, {PROGRAMS_ROLE: _OF_PROGRAMS})
+        if changes is None:
+            return
+        with connect(user="root", password=passwords["root"]) as root:
+            for user in changes.removed:
+                root.auth.remove_user(user)
+            for user in changes.locked:
+                root.auth.set_password(user, None)
+            if (server := ServerPasswords(machine)).is_usable:
+                server.admit(root)
+                server.publish(root, passwords)
 
 
 @contextmanager

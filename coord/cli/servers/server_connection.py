@@ -7,12 +7,15 @@ import click
 
 import coord
 from coord.cli.output import Format, print_json, write_out
+from coord.cli.security.server_passwords import ServerPasswords
 from coord.cli.servers.machine_options import root_option
 from coord.client.config.url import file_text, read_connection, url_text
-from coord.errors import Misuse, Unavailable
+from coord.errors import ErrorCode, Misuse, Refused, Unavailable
 from coord.machine import writer
 from coord.machine.layout import USERS, Machine
 from coord.machine.plan import Entry
+
+_TIMEOUT_MS = 5_000
 
 
 @click.command(name="connection")
@@ -41,11 +44,11 @@ def connection(
         raise Misuse(f"{file} is missing; run this on a machine of `coord server set-up`")
     if out is not None and only_password:
         raise click.UsageError("--out and --only-password are mutually exclusive")
+    addresses = _client_addresses(machine, user)
     url, password = read_connection(str(file)), machine.passwords()[user]
     if only_password:
         _print(form, "password", password)
         return
-    addresses = _client_addresses(file, url.addresses)
     parts = (addresses, url.access["user"], password, (machine.tls / "ca.crt").read_text())
     if out is None:
         _print(form, "url", url_text(*parts))
@@ -72,10 +75,33 @@ def _save(machine: Machine, path: Path, text: str) -> None:
         os.chown(path, before.st_uid, before.st_gid)
 
 
-def _client_addresses(file: Path, known: tuple[str, ...]) -> tuple[str, ...]:
+def _client_addresses(machine: Machine, user: str) -> tuple[str, ...]:
+    """Return those of all members, and see to it that the user's file logs in."""
+    file, server = machine.connection(user), ServerPasswords(machine, _TIMEOUT_MS)
+    known = read_connection(str(file)).addresses
+
+    def ask() -> tuple[str, ...] | None:
+        try:
+            with coord.connect(str(file), timeout_ms=_TIMEOUT_MS) as client:
+                members = client.status().members
+        except Refused as error:
+            if error.code is not ErrorCode.LOG_IN_FAILED:
+                raise
+            return None
+        return tuple(each.client for each in members if each.client) or known
+
     try:
-        with coord.connect(str(file), timeout_ms=5_000) as client:
-            return tuple(each.client for each in client.status().members if each.client) or known
+        if (addresses := ask()) is None and server.is_usable:
+            with server.reader() as client:
+                server.sync(client)
+            addresses = ask()
     except Unavailable as error:
         click.echo(f"coord: only the addresses in {file} are included: {error}", err=True)
         return known
+    if addresses is None:
+        raise Refused(
+            f"the password in {file} no longer logs in. Set a new one with `coord user passwd "
+            f"{user}`, or if the user was removed, with `coord user add {user}`",
+            ErrorCode.LOG_IN_FAILED,
+        )
+    return addresses

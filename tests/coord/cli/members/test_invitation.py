@@ -77,7 +77,10 @@ def test_it_opens_only_its_parcel_once_and_until_it_expires(tmp_path: Path) -> N
             parcel = Parcel(
                 name="n2", peer="", join=(), others=(cluster.endpoints,), settings={"a": "secret"}
             )
-            brief, made = (deposit(root, parcel, ttl_ms, log_in) for ttl_ms in (300_000, 600_000))
+            earlier = deposit(root, parcel, 600_000, log_in)
+            brief = deposit(root, replace(parcel, name="n3"), 300_000, log_in)
+            made = deposit(root, parcel, 600_000, log_in)
+            assert is_spent(earlier)
             assert b"secret" not in root.get(made.name).kvs[0].value
             lease = root.get(brief.name).kvs[0].lease
             assert root.time_to_live(lease).granted_ms == 300_000
@@ -94,3 +97,11 @@ def test_it_opens_only_its_parcel_once_and_until_it_expires(tmp_path: Path) -> N
                 with pytest.raises(Refused, match="needs read"):
                     guest.get("other")
             assert is_spent(made)
+            withdrawn, other = (
+                deposit(root, replace(parcel, name=name), 600_000, log_in) for name in ("n4", "n5")
+            )
+            root.put(f"{invitation.PREFIX}of-0.6.0", "", lease=root.grant(600_000).lease)
+            invitation.withdraw(root, "n4")
+            assert is_spent(withdrawn)
+            left = root.get(invitation.PREFIX, prefix=True).kvs
+            assert [kv.key.decode() for kv in left] == [other.name]

@@ -1,0 +1,107 @@
+"""Decides what a restore does with the five users of a prepared server. No I/O.
+
+The rule: a restore takes data back, but no password and no removal of these users. What the member
+had last is known from its own data. Without those, a password that differs between the backup and
+the machine's file may have leaked on either side, and only the machine's services keep theirs.
+"""
+
+import secrets
+from collections.abc import Callable, Iterable, Mapping
+
+from msgspec.structs import replace
+
+from coord.auth import scram
+from coord.auth.places import STAMP, password_key, user_key
+from coord.auth.records import ROOT, stamps, users, verifiers
+from coord.cli.servers.founding import UserChanges
+from coord.client.auth import kept_password
+
+Keys = Mapping[bytes, bytes]
+_OF_SERVICES = (ROOT, "backup", "worker")
+
+
+def requires_log_ins(keys: Keys) -> bool:
+    """Tell whether a store with these keys does."""
+    return STAMP in keys and stamps.decode(keys[STAMP]).enabled
+
+
+def restored_users(
+    files: Mapping[str, str],
+    saved: Keys,
+    last: Keys | None,
+    published: Callable[[str, Keys], Iterable[str]],
+) -> tuple[dict[bytes, bytes], UserChanges, list[str]]:
+    """Return new values for keys of the backup, what is then left to change, and warnings.
+
+    Args:
+        files: the passwords in the machine's files, by user.
+        saved: the keys of users and published passwords in the backup.
+        last: those that the member had last; None if they are lost, or older than the backup.
+        published: returns the passwords that such keys have for a user.
+    """
+    values = {} if last is None else _kept_values(files, saved, last)
+    changes, warnings = UserChanges({}), []
+    for user, own in files.items():
+        if last is None:
+            warning = _by_file(changes, user, own, saved)
+        else:
+            warning = _as_last(changes, user, (own, *published(user, last)), saved, last)
+        warnings += [warning] if warning else []
+    root = password_key(ROOT)
+    if root in saved and not _fits(changes.passwords[ROOT], values.get(root, saved[root])):
+        values[root] = kept_password(changes.passwords[ROOT])  # the other changes need it
+    return values, changes, warnings
+
+
+def _kept_values(names: Iterable[str], saved: Keys, last: Keys) -> dict[bytes, bytes]:
+    values = {}
+    for record, hashed in ((user_key(name), password_key(name)) for name in names):
+        if record in saved and record in last:  # the edition ends the tokens of older passwords
+            edition = users.decode(last[record]).edition
+            values[record] = users.encode(replace(users.decode(saved[record]), edition=edition))
+        if hashed in saved and hashed in last:
+            values[hashed] = last[hashed]
+    return values
+
+
+def _as_last(changes: UserChanges, user: str, known: Iterable[str], saved: Keys, last: Keys) -> str:
+    """Add what leaves a user as the member had it last; return a warning, if any."""
+    record, hashed = user_key(user), password_key(user)
+    if record not in last:
+        changes.removed += [user] if record in saved else []
+    elif password := next((each for each in known if _fits(each, last.get(hashed))), ""):
+        changes.passwords[user] = password
+    elif user == ROOT:
+        changes.passwords[user] = secrets.token_urlsafe(24)
+        return "the file of root had an outdated password, so root has a new one"
+    elif hashed in last:
+        return f"the file of {user} has an outdated password: `coord user passwd {user}` sets one"
+    elif hashed in saved:
+        changes.locked.append(user)
+    return ""
+
+
+def _by_file(changes: UserChanges, user: str, own: str, saved: Keys) -> str:
+    """Like `_as_last`, if only the password in the user's file is known."""
+    if not requires_log_ins(saved) or _fits(own, saved.get(password_key(user))):
+        changes.passwords[user] = own
+    elif user in _OF_SERVICES:
+        changes.passwords[user] = own
+        return f"{user} gets the password of its file, which the backup lacks"
+    elif user_key(user) not in saved:
+        return f"the backup has no user {user}; `coord user add {user}` adds it"
+    elif password_key(user) in saved:
+        changes.locked.append(user)
+        return (
+            f"{user} has one password in the backup and another in its file. Either may have been "
+            f"replaced, so it now has none: `coord user passwd {user}` sets one"
+        )
+    return ""
+
+
+def _fits(password: str, stored: bytes | None) -> bool:
+    if stored is None:
+        return False
+    kept = verifiers.decode(stored)
+    salted = scram.salted(password, kept.salt, kept.iterations)
+    return scram.verifier(salted, kept.salt, kept.iterations) == kept

@@ -1,0 +1,210 @@
+"""Keeps the connection files of all prepared servers at the passwords that their cluster has.
+
+The cluster has the truth, but only as hashes. So whoever changes the password of one of the
+servers' users also stores it there, encrypted with a key that is derived from the authority's. Each
+server reads it as a user whose password is derived in the same way, and therefore never changes.
+A file only ever gets a password that logs in.
+
+    coord-passwords/now/USER     the password
+    coord-passwords/next/USER    the one that is being set, in case that command is killed
+    coord-passwords/seen/MEMBER  up to which revision that server has followed
+"""
+
+import hmac
+import os
+import secrets
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+
+import attrs
+
+import coord
+from coord.cli.security.auth_set_up import logs_in
+from coord.client import ops
+from coord.client.auth import permission
+from coord.client.config.url import file_text, read_connection
+from coord.errors import ErrorCode, Misuse, Refused
+from coord.machine import writer
+from coord.machine.layout import USERS, Machine
+from coord.machine.plan import Entry
+
+if sys.platform != "win32":  # the help of the commands works there too
+    import fcntl
+
+READER = "coord-servers"
+"""The user and the role with which servers read the passwords."""
+PREFIX = b"coord-passwords/"
+NOW, _NEXT, _SEEN = (PREFIX + each for each in (b"now/", b"next/", b"seen/"))
+_NONCE_BYTES = 12
+_FOLLOW_S = 10.0
+
+
+@attrs.frozen
+class ServerPasswords:
+    """The passwords of one prepared server. Methods raise what the client and the files raise."""
+
+    machine: Machine
+    timeout_ms: float = 10_000
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether this is such a server, and this process may read its secrets."""
+        files = (self.machine.connection("root"), self.machine.tls / "ca.key")
+        return all(os.access(each, os.R_OK) for each in files)
+
+    def serves(self, client: coord.Client) -> bool:
+        """Whether its files lead to the cluster of a client."""
+        known = read_connection(str(self.machine.connection("root"))).addresses
+        return any(each.client in known for each in client.status().members)
+
+    def connect(self, user: str, password: str) -> coord.Client:
+        """Connect to its cluster."""
+        url = read_connection(str(self.machine.connection("root")))
+        access = {**url.access, "user": user, "password": password, "password_file": None}
+        return coord.connect(url.addresses, timeout_ms=self.timeout_ms, **access)
+
+    @contextmanager
+    def reader(self, root: coord.Client | None = None) -> Iterator[coord.Client]:
+        """Yield a client of READER; if that cannot log in, `root` or the root file sets it up."""
+        with self.connect(READER, self._derived("log-in").hex()) as client:
+            try:
+                client.get(NOW)
+            except Refused:
+                pass  # also after a restore, or with a new authority
+            else:
+                yield client
+                return
+        if root is None:
+            with self.connect("root", self.machine.passwords()["root"]) as own:
+                self.admit(own)
+        else:
+            self.admit(root)
+        with self.connect(READER, self._derived("log-in").hex()) as client:
+            client.get(NOW)
+            yield client
+
+    def admit(self, root: coord.Client) -> None:
+        """Give the cluster the user READER."""
+        password = self._derived("log-in").hex()
+        root.auth.add_role(READER, [permission("readwrite", PREFIX, prefix=True)], replace=True)
+        try:
+            root.auth.add_user(READER, password, [READER])
+        except Refused as error:
+            if error.code is not ErrorCode.USER_EXISTS:
+                raise
+            root.auth.grant_role(READER, READER)
+            root.auth.set_password(READER, password)
+
+    def change(
+        self, root: coord.Client, user: str, password: str, set_it: Callable[[], None]
+    ) -> list[str]:
+        """Let `set_it` give a user a password, and all servers follow; return those that have not.
+
+        After an error, the call can be repeated.
+        """
+        with self.reader(root) as client:
+            others = {each.name for each in client.status().members} - {self.machine.member_name()}
+            client.put(_NEXT + user.encode(), self._sealed(user, password))
+            try:
+                set_it()
+            except Refused:
+                client.delete(_NEXT + user.encode())
+                raise
+            self.write(user, password)
+            return _late(client, others, self.publish(client, {user: password}))
+
+    def publish(self, client: coord.Client, passwords: Mapping[str, str]) -> int:
+        """Store passwords that are set; return the revision."""
+        puts = [ops.put(NOW + it.encode(), self._sealed(it, passwords[it])) for it in passwords]
+        ends = [ops.delete(_NEXT + user.encode()) for user in passwords]
+        return client.txn(success=[*puts, *ends]).revision
+
+    def sync(self, client: coord.Client) -> tuple[list[str], int]:
+        """Update the files; return the users of those that have changed, and the revision read."""
+        reply = client.get(PREFIX, prefix=True)
+        stored, changed = {kv.key: kv.value for kv in reply.kvs}, []
+        for user, own in self.machine.passwords().items():
+            for password in self.candidates(user, stored):
+                if password != own and logs_in(self.connect, user, password):
+                    self.write(user, password)
+                    changed.append(user)
+                    break
+        newest = max((kv.mod_revision for kv in reply.kvs if kv.key.startswith(NOW)), default=0)
+        key = _SEEN + (self.machine.member_name() or "").encode()
+        if newest and stored.get(key) != b"%d" % newest:
+            client.put(key, b"%d" % newest)
+        return changed, reply.revision
+
+    def candidates(self, user: str, stored: Mapping[bytes, bytes]) -> Iterator[str]:
+        """Yield the passwords that some keys have for a user, unless another authority wrote it."""
+        from cryptography.exceptions import InvalidTag  # slow to import
+        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+        for place in (NOW, _NEXT):
+            if sealed := stored.get(place + user.encode()):
+                nonce, rest = sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:]
+                with suppress(InvalidTag, ValueError):
+                    yield AESGCM(self._derived("seal")).decrypt(nonce, rest, user.encode()).decode()
+
+    def write(self, user: str, password: str) -> None:
+        """Give a user's connection file a password, if there is such a file."""
+        path, folder = self.machine.connection(user), os.open(self.machine.etc, os.O_RDONLY)
+        try:
+            fcntl.flock(folder, fcntl.LOCK_EX)  # the command and the service may both write it
+            if path.exists() and self.machine.passwords()[user] != password:
+                authority = path.read_text().partition("\n")[2]
+                text = file_text(read_connection(str(path)).addresses, user, password, authority)
+                owner = path.owner() if self.machine.is_real else ""
+                mode = path.stat().st_mode & 0o777
+                writer.put(self.machine, Entry(path, "", text.encode(), mode, owner))
+        finally:
+            os.close(folder)
+
+    def _sealed(self, user: str, password: str) -> bytes:
+        from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # slow to import
+
+        nonce, cipher = secrets.token_bytes(_NONCE_BYTES), AESGCM(self._derived("seal"))
+        return nonce + cipher.encrypt(nonce, password.encode(), user.encode())
+
+    def _derived(self, purpose: str) -> bytes:
+        key = b"".join((self.machine.tls / "ca.key").read_bytes().split())
+        return hmac.digest(key, f"coord passwords: {purpose}".encode(), "sha256")
+
+
+def server_of(client: coord.Client, user: str, password_file: str | None) -> ServerPasswords | None:
+    """Return this machine, if it must pass on a new password of `user`.
+
+    Args:
+        client: with the role root.
+        user: whose password changes.
+        password_file: where the client has its own from.
+
+    Raises:
+        Misuse: the cluster's servers keep that password, and this machine is none of them.
+    """
+    if user not in USERS:
+        return None
+    own = Machine.of_connection(password_file)
+    server = ServerPasswords(own or Machine(os.environ.get("COORD_ROOT") or "/"))
+    if server.is_usable and (own or server.serves(client)):
+        return server
+    if any(each.name == READER for each in client.auth.users()):
+        raise Misuse(
+            f"the servers keep the password of {user} in their files, and cannot learn it from "
+            "here; run this as root on one of them"
+        )
+    return None
+
+
+def _late(client: coord.Client, names: set[str], revision: int) -> list[str]:
+    """Wait until these servers have followed up to a revision; return those that have not."""
+    until_s = time.monotonic() + _FOLLOW_S
+    with client.watch(_SEEN, prefix=True, start_revision=revision) as changes:
+        while names and (left_s := until_s - time.monotonic()) > 0:
+            batch = changes.take(timeout_ms=1000 * left_s)
+            for kv in (event.kv for event in batch.events) if batch else ():
+                if kv.value.isdigit() and int(kv.value) >= revision:
+                    names = names - {kv.key.removeprefix(_SEEN).decode(errors="replace")}
+    return sorted(names)

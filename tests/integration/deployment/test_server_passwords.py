@@ -1,0 +1,91 @@
+"""Two servers through changed passwords, a removed user and a restore to the time before."""
+
+import sys
+from datetime import UTC, datetime
+
+import pytest
+
+import coord
+from coord.errors import Refused
+from coord.machine.layout import Machine
+from coord.testing.local_cluster import free_base_port, wait_for
+from tests.integration.servers import Host
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.long,
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(sys.platform != "linux", reason="this machine has one loopback address"),
+]
+
+
+@pytest.fixture
+def hosts(tmp_path):
+    made = [Host(tmp_path / name) for name in ("one", "two")]
+    for host in made:
+        host.variables["COORD_ENDPOINTS"] = str(Machine(host.root).connection("root"))
+    yield made
+    for host in made:
+        host.lose_power()
+
+
+def connect(host, user, **other):
+    return coord.connect(str(Machine(host.root).connection(user)), timeout=60, **other)
+
+
+def logs_in(host, user, password):
+    try:
+        with connect(host, user, password=password) as client:
+            return bool(client.status())
+    except Refused:
+        return False
+
+
+def test_all_servers_follow_a_password_and_a_restore_keeps_it(hosts, tmp_path):
+    one, two = hosts
+    first, second = Machine(one.root), Machine(two.root)
+    one.run(f"coord server set-up --host 127.0.0.1 --port {free_base_port(1) + 11}")
+    two.run(one.run("coord member invite n2 127.0.0.2"))
+    leaked, before = first.passwords(), datetime.now(UTC).isoformat()
+
+    def change(user):
+        (tmp_path / "new").write_text(f"a new/one for {user}\n")
+        one.run(f"coord user passwd {user} --new-password-file {tmp_path / 'new'}")
+
+    change("backup")
+    wait_for(lambda: second.passwords()["backup"] == "a new/one for backup", 60, two.logs)
+    two.run("systemctl stop coord-passwords")
+    change("root")
+    assert second.passwords()["root"] == leaked["root"]
+    two.run("systemctl start coord-passwords")
+    change("app")
+    wait_for(lambda: second.passwords() == first.passwords(), 60, two.logs)
+    assert two.run("coord server connection app --only-password") == "a new/one for app"
+    elsewhere = {
+        "COORD_ROOT": str(tmp_path),
+        "COORD_ENDPOINTS": one.run("coord server connection root"),
+    }
+    assert "as root on one of them" in one.run("coord user passwd app", fails=True, **elsewhere)
+
+    with connect(one, "root") as root:
+        root.auth.remove_user("console")
+        changed_ms = root.status().unix_ms
+        for host in hosts:  # the stand-in does not restart one that has missed the change
+            host.run("systemctl start coord-backup-follow")
+
+        def have_saved():
+            return [it.host for it in root.status().backups if it.saved_unix_ms > changed_ms]
+
+        wait_for(lambda: sorted(have_saved()) == ["n1", "n2"], 90, two.logs)
+        restore = f"coord member restore {first.backups} --until"
+        assert "or stopped" in one.run(f"{restore} 2001-01-01T00:00Z", fails=True)
+        assert root.put("still", "serving")
+    two.run("systemctl stop coord@n2")
+    one.run(f"{restore} {before}")
+    with connect(one, "root") as root:
+        assert not root.get("still").kvs
+        assert "console" not in {each.name for each in root.auth.users()}
+    for user in ("root", "app"):
+        assert logs_in(one, user, f"a new/one for {user}")
+        assert not logs_in(one, user, leaked[user])
+    assert "coord user add console" in one.run("coord server connection console", fails=True)
