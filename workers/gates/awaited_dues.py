@@ -12,22 +12,25 @@ DAY_MS_MAX = 26 * 3_600_000
 WEEK_MS_MIN = 6 * 24 * 3_600_000
 
 
-def awaited_dues(own: RunInfo, other: Timeline, *, is_own: bool) -> list[int]:
+def awaited_dues(
+    own: RunInfo, other: Timeline, *, is_own: bool, same_day: bool = True
+) -> list[int]:
     """Return up to DUES_MAX + 1 due times of `other`, which `is_own` if it is the run's schedule.
 
     They are those in the run's interval, or else the last one before it. For the own schedule it is
-    the previous one, and between two schedules with one run a day that of the same day.
+    the previous one, and between two schedules with one run a day that of the `same_day`.
     """
     start, end = own.previous_unix_ms, own.due_unix_ms
     if is_own:
         return [start] if start < end else []
     within = list(other.interval_starts(start, end, DUES_MAX + 1))
     length_ms = end - start
-    is_daily = length_ms == 0 or length_ms >= DAY_MS_MIN
+    is_daily = same_day and (length_ms == 0 or length_ms >= DAY_MS_MIN)
     # Only a change of the clocks gives an interval of one day two daily due times.
     if is_daily and (len(within) <= 1 or length_ms <= DAY_MS_MAX) and (due := _of_day(own, other)):
         return [due]
-    if DAY_MS_MAX < length_ms < WEEK_MS_MIN and (due := _of_day(own, other)) and due > end:
+    is_after_a_break = same_day and DAY_MS_MAX < length_ms < WEEK_MS_MIN
+    if is_after_a_break and (due := _of_day(own, other)) and due > end:
         return [*within, due]  # as on the days that follow no weekend or holiday
     if within:
         return within

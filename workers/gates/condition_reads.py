@@ -316,7 +316,9 @@ class _Reader:
     async def _run_done(self, leaf: RunDone) -> LeafState:
         if self._run is None:
             return LeafState(0, 1, by="this pipeline has no due time")
-        awaited = await self._history(leaf.schedule).awaited(self._run, leaf.stage)
+        awaited = await self._history(leaf.schedule).awaited(
+            self._run, leaf.stage, same_day=leaf.same_day
+        )
         state, is_lost = run_state(leaf, self._run, awaited)
         if is_lost:
             self._impossible.add(leaf)

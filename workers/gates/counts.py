@@ -7,7 +7,7 @@ entry. The steward folds old entries into one number, so the count takes little 
 from collections.abc import Iterable
 
 from coord.client import ops
-from coord.protocol.requests import TxnOp
+from coord.protocol.requests import SortOrder, TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
 from coord.recipes.parts.paging import Pages, ask
@@ -79,6 +79,12 @@ async def successes_after(
     pages = Pages(client, places.successes(queue), limit=PAGE_KEYS)
     kvs = [kv async for page in pages for kv in page.kvs if kv.mod_revision > revision]
     return [(kv.mod_revision, int(kv.value.split()[1])) for kv in kvs]
+
+
+async def last_success_unix_ms(client: KeyStore, places: Places, queue: str) -> int:
+    """Return when a job of a queue that is counted has last succeeded; 0 if none has."""
+    last = ops.get(places.successes(queue), prefix=True, limit=1, sort_order=SortOrder.DESCEND)
+    return int(kv.value.split()[1]) if (kv := only(await ask(client, last))) else 0
 
 
 async def has_succeeded(client: KeyStore, places: Places, job: JobId) -> bool:

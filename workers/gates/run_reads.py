@@ -5,6 +5,7 @@ month finds the runs of last month. `awaited_dues` decides which due times count
 """
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TypeVar
 
 import msgspec
@@ -131,17 +132,20 @@ class RunHistory:
             sort_order=SortOrder.DESCEND,
         )
 
-    async def awaited(self, own: RunInfo, stage: str = "") -> list[AwaitedRun] | None:
+    async def awaited(
+        self, own: RunInfo, stage: str = "", *, same_day: bool = True
+    ) -> list[AwaitedRun] | None:
         """Return what a run waits for, up to DUES_MAX + 1; None if there is no such schedule."""
         if not (versions := await self._rules.of(self._schedule)):
             return None
         kv = only(await self._client.get(self._prefix, prefix=True, limit=1))
         oldest = [fired] if kv and (fired := decode_fired(self._prefix, kv)) else []
         is_own = own.schedule == self._schedule
-        by_rules = awaited_dues(own, Timeline(versions[-1].rule, versions, oldest), is_own=is_own)
+        dues_in = partial(awaited_dues, own, is_own=is_own, same_day=same_day)
+        by_rules = dues_in(Timeline(versions[-1].rule, versions, oldest))
         firings = await self._fired_since(min(own.previous_unix_ms, *by_rules, UNIX_MS_MAX))
         timeline = Timeline(versions[-1].rule, versions, [*oldest, *firings])
-        dues = awaited_dues(own, timeline, is_own=is_own)
+        dues = dues_in(timeline)
         created_unix_ms = versions[0].at_unix_ms
         forgotten = max((it.firing.fired_unix_ms for it in oldest if it.number > 1), default=0)
         decided = max(

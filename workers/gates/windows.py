@@ -60,8 +60,7 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
             if the mark has passed them.
         is_overtaken: whether such successes have come after the stage had opened.
         opened_revision: when it opened, if this record was written again since.
-        continued_revision: when a repair last ran failed jobs of the stage.
-        repaired_revision: when one last ran failed jobs of it or of a stage behind it.
+        used: by signal, when a repair last ran all work of the stage that may depend on it.
     """
 
     unix_ms: int
@@ -71,17 +70,11 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
     closes_unix_ms: Annotated[int, Since(3)] = 0
     opened_revision: Annotated[int, Since(3)] = 0
     is_overtaken: Annotated[bool, Since(3)] = False
-    continued_revision: Annotated[int, Since(3)] = 0
-    repaired_revision: Annotated[int, Since(3)] = 0
+    used: Annotated[dict[str, int], Since(3)] = {}
 
-    def has_missed(self, signal: KeyValue, opened_revision: int) -> bool:
-        """Tell whether a signal came too late for the stage, and no repair has answered it.
-
-        A missing or bad upload fails a job, and is then sent before that job runs again.
-        """
-        was_there = signal.create_revision <= opened_revision
-        answered = self.repaired_revision if was_there else self.continued_revision
-        return signal.mod_revision > max(opened_revision, answered)
+    def has_missed(self, name: str, signal: KeyValue, opened_revision: int) -> bool:
+        """Tell whether some work of the stage may have been done before a signal was given."""
+        return signal.mod_revision > max(opened_revision, self.used.get(name, 0))
 
 
 def opening_key(places: Places, schedule: str, due_unix_ms: int, stage: str = "") -> bytes:

@@ -11,6 +11,7 @@ plan                     decides the next step (no I/O)
 chore, stepper, release  the steward carries it out, and enqueues the jobs of a stage
 retry_plan, corrections  what a retry runs, also with a corrected definition (no I/O)
 renames, dependents      the stages that a release has renamed; the schedules that a repair outdates
+job_repair               retries or gives up one job; `missing_inputs` checks who needs its result
 results, explanation     what stages returned, and what they wait for
 """
 

@@ -74,7 +74,7 @@ async def _first_use(
     client, places, zone = site.client, site.places, waiter.rule.zone
     history = RunHistory(client, places, schedule, RuleVersions(client, places))
     gated = [
-        at.name
+        (at.name, leaf.same_day)
         for at in waiter.pipeline.stages
         for leaf in leaves(at.gate)
         if isinstance(leaf, RunDone) and leaf.schedule == schedule
@@ -85,10 +85,13 @@ async def _first_use(
         if due < first - DAY_MS_MAX:
             continue
         own = RunInfo(due, run.firing.previous_unix_ms or due, zone, schedule=name)
-        awaited = {each.due_unix_ms for each in await history.awaited(own) or ()}
-        if min(awaited, default=0) > last:
+        awaited = {
+            same_day: {it.due_unix_ms for it in await history.awaited(own, same_day=same_day) or ()}
+            for same_day in {same_day for _, same_day in gated}
+        }
+        if all(min(each, default=0) > last for each in awaited.values()):
             break
-        for stage in gated if awaited & dues else ():
+        for stage in (stage for stage, same_day in gated if awaited[same_day] & dues):
             kvs = (await client.get(opening_key(places, name, due, stage))).kvs
             if kvs and (opening := decode_as(kvs[0].value, Opening)) and opening.is_open:
                 return iso(due, zone)

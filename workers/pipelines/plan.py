@@ -420,7 +420,6 @@ def _open_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
         state=StageState.OPEN,
         opened_unix_ms=facts.now_unix_ms,
         opened_by=evidence[-(EVIDENCE_MAX // len(run.stages)) :],
-        has_run_before=False,
     )
 
 

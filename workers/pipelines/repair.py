@@ -1,6 +1,7 @@
 """Carries out a prepared retry for a program, and keeps the runs of a schedule apart."""
 
 import logging
+from collections.abc import Iterable
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse
@@ -30,10 +31,11 @@ async def carry_out(
     overlap: bool,
     beside: Move = NO_MOVE,
     is_quiet: bool = False,
+    said: set[str] | None = None,
 ) -> bool:
     """Let a pipeline go on, together with another step; return False if either has changed.
 
-    It logs `warnings_of`, unless it `is_quiet`.
+    Unless it `is_quiet`, it first logs `warnings_of`; see `tell` for `said`.
 
     Raises:
         NotEnded: without `overlap`, see `check_alone`.
@@ -45,17 +47,24 @@ async def carry_out(
         standing = site.places.standing(run.schedule)
         steps.append(ops.put(standing + pipeline.encode()))
         if not overlap and _needs_turn(retry):
+            await check_alone(site, retry)
             guards.append(ops.missing(standing, prefix=True))
     with if_permitted():
         await _warn_of_unique_keys(site, retry)
-    warnings = [] if is_quiet else await warnings_of(site, retry)
-    if not (await send(site.client, site.places, guards, steps)).succeeded:
-        if not overlap:
-            await check_alone(site, retry)
-        return False
-    for text in warnings:
+    if not is_quiet:
+        tell(await warnings_of(site, retry), set() if said is None else said)
+    if (await send(site.client, site.places, guards, steps)).succeeded:
+        return True
+    if not overlap:
+        await check_alone(site, retry)
+    return False
+
+
+def tell(warnings: Iterable[str], said: set[str]) -> None:
+    """Log the warnings that an earlier try of the same request has not `said`, and add them."""
+    for text in (each for each in warnings if each not in said):
+        said.add(text)
         log.warning("%s", text)
-    return True
 
 
 async def warnings_of(site: Site, retry: PreparedRetry) -> list[str]:

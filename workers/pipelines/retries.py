@@ -1,6 +1,8 @@
 """Reads what a repair of a pipeline needs, and returns the transaction that carries it out."""
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
+from itertools import chain
 from typing import Any
 
 import msgspec
@@ -15,6 +17,7 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import PipelineRuns, UnknownPipeline
+from coord.workers.gates.conditions import signal_names_of
 from coord.workers.gates.run_reads import read_schedule_as
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fleet.functions import last_functions_key
@@ -27,11 +30,13 @@ from coord.workers.pipelines.corrections import Correction, corrected, with_new_
 from coord.workers.pipelines.explanation import count_stage
 from coord.workers.pipelines.journals import has_journals, lost_journals
 from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.missing_inputs import missing_inputs
 from coord.workers.pipelines.option_changes import (
     changes_between,
     declared_changes,
     declared_options,
 )
+from coord.workers.pipelines.results import failures
 from coord.workers.pipelines.retry_plan import (
     ASKED,
     Leftovers,
@@ -53,7 +58,7 @@ from coord.workers.pipelines.run import (
     encode_run,
 )
 from coord.workers.pipelines.run_gates import noting_repair
-from coord.workers.pipelines.spec import Pipeline
+from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.timetable.intervals import read_fired
 
 
@@ -61,7 +66,8 @@ from coord.workers.timetable.intervals import read_fired
 class PreparedRetry:
     """A run with its key, the run after a retry, and its definition, which may be corrected.
 
-    `done` has the numbers of the jobs that have succeeded, by stage. `notes` go with the retry.
+    `done` has the numbers of the jobs that have succeeded, by stage. `notes` go with the retry, and
+    `remarks` are further warnings.
     """
 
     pipeline: str
@@ -73,6 +79,7 @@ class PreparedRetry:
     is_corrected: bool = False
     done: Mapping[str, int] = field(factory=dict)
     notes: Sequence[TxnOp] = ()
+    remarks: Sequence[str] = ()
 
     @property
     def lines(self) -> list[str]:
@@ -87,7 +94,7 @@ class PreparedRetry:
             for it in self.plan
             if it.why and it.why != ASKED
             if it.action in ("keep", "continue") or self._repeated(it)
-        ]
+        ] + [*self.remarks]
 
     def _repeated(self, step: StageRetry) -> str:
         count = self.done.get(step.stage, 0) if step.action == "redo" else 0
@@ -146,6 +153,7 @@ async def prepare_retry(
     """
     kv, run, stored, revision = await _read(site, pipeline)
     old, left = decode_pipeline(stored.value), await _leftovers(site, pipeline, run)
+    left = left.without(*request.given_up) if request.given_up else left
     is_given, asked, renewed = definition is not None, request, set[str]()
     if definition is not None:
         check(definition)
@@ -153,7 +161,11 @@ async def prepare_retry(
         await start.check_gates(site.client, site.places, definition)
     while True:  # until no stage would run anew with jobs that the definition no longer has
         fit, request = Correction(old, run), asked
-        current = await _current(site, run, 0 if renewed else stored.mod_revision)
+        # An earlier repair may have kept old jobs, so any edit since the start of the run counts.
+        is_open = renewed and not run.has_own_definition
+        current = await _current(
+            site, run, stored.create_revision if is_open else stored.mod_revision
+        )
         if not is_given and current and (run.state is not RunState.DONE or asked.again or renewed):
             definition = current.pipeline and replace(current.pipeline, name=old.name)
             hooked = False
@@ -168,16 +180,17 @@ async def prepare_retry(
             request = _by_correction(asked, fit, is_given=is_given, is_redefined=fit.spec != old)
         plan = plan_retry(fit.spec, fit.run, request, left)
         redone = {it.stage for it in plan if it.action == "redo"}
-        outworn = {*fit.outworn, *(name for name, at in run.stages.items() if at.is_outworn)}
-        if is_given or redone & outworn <= renewed:
+        if is_given or redone <= renewed:
             break
-        renewed |= redone & outworn
+        renewed |= redone
     spec, is_corrected = fit.spec, is_given or fit.spec != old
     durable = [name for name in redone if await has_journals(site, pipeline, name)]
     plan = _with_remarks(plan_retry(spec, fit.run, request, evolve(left, durable=durable)), fit)
     now_unix_ms = site.timer.now_unix_ms()
     after = retried(spec, fit.run, plan, now_unix_ms, revision)
+    remarks: list[str] = []
     if request.scope == "done":
+        remarks = await missing_inputs(site, pipeline, spec, run, request.stage)
         done = replace(after.stages[request.stage], state=StageState.DONE, cause=request.reason)
         after = after.with_stage(request.stage, replace(done, since_unix_ms=now_unix_ms))
     if is_corrected:
@@ -187,15 +200,15 @@ async def prepare_retry(
     notes: list[TxnOp] = []
     if await site.levels.is_reached(3):
         after = _with_traces(after, plan, fit, left, has_definition=definition is not None)
-        if run.schedule and run.info:
-            continued = [
-                it.stage for it in plan if it.action == "continue" and left.failures.get(it.stage)
-            ]
-            with if_permitted():
-                notes = await noting_repair(site.client, site.places, spec, run.info, continued)
+        is_adopted = definition is not None and asked.scope != "alone"
+        is_own = bool(run.schedule) and is_given if is_adopted else run.has_own_definition
+        after = replace(after, has_own_definition=is_own)
+        notes = await _notes(site, pipeline, spec, run, plan, left)
     options = spec if definition is not None else current.pipeline if current else None
     after = await _with_current_options(site, after, old, options)
-    return PreparedRetry(pipeline, kv, run, after, plan, spec, is_corrected, left.done, notes)
+    return PreparedRetry(
+        pipeline, kv, run, after, plan, spec, is_corrected, left.done, notes, remarks
+    )
 
 
 def _redone(
@@ -252,7 +265,8 @@ def _with_traces(
     stages = dict(run.stages)
     for name, action in ((it.stage, it.action) for it in plan):
         if action == "redo" and left.done.get(name):
-            had_run = fit.run.stages[name].state is not StageState.SKIPPED
+            was = fit.run.stages[name]
+            had_run = was.has_run_before or was.state is not StageState.SKIPPED
             stages[name] = replace(stages[name], has_run_before=had_run)
         elif action != "redo" and name in fit.outworn:
             stages[name] = replace(stages[name], is_outworn=True)
@@ -261,6 +275,52 @@ def _with_traces(
     for name in left_stale(fit.spec, run, plan):
         stages[name] = replace(stages[name], is_stale=True)
     return replace(run, stages=stages)
+
+
+async def _notes(
+    site: Site,
+    pipeline: str,
+    spec: Pipeline,
+    run: Run,
+    plan: tuple[StageRetry, ...],
+    left: Leftovers,
+) -> list[TxnOp]:
+    """Return the operations that note which signals a repair uses, if they were given late."""
+    if not run.schedule or run.info is None:
+        return []
+    used = {}
+    for stage in (spec.stage(it.stage) for it in plan if it.action == "continue"):
+        is_repaired = left.failures.get(stage.name) and stage.on_failure != "continue"
+        if is_repaired and signal_names_of(stage.gate):
+            used[stage.name] = await _used_signals(site, pipeline, stage, run, left)
+    with if_permitted():
+        return await noting_repair(site.client, site.places, run.info, used)
+    return []
+
+
+async def _used_signals(
+    site: Site, pipeline: str, stage: Stage, run: Run, left: Leftovers
+) -> list[str]:
+    """Return the signals of a stage for which none of its work is done.
+
+    Any job may depend on any signal, unless each job names its own in an argument.
+    """
+    names = list(signal_names_of(stage.gate))
+    if await has_journals(site, pipeline, stage.name):
+        return []
+    if run.stages[stage.name].state is StageState.FAILED and not left.done.get(stage.name):
+        return names
+
+    def named(args: Mapping[str, object]) -> list[str]:
+        return [name for name in names if name in args.values()]
+
+    listed = [named(call.args) for call in stage.jobs]
+    if not all(listed) or len(listed) != run.stages[stage.name].released:
+        return []
+    others = Counter(chain.from_iterable(listed))
+    async for failed in failures(site.client, site.places, pipeline, stage.name):
+        others.subtract(named(failed.args))
+    return [name for name, count in others.items() if not count]
 
 
 async def _finished(site: Site, pipeline: str, run: Run, left: Leftovers) -> set[str]:

@@ -74,6 +74,7 @@ class RetryRequest:
             "job" is like that, but the caller itself puts one of them back. "done" selects none,
             and lets `stage` count as done. "alone" runs `stage` anew, and nothing else.
         reason: for "done", who has decided that and why.
+        given_up: the stage and id of a failed job that is given up together with the retry.
     """
 
     stage: str = ""
@@ -83,6 +84,7 @@ class RetryRequest:
     scope: Literal["all", "stage", "job", "done", "alone"] = "all"
     reason: str = ""
     is_redefined: bool = False
+    given_up: tuple[str, str] | None = None
 
 
 @frozen
@@ -99,6 +101,16 @@ class Leftovers:
     failures: Mapping[str, int] = field(factory=dict)
     durable: Collection[str] = ()
     lost: Mapping[str, Sequence[str]] = field(factory=dict)
+
+    def without(self, stage: str, job: str) -> "Leftovers":
+        """Return what is left once a failed job is given up, which stores it as skipped."""
+        lost = {name: [it for it in jobs if it != job] for name, jobs in self.lost.items()}
+        return evolve(
+            self,
+            done={**self.done, stage: self.done.get(stage, 0) + 1},
+            failures={**self.failures, stage: max(self.failures.get(stage, 0) - 1, 0)},
+            lost={name: jobs for name, jobs in lost.items() if jobs},
+        )
 
 
 @frozen
@@ -137,10 +149,14 @@ def plan_retry(
     if not (going_on or changed or is_adopting or request.scope == "done"):
         raise _nothing_to_retry(run, request)
 
+    giving_up = {request.given_up[0]} if request.given_up else set()
+    giving_up |= {name for name, at in stages.items() if at.given_up}
+    without_news = {name for name in giving_up if not left.failures.get(name)}
+
     def with_outdated(request: RetryRequest) -> _Changes:
         changes = _Changes(going_on, dict(changed))
         while request.scope != "alone" and (
-            _add_followers(spec, stages, changes)
+            _add_followers(spec, stages, changes, without_news)
             or _add_removed(spec, stages, request, left, changes)
         ):
             pass
@@ -177,7 +193,7 @@ def _selected(
     spec: Pipeline, run: Run, stages: Mapping[str, StageRun], request: RetryRequest, left: Leftovers
 ) -> set[str]:
     """Return the stages that go on because of the request itself."""
-    if request.scope == "alone":
+    if request.scope == "alone" or _is_behind_failures(spec, run, request):
         return set()
     found = {name for name, at in stages.items() if at.state in _ENDED_BADLY}
     if request.scope == "all" or run.fail_fast:  # a failure has stopped all of them
@@ -193,6 +209,13 @@ def _selected(
     if request.scope == "done":
         return found - {request.stage}
     return found | ({request.stage} if left.failures.get(request.stage) else set())
+
+
+def _is_behind_failures(spec: Pipeline, run: Run, request: RetryRequest) -> bool:
+    """Tell whether a stage is marked as done while a failure before it stops all others."""
+    if request.scope != "done" or not run.fail_fast or request.stage in run.causes:
+        return False
+    return not spec.earlier_than(request.stage).isdisjoint(run.causes)
 
 
 def _asked(spec: Pipeline, request: RetryRequest) -> set[str]:
@@ -351,21 +374,28 @@ def _check_request(spec: Pipeline, run: Run, request: RetryRequest) -> None:
             at.state is not StageState.WAITING or at.opened_unix_ms
         ):
             raise Refused(f"stage {request.stage} is {at.state.value}, so it is not marked as done")
-    if request.stage and run.fail_fast:
+    if request.stage and run.fail_fast and not _is_behind_failures(spec, run, request):
         for name in sorted((run.causes.keys() & names) - spec.later_than(request.stage)):
             detail = f"stage {name} failed, and it does not come after {request.stage}: retry that"
             raise Refused(detail)
 
 
-def _add_followers(spec: Pipeline, stages: Mapping[str, StageRun], changes: _Changes) -> bool:
-    """Add the stages that have taken data which changes; return whether there were any."""
+def _add_followers(
+    spec: Pipeline, stages: Mapping[str, StageRun], changes: _Changes, without_news: Collection[str]
+) -> bool:
+    """Add the stages that have taken data which changes; return whether there were any.
+
+    A stage that was marked as done stays so if its source only goes on without a job.
+    """
     before = len(changes.anew), len(changes.extended)
     for stage in (each for each in spec.stages if each.name not in changes.anew):
         at = stages[stage.name]
         if at.state is StageState.WAITING and not at.opened_unix_ms:
             continue
+        is_marked = at.state is StageState.DONE and not at.opened_unix_ms
         for name, takes in _sources(spec, stage):
-            if name not in changes:
+            is_same = is_marked and name in without_news and name not in changes.anew
+            if name not in changes or is_same:
                 continue
             is_stale = takes == "whole" or (takes == "items" and name in changes.anew)
             # A stage that has not opened was skipped or held back, which is decided anew.

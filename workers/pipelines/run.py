@@ -98,7 +98,7 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         given_up: the last few jobs that people have given up, with their reasons.
         is_announced: whether an event has told of its failure.
         is_outworn: whether it has kept jobs that the definition of a repair no longer had.
-        has_run_before: whether a repair has deleted results of it, and it has not opened since.
+        has_run_before: whether a repair has deleted results of it.
         is_stale: whether a stage whose data it has taken has run again without it.
 
     A stage that is waiting although it has opened keeps its jobs: it goes on, without its gate,
@@ -175,6 +175,7 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         declared: the options of its functions as workers had published them at its start or last
             retry, so that the next retry can tell what a release has changed.
         is_partial: whether it has only one stage of its schedule's pipeline.
+        has_own_definition: whether a retry was given its definition, in place of its schedule's.
     """
 
     name: str
@@ -196,6 +197,7 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     overdue_unix_ms: int = 0
     declared: dict[str, str] = {}
     is_partial: bool = False
+    has_own_definition: Annotated[bool, Since(3)] = False
 
     @property
     def title(self) -> str:

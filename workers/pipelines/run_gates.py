@@ -1,12 +1,12 @@
 """Reads what the gates of some stages wait for outside of their pipeline, to decide or explain.
 
 In the run of a schedule, ended jobs count since the stage last stopped waiting in any run of that
-schedule; see `gates.windows`. If the stage has a `gate_timeout`, what succeeds until then still
-belongs to that run, so a surplus job cannot shift all later counts. Signals may have been given to
-its day.
+schedule; see `gates.windows`. What succeeds soon after the opening still belongs to that run, so a
+surplus job cannot shift all later counts; see `_closes_unix_ms`. Signals may have been given to its
+day.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 
 import msgspec
@@ -31,7 +31,7 @@ from coord.workers.gates.conditions import (
     store_leaves,
     timeout_ms,
 )
-from coord.workers.gates.counts import counting, read_totals, successes_after
+from coord.workers.gates.counts import counting, last_success_unix_ms, read_totals, successes_after
 from coord.workers.gates.run_reads import RuleVersions, RunHistory
 from coord.workers.gates.windows import (
     CountedLeaf,
@@ -120,23 +120,19 @@ def trimming(places: Places, run: RunInfo) -> TxnOp:
 
 
 async def noting_repair(
-    client: KeyStore, places: Places, spec: Pipeline, run: RunInfo, continued: Collection[str]
+    client: KeyStore, places: Places, run: RunInfo, used: Mapping[str, Collection[str]]
 ) -> list[TxnOp]:
-    """Return the operations that note a repair in the openings that signals have led to."""
-    before = (spec.stage(name) for name in sorted(spec.earlier_than(*continued)))
-    names = [stage.name for stage in before if signal_names_of(stage.gate)][:REPAIRS_NOTED]
+    """Return the operations that note, by stage, the signals that are used as they are now."""
+    names = [name for name in sorted(used) if used[name]][:REPAIRS_NOTED]
     keys = [opening_key(places, run.schedule, run.due_unix_ms, name) for name in names]
     if not keys:
         return []
     reply, steps = await client.txn(success=list(map(ops.get, keys))), list[TxnOp]()
     for name, kv in zip(names, map(only, reply.replies), strict=True):
         if kv and (was := decode_as(kv.value, Opening)) and was.is_open:
-            noted = replace(
-                was,
-                opened_revision=was.opened_revision or kv.mod_revision,
-                continued_revision=reply.revision if name in continued else was.continued_revision,
-                repaired_revision=reply.revision,
-            )
+            opened = was.opened_revision or kv.mod_revision
+            signals = was.used | dict.fromkeys(used[name], reply.revision)
+            noted = replace(was, opened_revision=opened, used=signals)
             unchanged = ops.modified(kv.key, "==", kv.mod_revision)
             steps.append(ops.txn([unchanged], [_storing(kv.key, noted)]))
     return steps
@@ -255,13 +251,30 @@ class RunGates:
             last = max([last, *late])
         return replace(mark, done=done), last
 
-    async def _closes_unix_ms(self, run: Run, info: RunInfo, stage: Stage) -> int:
-        """Return when the count of a run ends; the second half of an interval is the next one's."""
-        if not stage.gate_timeout or not await self._levels.is_reached(3):
+    async def _closes_unix_ms(
+        self, run: Run, info: RunInfo, stage: Stage, mark: Mark, now_unix_ms: int
+    ) -> int:
+        """Return when the count of a run ends if its stage opens now; 0 for at once.
+
+        That is at its `gate_timeout`. Without one, its jobs may all come before its start, unless
+        it has waited for one, or has counted those of a due time without a run. The second half of
+        an interval is always the next one's.
+        """
+        if not await self._levels.is_reached(3):
             return 0
         since = max(run.stages[name].since_unix_ms for name in (stage.name, *stage.awaits))
-        halfway = info.due_unix_ms + (info.due_unix_ms - info.previous_unix_ms) // 2
-        return min(since + timeout_ms(stage.gate_timeout), halfway)
+        interval_ms = info.due_unix_ms - info.previous_unix_ms
+        halfway = info.due_unix_ms + interval_ms // 2
+        if stage.gate_timeout:
+            return min(since + timeout_ms(stage.gate_timeout), halfway)
+        follows_hole = mark.number < info.previous_unix_ms
+        for queue in success_queues(counted_leaves(stage.gate)):
+            if (
+                follows_hole
+                or await last_success_unix_ms(self._client, self._places, queue) > since
+            ):
+                return min(now_unix_ms + interval_ms // 4, halfway)
+        return 0
 
     async def _began(self, info: RunInfo) -> tuple[int, int]:
         """Return since when a stage without a mark counts, and from which due time on."""
@@ -303,7 +316,7 @@ class RunGates:
             earlier = await self._under_former_name(run, info)
         closes_unix_ms = earlier.closes_unix_ms if earlier else 0
         if not (is_past or (earlier and earlier.is_open)):
-            closes_unix_ms = await self._closes_unix_ms(run, info, stage)
+            closes_unix_ms = await self._closes_unix_ms(run, info, stage, mark, now_unix_ms)
         if closes_unix_ms > now_unix_ms or (earlier and earlier.closes_unix_ms):
             opening = Opening(now_unix_ms, is_open=True, closes_unix_ms=closes_unix_ms)
             opened = Move((), (_storing(key, opening),))

@@ -366,7 +366,8 @@ class PipelineStore:
             removed: as for `retry`.
 
         Raises:
-            Refused: the stage is running or has succeeded, or as for `retry`; nothing was done.
+            Refused: the stage is running or has succeeded, a later one cannot do without its
+                result, or as for `retry`; nothing was done.
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: there is no such stage, or no reason.
         """
@@ -379,7 +380,7 @@ class PipelineStore:
         """Let a pipeline do without a failed job, which is deleted and has no result.
 
         If it was the last failed job of a failed stage, the stages behind that run. `Run.lacks`
-        names the job.
+        names the job. A warning says if the pipeline needs a `retry` to go on, as after a cancel.
 
         Args:
             job: the id of the job, which may have been deleted before.
@@ -387,8 +388,8 @@ class PipelineStore:
             by: who decides it; by default, the user of the cluster.
 
         Raises:
-            Refused: no pipeline has such a failed job. Or it was given up, and the pipeline
-                cannot go on; the message says which.
+            Refused: no pipeline has such a failed job, its run was replaced or is stopping, or a
+                later stage cannot do without its result; nothing was done.
             Misuse: there is no reason.
         """
         said = await decision(self.site, "given up", reason, by)
@@ -397,9 +398,10 @@ class PipelineStore:
     async def _repair(
         self, pipeline: str, request: RetryRequest, definition: Pipeline | None, *, overlap: bool
     ) -> None:
+        said: set[str] = set()
         for _ in range(TRIES_MAX):
             retry = await self._prepare_retry(pipeline, request, definition)
-            if await carry_out(self.site, retry, overlap=overlap):
+            if await carry_out(self.site, retry, overlap=overlap, said=said):
                 return
         raise Contended
 
@@ -486,6 +488,14 @@ class PipelineStore:
                     run = decode_run(event.kv.value) if event.kind is EventKind.PUT else None
                     if run is not None:
                         return run
+
+
+async def plan_mark_done(
+    store: PipelineStore, pipeline: str, stage: str, removed: Collection[str] | None = None
+) -> PreparedRetry:
+    """Return what `mark_done` would do, or refuse as it would; nothing changes."""
+    request = RetryRequest(stage, removed=stage_names(removed), scope="done")
+    return await store._prepare_retry(pipeline, request, None)
 
 
 def stage_names(given: Collection[str] | None) -> tuple[str, ...] | None:

@@ -138,7 +138,8 @@ class KitWorld:
         Raises:
             Stuck: it waits for something else.
         """
-        is_for_job, others = self.nested > 0, asyncio.all_tasks() - {asyncio.current_task()}
+        is_for_job = self.nested > 0
+        others = set() if self._host else asyncio.all_tasks() - {asyncio.current_task()}
         context = copy_context()
         context.run(_is_answered.set, True)
         waiting = asyncio.create_task(work, context=context)

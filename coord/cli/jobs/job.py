@@ -14,7 +14,7 @@ from coord.cli.jobs.job_move import move
 from coord.cli.jobs.job_run import run
 from coord.cli.jobs.job_submit import submit
 from coord.cli.jobs.job_wait import wait
-from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.confirmation import YES, announce, confirm
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_json, print_table, write_out
@@ -27,6 +27,7 @@ from coord.workers.jobs.queries.lookup import JobStatus, find_moved
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.job_explanation import reasons_of
+from coord.workers.pipelines.job_repair import plan_job_retry
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.views.flow_text import journal_json, journal_lines
 from coord.workers.views.job_text import (
@@ -161,6 +162,8 @@ async def retry(store: JobStore, form: Format, job_ids: Sequence[JobId], undo: b
         coord job retry mail:5000000000000012a0000
     """
     for job_id in job_ids:
+        if not undo and (repair := await plan_job_retry(store.site, job_id)):
+            announce(repair.lines)
         await store.replay(job_id, undo=undo)
         found = await store.find(job_id)
         _print_state(job_id, found.state if found else State.READY, form)

@@ -6,6 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from coord.workers.gates.conditions import RunDone
 from coord.workers.gates.gate import GateState
 from coord.workers.gates.run_reads import _Stage, _Stages
 from coord.workers.gates.windows import Mark, Opening
@@ -68,7 +69,9 @@ def test_a_repaired_run_keeps_the_fields_of_a_newer_release() -> None:
     "value",
     [
         StageRun(StageState.SKIPPED, is_outworn=True, has_run_before=True, is_stale=True),
-        Opening(5, True, {}, (1, 2), 9, 7, True, 8, 10),
+        Opening(5, True, {}, (1, 2), 9, 7, True, {"north": 8}),
+        Run("night", {}, 5, has_own_definition=True),
+        RunDone("load", same_day=False),
         _Stages({"load": _Stage("done", 5)}),
     ],
     ids=lambda value: type(value).__name__,

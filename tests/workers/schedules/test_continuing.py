@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from datetime import date
+from functools import partial
 from typing import Any
 
 import pytest
@@ -29,8 +30,9 @@ from coord.workers import (
 )
 from coord.workers.errors import NotEnded, NothingToRetry, Repetition, UnknownPipeline
 from coord.workers.gates.awaited_dues import awaited_dues
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.run_info import RunInfo
-from coord.workers.pipelines.run import STALE
+from coord.workers.pipelines.run import LEFT_BEHIND, STALE
 from coord.workers.timetable.calendar import Calendar, Gap
 from coord.workers.timetable.intervals import Cause, Fired, Interval
 from coord.workers.timetable.rules import Cron, Every
@@ -92,6 +94,10 @@ def fail(kit: Kit, *more: Stage) -> str:
     broken.clear()
     ran.clear()
     return str(app.schedules.runs("s")[0].id)
+
+
+def give_up(kit: Kit, _: str = "") -> None:
+    app.pipelines.give_up(kit.jobs(state=State.DEAD)[0].id, "no file")
 
 
 def days(name: str = "s", **only: Any) -> list[int]:
@@ -156,13 +162,14 @@ def test_a_repair_that_is_typed_again_repeats_nothing(kit: Kit, way: str) -> Non
         app.schedules.run("s", due=DAY)
 
 
-@pytest.mark.parametrize("way", ["job retry", "pipeline retry"])
+@pytest.mark.parametrize("way", ["job retry", "pipeline retry", "give up"])
 def test_a_run_that_was_replaced_is_not_continued(kit: Kit, way: str) -> None:
     made = fail(kit)
     app.schedules.run("s", due=DAY, again=True)
     kit.run()
     with pytest.raises(Refused, match="was run again"):
-        WAYS[way](kit, made)
+        (WAYS | {"give up": give_up})[way](kit, made)
+    assert (len(kit.jobs(state=State.DEAD)), app.pipelines.status(made).lacks) == (1, ())
 
 
 def test_a_day_that_was_marked_as_done_is_continued(kit: Kit) -> None:
@@ -239,8 +246,79 @@ def test_the_stages_behind_a_job_that_was_given_up_run(kit: Kit) -> None:
     assert (ran, run.state, "given up: no file" in run.error) == (["report 1"], "done", True)
 
 
-def test_a_doubled_upload_outdates_its_night_and_shifts_no_other(kit: Kit) -> None:
-    release(stage("load", gate=all_done("uploads", 2), gate_timeout="6h"))
+@app.job
+def convert(rate: list[str]) -> None:
+    ran.append("convert")
+
+
+@app.job
+def estimate(rate: list[str] | None) -> None:
+    ran.append(f"estimate {rate}")
+
+
+def without_rates(kit: Kit, job: Any, *, fail_fast: bool = False) -> str:
+    taking = Stage("take", (template(job),), inputs={"rate": "rates"})
+    stages = (stage("rates"), taking, stage("report", after=("take",)))
+    app.schedule("s", "0 1 * * *", Pipeline("s", stages, fail_fast=fail_fast))
+    broken.add("rates 1")
+    kit.advance(hours=2)
+    return str(app.schedules.runs("s")[0].id)
+
+
+@pytest.mark.parametrize("fail_fast", [False, True])
+@pytest.mark.parametrize("is_marked", [False, True])
+def test_a_result_that_a_job_needs_is_not_given_up(
+    kit: Kit, is_marked: bool, fail_fast: bool
+) -> None:
+    made = without_rates(kit, convert, fail_fast=fail_fast)
+    marking = partial(app.pipelines.mark_done, made, "rates", "no file")
+    do_without = marking if is_marked else partial(give_up, kit)
+    before = app.pipelines.status(made)
+    with pytest.raises(Refused, match=f"'rate' of convert cannot be None.*mark-done {made} take"):
+        do_without()
+    assert (app.pipelines.status(made), len(kit.jobs(state=State.DEAD))) == (before, 1)
+    app.pipelines.mark_done(made, "take", "no rates")
+    kit.run()
+    do_without()
+    kit.run()
+    assert (ran, days(holes=True), len(app.pipelines.status(made).lacks)) == (["report 1"], [], 2)
+
+
+def test_a_job_that_accepts_none_runs_without_a_result(kit: Kit, caplog: Any) -> None:
+    without_rates(kit, estimate)
+    give_up(kit)
+    kit.run()
+    assert ran == ["estimate None", "report 1"]
+    assert "stage take: its argument 'rate' will be None" in caplog.text
+
+
+def test_failures_in_two_stages_are_given_up_one_by_one(kit: Kit) -> None:
+    stages = (stage("a"), stage("b"), stage("report", after=("a", "b")))
+    app.schedule("s", "0 1 * * *", Pipeline("s", stages, fail_fast=True))
+    broken.update(("a 1", "b 1"))
+    kit.advance(hours=2)
+    while kit.jobs(state=State.DEAD):
+        give_up(kit)
+        kit.run()
+    assert (ran, days(holes=True)) == (["report 1"], [])
+
+
+def test_a_count_without_a_timeout_keeps_early_jobs_for_the_next_night(
+    kit: Kit, caplog: Any
+) -> None:
+    release(stage("load", gate=all_done("uploads", 1)))
+    assert "has no gate_timeout" in caplog.text
+    upload.enqueue()
+    kit.advance(hours=2)
+    for _ in range(2):
+        upload.enqueue()  # an hour after a run that has not had to wait
+        kit.advance(hours=24)
+    assert (ran, days(outdated=True)) == (["load 1", "load 2", "load 3"], [])
+
+
+@pytest.mark.parametrize("timeout", ["6h", 0])
+def test_a_doubled_upload_outdates_its_night_and_shifts_no_other(kit: Kit, timeout: Any) -> None:
+    release(stage("load", gate=all_done("uploads", 2), gate_timeout=timeout))
     kit.advance(hours=2)
     for night, count in enumerate((3, 2)):
         for number in range(count):
@@ -293,9 +371,9 @@ def test_a_late_signal_outdates_its_day(kit: Kit) -> None:
 
 @pytest.mark.parametrize(
     ("fails", "is_repeated", "outdated"),
-    [("load", False, []), ("sum", True, []), ("sum", False, [1])],
+    [("load", False, []), ("load", True, []), ("sum", True, [1]), ("sum", False, [1])],
 )
-def test_a_signal_that_a_repair_has_answered_outdates_nothing(
+def test_a_signal_counts_as_used_only_if_all_work_of_its_stage_came_after_it(
     kit: Kit, fails: str, is_repeated: bool, outdated: list[int]
 ) -> None:
     gate = AnyOf((Signal("go"), RunTime("02:00")))
@@ -309,6 +387,21 @@ def test_a_signal_that_a_repair_has_answered_outdates_nothing(
     app.schedules.run("s", due=DAY)
     kit.run()
     assert (days(holes=True), days(outdated=True)) == ([], outdated)
+
+
+@pytest.mark.parametrize(("late", "outdated"), [("north", [1]), ("south", [])])
+def test_the_repair_of_one_shop_uses_only_its_own_late_signal(
+    kit: Kit, late: str, outdated: list[int]
+) -> None:
+    gate = AnyOf((AllOf((Signal("north"), Signal("south"))), RunTime("02:00")))
+    release(Stage("load", listed(work.call("north"), work.call("south")), gate=gate))
+    broken.add("south 1")
+    kit.advance(hours=3)
+    broken.clear()
+    app.schedules.signal("s", late, DAY)
+    app.schedules.run("s", due=DAY)
+    kit.run()
+    assert (ran, days(outdated=True)) == (["north 1", "south 1"], outdated)
 
 
 @pytest.mark.parametrize("awaited", ["", "load"])
@@ -344,7 +437,24 @@ def test_monday_waits_for_its_own_load_like_the_other_working_days() -> None:
 def test_a_wait_for_the_coming_night_gets_a_warning(kit: Kit, caplog: Any) -> None:
     release(stage("load"), line="30 23 * * *")
     release(stage("report", gate=RunDone("s")), name="r", line="0 7 * * *")
-    assert 'add RunTime("07:00")' in caplog.text
+    assert 'RunDone("s", same_day=False)' in caplog.text
+
+
+def test_a_report_in_the_morning_waits_for_last_nights_load(kit: Kit, caplog: Any) -> None:
+    release(stage("load"), line="30 23 * * *")
+    kit.advance(hours=8)
+    release(stage("report", gate=RunDone("s", same_day=False)), name="r", line="0 7 * * *")
+    broken.add("load 2")
+    kit.advance(days=2)
+    assert (ran, caplog.text.count("same_day")) == (["load 1", "report 2"], 0)
+    broken.clear()
+    app.schedules.run("s", due="2026-01-02")
+    kit.run()
+    assert ran[2:] == ["load 2", "report 3"]
+    warnings: list[str] = []
+    app.schedules.run("s", due=DAY, again=True, warn=warnings.append)
+    kit.run()
+    assert ("--from 2026-01-02T07" in warnings[0], days("r", outdated=True)) == (True, [2])
 
 
 def test_a_deadline_that_may_be_a_time_of_day_is_refused(kit: Kit) -> None:
@@ -372,8 +482,15 @@ def test_the_advice_for_a_changed_stage_runs_its_new_jobs(kit: Kit) -> None:
     assert (ran, app.pipelines.status(made).lacks) == (["new 1"], ())
 
 
+@pytest.mark.parametrize("level", [2, 3])
 @pytest.mark.parametrize("has_ended_well", [False, True])
-def test_a_changed_stage_that_runs_anew_takes_its_new_jobs(kit: Kit, has_ended_well: bool) -> None:
+def test_a_changed_stage_that_runs_anew_takes_its_new_jobs(
+    kit: Kit, monkeypatch: pytest.MonkeyPatch, has_ended_well: bool, level: int
+) -> None:
+    async def is_reached(_: object, wanted: int) -> bool:
+        return wanted <= level
+
+    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
     tolerant = replace(sending(), on_failure="continue")
     release(stage("scan"), tolerant, adding_up(), stage("end", after=("sum",)), last_day=DAY)
     broken.update(("bob 1", "end 1"))
@@ -387,6 +504,27 @@ def test_a_changed_stage_that_runs_anew_takes_its_new_jobs(kit: Kit, has_ended_w
     app.pipelines.retry(made, "send")
     kit.run()
     assert (ran[-1], app.pipelines.status(made).lacks) == ("new 2", ())
+
+
+def test_a_definition_that_was_handed_in_outlasts_the_next_repair(kit: Kit) -> None:
+    made = fail(kit, adding_up())
+    release(stage("scan"), sending(), adding_up(title="new"), last_day=DAY)
+    own = Pipeline("s", (stage("scan"), sending(), adding_up(title="own")), fail_fast=False)
+    app.pipelines.retry(made, definition=own)
+    kit.run()
+    app.pipelines.retry(made, "sum", again=True)
+    kit.run()
+    assert ran == ["bob 1", "own 2", "own 2"]
+
+
+def test_a_stage_that_skips_only_when_it_runs_anew_says_so(kit: Kit) -> None:
+    release(stage("load"), last_day=DAY)
+    kit.advance(hours=2)
+    broken.add("skip load 1")
+    for _ in range(2):
+        app.pipelines.retry(str(app.schedules.runs("s")[0].id), "load", again=True)
+        kit.run()
+        assert app.schedules.runs("s")[-1].error == f"stage load: {LEFT_BEHIND}"
 
 
 def test_a_stage_that_runs_alone_leaves_its_mark_on_those_that_took_its_data(kit: Kit) -> None:

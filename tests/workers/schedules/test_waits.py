@@ -303,9 +303,9 @@ def test_waiting_stages_are_not_read_for_other_pipelines(kit, monkeypatch) -> No
     kit.advance(hours=3)
     reads, honest = [], RunHistory.awaited
 
-    def counted(*args):
+    def counted(*args, **options):
         reads.append(1)
-        return honest(*args)
+        return honest(*args, **options)
 
     monkeypatch.setattr(RunHistory, "awaited", counted)
     kit.run()

@@ -24,10 +24,13 @@ from coord.workers.console.operation import (
 )
 from coord.workers.console.responses import catalog_of
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.receipts import created_id
 from coord.workers.jobs.run_info import local_time
+from coord.workers.pipelines.job_repair import plan_give_up
+from coord.workers.pipelines.repair import warnings_of
 from coord.workers.pipelines.run import RUN_ENDED, RunState, StageState
-from coord.workers.pipelines.store import PipelineStore
+from coord.workers.pipelines.store import PipelineStore, plan_mark_done
 from coord.workers.timetable.times import find_zone, parse_time
 from coord.workers.views.pipeline_text import explanation_json, run_json
 from coord.workers.views.redaction import redacted_pipeline
@@ -108,9 +111,10 @@ class RetryPipeline(Body, frozen=True):
 
 
 class Decision(Body, frozen=True):
-    """Why a job is given up, or a stage is marked as done."""
+    """Why a job is given up, or a stage is marked as done; a `dry_run` only plans it."""
 
     reason: str
+    dry_run: bool = False
 
 
 class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -127,7 +131,7 @@ class ChangedPipeline(msgspec.Struct):
 
 
 class RetriedPipeline(ChangedPipeline, omit_defaults=True):
-    """The retry is stored; or after a `dry_run`, `plan` says what it would run and repeat."""
+    """The repair is stored; or after a `dry_run`, `plan` says what it would run and repeat."""
 
     plan: tuple[str, ...] = ()
 
@@ -273,19 +277,27 @@ async def retry(
 
 
 @operation("POST /pipelines/{id}/stages/{stage}/mark-done")
-async def mark_stage_done(request: Request, id: Id, stage: str, body: Decision) -> ChangedPipeline:
+async def mark_stage_done(request: Request, id: Id, stage: str, body: Decision) -> RetriedPipeline:
     """Let a failed or waiting stage count as done, so that the stages after it run."""
     console = console_of(request)
+    if body.dry_run:
+        repair = await plan_mark_done(console.pipelines, id, stage)
+        return RetriedPipeline(
+            id, (*repair.lines, *await warnings_of(console.pipelines.site, repair))
+        )
     await console.pipelines.mark_done(id, stage, body.reason, by=console.user)
-    return ChangedPipeline(id)
+    return RetriedPipeline(id)
 
 
-@operation("POST /jobs/{id}/give-up", answer={"id": str})
-async def give_up_job(request: Request, id: str, body: Decision) -> JsonObject:
+@operation("POST /jobs/{id}/give-up")
+async def give_up_job(request: Request, id: str, body: Decision) -> RetriedPipeline:
     """Let a pipeline do without a failed job; the stages behind it run."""
     console = console_of(request)
+    if body.dry_run:
+        plan = await plan_give_up(site := console.pipelines.site, JobId.parse(id), body.reason)
+        return RetriedPipeline(id, (*plan.lines, *await plan.warnings(site)))
     await console.pipelines.give_up(id, body.reason, by=console.user)
-    return {"id": id}
+    return RetriedPipeline(id)
 
 
 @operation("POST /pipelines/{id}/cancel", released=True, name="cancel_pipeline")

@@ -309,19 +309,22 @@ function details(data, stage, refresh) {
   ];
 }
 
+const markDonePath = (data, stage) => `/api/v1/pipelines/${data.id}/stages/${encodeURIComponent(stage.name)}/mark-done`;
+
 const markDoneButton = (data, stage, refresh) =>
   actionButton(
     "Mark as done",
-    `/api/v1/pipelines/${data.id}/stages/${encodeURIComponent(stage.name)}/mark-done`,
+    markDonePath(data, stage),
     {},
     {
       question: `Let stage ${stage.name} of ${data.title} count as done?`,
-      details: [
+      details: async () => [
         stageChange(
           [stage],
           "done",
           "Its failed and remaining jobs do not run. The stages after it start without their results.",
         ),
+        await repairPlan(markDonePath(data, stage), { reason: "" }),
         reasonField(),
       ],
       subject: data.title,

@@ -109,12 +109,13 @@ export const giveUpButton = (id, name, rows, onDone) =>
     {},
     {
       question: `Let the pipeline do without ${name}?`,
-      details: [
+      details: async () => [
         beforeAndAfter(
           [[name, "failed", "given up"], ...rows],
           "The job is deleted and never runs. If no other job of its stage has failed, the later stages run without it.",
           "The run then says that it has lacked this job.",
         ),
+        await repairPlan(`/api/v1/jobs/${id}/give-up`, { reason: "" }),
         reasonField(),
       ],
       rights: "/api/v1/pipelines",

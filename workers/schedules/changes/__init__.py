@@ -5,6 +5,6 @@ switches            pausing, resuming, skipping and removing as edits (no I/O)
 under_way, removed  stops the runs of a paused or removed schedule; lists removed ones
 manual_runs         runs on request, and backfills
 days                a signal to a day, and marking one as done
-long_waits          warns of a wait for the coming night
+long_waits          warns of a wait for the coming night, and of a count without an end
 kind                schedules that a program or a file declares
 """

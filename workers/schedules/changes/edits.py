@@ -41,7 +41,7 @@ from coord.workers.schedules.changes.history import (
     restored,
     rests_on_an_action,
 )
-from coord.workers.schedules.changes.long_waits import long_waits
+from coord.workers.schedules.changes.long_waits import long_waits, open_counts
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.gaps import adding, gaps_of, with_gaps
@@ -190,6 +190,7 @@ class EditContext:
         """Return what an edit would do against the likely intention of its author."""
         late = [_COUNTED_LATE] if await self._is_counted_late(old, new) else []
         if old is None or (old.rule, old.pipeline) != (new.rule, new.pipeline):
+            late += open_counts(new)
             late += await long_waits(self.client, self.places.space, new, self.timer.now_unix_ms())
         if old is None:
             return late

@@ -1,4 +1,4 @@
-"""Warns of a run that waits for the coming night, although its author may mean the last one."""
+"""Warns of gates that may wait for another night than their author means."""
 
 import msgspec
 
@@ -7,6 +7,7 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.gates.awaited_dues import awaited_dues
 from coord.workers.gates.conditions import RunDone
 from coord.workers.gates.run_reads import read_schedule_as
+from coord.workers.gates.windows import counted_leaves, success_queues
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
@@ -20,12 +21,24 @@ class _Awaited(msgspec.Struct, frozen=True):
     rule: Rule
 
 
+def open_counts(schedule: Schedule) -> list[str]:
+    """Return a warning for each stage that does not say until when jobs belong to its run."""
+    return [
+        f"stage {stage.name} counts jobs, but has no gate_timeout. If a doubled job completes the "
+        "count before the run begins, the missing one counts for the next run, and so on"
+        for stage in (schedule.pipeline.stages if schedule.pipeline else ())
+        if not stage.gate_timeout and success_queues(counted_leaves(stage.gate))
+    ]
+
+
 async def long_waits(
     client: KeyStore, places: Places, schedule: Schedule, now_unix_ms: int
 ) -> list[str]:
     """Return a warning for each schedule whose awaited run is due over half a day later."""
     leaves = schedule.pipeline.store_leaves if schedule.pipeline else ()
-    names = sorted({it.schedule for it in leaves if isinstance(it, RunDone)} - {schedule.name})
+    names = sorted(
+        {it.schedule for it in leaves if isinstance(it, RunDone) and it.same_day} - {schedule.name}
+    )
     if not names or (due := next_due(schedule.rule, now_unix_ms)) is None:
         return []
     own, warnings = RunInfo(due, interval_start(schedule.rule, due), schedule.rule.zone), []
@@ -36,7 +49,6 @@ async def long_waits(
             if (wait_ms := max(dues, default=due) - due) > DAY_MS // 2:
                 warnings.append(
                     f"it waits {exact_text(wait_ms)} for the run of {name} of the same day. For "
-                    f"the night before, give it the times of {name}, and add "
-                    f'RunTime("{own.due:%H:%M}") to its gate'
+                    f'the night before, write RunDone("{name}", same_day=False)'
                 )
     return warnings

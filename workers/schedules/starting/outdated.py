@@ -79,7 +79,7 @@ class _Inputs:
             case Signal(name):
                 for prefix in signal_prefixes(places, own):
                     given = (await client.get(prefix + name.encode())).kvs
-                    if given and opening.has_missed(given[0], revision):
+                    if given and opening.has_missed(name, given[0], revision):
                         return f"the signal {name} was given"
             case QueueSize(queue=queue, place="done"):
                 closes = opening.closes_unix_ms
@@ -88,7 +88,7 @@ class _Inputs:
                     return f"a further job of queue {queue} has succeeded"
             case RunDone():
                 history = self._histories[leaf.schedule]
-                for run in await history.awaited(own, leaf.stage) or ():
+                for run in await history.awaited(own, leaf.stage, same_day=leaf.same_day) or ():
                     if await _is_newer(history, leaf, run, opening.unix_ms, revision):
                         return f"{leaf.schedule} of {due_of(own, run.due_unix_ms)} has succeeded"
         return ""

@@ -21,8 +21,9 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.run_info import local_time
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.job_explanation import explain_job
+from coord.workers.pipelines.job_repair import plan_give_up
 from coord.workers.pipelines.run import RUN_ENDED, Run
-from coord.workers.pipelines.store import LIST_PIPELINES, PipelineStore
+from coord.workers.pipelines.store import LIST_PIPELINES, PipelineStore, plan_mark_done
 from coord.workers.timetable.times import find_zone, parse_time
 from coord.workers.views.pipeline_text import (
     COLUMNS,
@@ -267,12 +268,13 @@ async def retry(
 async def give_up(store: JobStore, form: Format, job: JobId, reason: str) -> None:
     """Let a pipeline do without its failed JOB; the run then says that it has lacked it.
 
-    The stages behind it run once its stage has no other failed job.
+    The stages behind it run once its stage has no other failed job. It first says what it will run.
 
     \b
     Example:
         coord pipeline give-up default:5000000000000012a0000 --reason "the shop was closed"
     """
+    announce((await plan_give_up(store.site, job, reason)).lines)
     await _pipelines(store).give_up(job, reason, by=this_person())
     if form is Format.JSON:
         print_json({"job": str(job)})
@@ -292,11 +294,14 @@ async def mark_done(
 ) -> None:
     """Let a failed or waiting STAGE count as done, so that the stages after it run.
 
+    It first says what it will run.
+
     \b
     Example:
         coord pipeline mark-done ID parse --reason "parsed by hand"
     """
     removed = removed_stages(options)
+    announce((await plan_mark_done(_pipelines(store), id_, stage, removed)).lines)
     await _pipelines(store).mark_done(id_, stage, reason, by=this_person(), removed=removed)
     if form is Format.JSON:
         print_json({"id": id_, "stage": stage})

@@ -1,8 +1,9 @@
-"""Nights of a bill and a report, with releases, pauses, bad uploads and an operator who repairs.
+"""Nights of a bill and a report, with releases, pauses, bad uploads, deaths and repairs.
 
 It runs in the test kit, where a month passes at once. Two rules hold without exceptions:
 
 - No job that has succeeded runs again, unless `again` or a changed input has asked for it.
+  A job has succeeded once that is stored, so one whose worker dies before then runs again.
 - A run that is done has the data of a plain loop, says what it lacked, or is listed as outdated.
 """
 
@@ -22,6 +23,7 @@ from structlog.testing import capture_logs
 from coord.errors import Refused
 from coord.simulation.cluster.campaign import Outcome
 from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.combinations.mortal_kit import MortalKit
 from coord.workers.app.context import Context, NoRetry
 from coord.workers.errors import Repetition
 from coord.workers.facade.app import App
@@ -45,6 +47,7 @@ _SHOPS = ("north", "south")
 _FIRST = date(2026, 3, 1)
 _LAST = _FIRST.replace(day=_DAYS[-1])
 _ROUNDS_MAX = 8
+_DEATHS_MAX = 4  # a job has five attempts
 _CHANGES = ("add", "append", "remove", "rename scan", "rename send", "rename function")
 _Work = tuple[str, int, str]  # what, day and shop
 
@@ -54,7 +57,10 @@ def run_operated(seed: int, show: Callable[[str], None] | None = None) -> Outcom
     started, story, failure = time.monotonic(), _Story(seed, show), ""
     logging.disable(logging.ERROR)  # jobs die on purpose
     try:
-        with capture_logs(), Kit(story.app, start=f"{_FIRST}T00:00:00") as kit:
+        with (
+            capture_logs(),
+            MortalKit(story.app, f"{_FIRST}T00:00:00", story.dies, story.cut_off) as kit,
+        ):
             story.live(kit)
     except Violation as violation:
         failure = f"Violation: {violation}"
@@ -83,10 +89,23 @@ class _Story:
         self._files: defaultdict[int, set[str]] = defaultdict(set)
         self._totals: dict[int, list[str]] = {}
         self._reports: dict[int, list[str] | None] = {}
-        self._done: Counter[_Work] = Counter()
+        self._done: defaultdict[_Work, Counter[str]] = defaultdict(Counter)
+        """How often each job has done some work."""
         self._asked: Counter[tuple[str, int]] = Counter()
         """How often each day of each schedule was asked to run again."""
+        self._fate = fate = Random(f"{seed}/deaths")
+        self._death_rate = fate.choice((0, 0.005, 0.015))
+        self._timeout = "6h" if self._gate != "count" or fate.random() < 0.5 else 0
+        self.cut_off: list[bytes] = []
         self._declare()
+
+    def dies(self, has_jobs: bool) -> bool:
+        """Decide whether the worker dies before its next write."""
+        if self.counts["operated nights: deaths"] >= _DEATHS_MAX:
+            return False
+        if dies := self._fate.random() < self._death_rate * (8 if has_jobs else 1):
+            self._note("the worker dies", "deaths")
+        return dies
 
     def _declare(self) -> None:
         app = self.app
@@ -125,7 +144,7 @@ class _Story:
     def _work(self, ctx: Context, what: str, shop: str = "") -> int:
         if (work := (what, ctx.run.day.day, shop)) in self._broken:
             raise NoRetry(f"{work} is broken")
-        self._done[work] += 1
+        self._done[work][ctx.id] += 1
         self._note(f"  {work}")
         return ctx.run.day.day
 
@@ -154,7 +173,9 @@ class _Story:
         before, gate = tuple(it.name for it in first), gates[self._gate]
         stages = (
             *first,
-            Stage(scan, (JobTemplate("scan"),), after=before, gate=gate, gate_timeout="6h"),
+            Stage(
+                scan, (JobTemplate("scan"),), after=before, gate=gate, gate_timeout=self._timeout
+            ),
             Stage(send, for_each=ForEach(scan, JobTemplate(function), "shop")),
             Stage("total", collect=Collect((send,), JobTemplate("total"), "shops")),
             *([] if "remove" in changes else [other("audit", scan)]),
@@ -222,6 +243,7 @@ class _Story:
         else:
             raise Violation(f"no repair helps: {self._days('bill')}")
         self._check()
+        self.counts["operated nights: jobs held at a death"] += len(self.cut_off)
         for name in ("bill", "report"):
             if outdated := self.app.schedules.plan_backfill(name, _FIRST, outdated=True):
                 self._note(f"redo {name}: {[it.day for it in outdated]}", f"outdated {name}s")
@@ -287,7 +309,8 @@ class _Story:
     # --- the rules ------------------------------------------------------------------------------
 
     def _check(self) -> None:
-        for (what, day, shop), count in self._done.items():
+        for (what, day, shop), jobs in self._done.items():
+            count = sum(max(runs - self._deaths_of(job), 0) for job, runs in jobs.items())
             if count > 1 + self._asked["report" if what == "report" else "bill", day]:
                 raise Violation(f"{what} {shop} of day {day} has succeeded {count} times")
         for name in ("bill", "report"):
@@ -297,6 +320,9 @@ class _Story:
                     raise Violation(f"{name} never ends: {each}")
                 if not (each.error or each.due in outdated or self._is_right(name, each.due.day)):
                     raise Violation(f"{name} of day {each.due.day} is wrong, and does not say so")
+
+    def _deaths_of(self, job: str) -> int:
+        return sum(key.endswith(JobId.parse(job).item.encode()) for key in self.cut_off)
 
     def _is_right(self, name: str, day: int) -> bool:
         if name == "report":

@@ -49,6 +49,12 @@ def test_operated_nights_repeat_and_hide_nothing(seed: int) -> None:
     assert run_operated(seed).failure == ""
 
 
+def test_workers_die_in_operated_nights_while_they_hold_jobs() -> None:
+    outcomes = (run_operated(seed) for seed in range(20))
+    found = next(it for it in outcomes if it.counts.get("operated nights: jobs held at a death"))
+    assert found.failure == ""
+
+
 async def _no_change(*_: object) -> str:
     return ""
 
