@@ -75,16 +75,19 @@ class PipelineCache:
             self._specs.pop(pipeline, None)
             self._lives[pipeline] = life
 
-    async def spec(self, pipeline: str) -> Pipeline | None:
-        """Return the definition of a pipeline; None if it is missing or unreadable."""
+    async def spec(self, pipeline: str, run: Run | None = None) -> Pipeline | None:
+        """Return a pipeline's definition; None if it is missing, unreadable or not of `run`."""
         if pipeline not in self._specs:
             kv = only(await self._client.get(self._places.spec(pipeline)))
             if kv is None:
                 return None
             try:
-                self._specs[pipeline] = decode_pipeline(kv.value)
+                spec = decode_pipeline(kv.value)
             except Misuse:
                 return None
+            if run is not None and any(stage.name not in run.stages for stage in spec.stages):
+                return None
+            self._specs[pipeline] = spec
         return self._specs[pipeline]
 
     async def declared(self, spec: Pipeline) -> dict[str, str]:

@@ -120,7 +120,7 @@ async def _stop_cause(site: Site, pipeline: str, run: Run, stage: str) -> str | 
     places = PipelinePlaces(site.places)
     reply = await site.client.txn(success=stop_reads(places, pipeline))
     replies = [each for each in reply.replies if isinstance(each, RangeReply)]
-    stages, stops = read_stops(places, pipeline, replies)
+    stages, stops = read_stops(places, pipeline, replies, [stage])
     return next((each.cause for each in stops if each.applies_to(stage, stages[stage])), None)
 
 

@@ -6,8 +6,11 @@ transactions that require the run to be unchanged, so nothing is done twice.
 
 The job counts come from a watch and may be outdated, but only in one direction: jobs that have
 ended may still count as open. For the other direction, the transaction has a condition.
+
+A pipeline takes two steps for each stage of a chain, so a step looks only at the stages in hand.
 """
 
+import heapq
 import math
 from collections.abc import Callable, Mapping
 from typing import TypeAlias
@@ -49,6 +52,10 @@ from coord.workers.pipelines.run import (
     RunState,
     StageRun,
     StageState,
+    changed_stages,
+    first_waiting,
+    named_in,
+    stages_in,
 )
 from coord.workers.pipelines.run_gates import needs_reading
 from coord.workers.pipelines.spec import Pipeline, Stage, StageWhen
@@ -58,6 +65,7 @@ from coord.workers.pipelines.tally import Tally
 EVIDENCE_MAX = 2_000  # texts of `opened_by` in one run, which must fit into a value
 CAUSES_NAMED = 3  # of a run in which several stages have failed
 _IN_HAND = frozenset({StageState.OPEN, StageState.RUNNING})
+_NOT_ENDED = frozenset(StageState) - STAGE_ENDED
 
 
 @frozen
@@ -144,16 +152,16 @@ def next_work(run: Run, facts: Facts) -> Work | None:
     for name in stopped:
         if facts.tally(name).open:
             return EndJobs(name)
-    for name, stage in run.stages.items():
-        if stage.state is StageState.OPEN and name not in stopped:
-            return Revive(name) if stage.reviving else Release(name)
+    for name in stages_in(run, StageState.OPEN):
+        if name not in stopped:
+            return Revive(name) if run.stages[name].reviving else Release(name)
     return None
 
 
 def stopped_stages(run: Run, facts: Facts) -> list[str]:
     """Return the stages whose jobs must not run; only a hard cancel spares none."""
     if run.state is RunState.RUNNING:
-        return [name for name, at in run.stages.items() if at.state is StageState.CLEARING]
+        return stages_in(run, StageState.CLEARING)
     spared: tuple[StageWhen, ...] = ()
     if facts.cancel is None and facts.soft_cancel is not None:
         spared = ("always",)
@@ -171,9 +179,9 @@ def newly_ended(before: Run, after: Run) -> tuple[str, ...]:
     if after.state in RUN_ENDED:
         return tuple(name for name, stage in after.stages.items() if stage.opened_unix_ms)
     moved = {
-        name: at.state
-        for name, at in after.stages.items()
-        if at.state is not before.stages[name].state
+        name: state
+        for name in changed_stages(before, after)
+        if (state := after.stages[name].state) is not before.stages[name].state
     }
     if after.state is RunState.STOPPING and _IN_HAND.intersection(moved.values()):
         return tuple(name for name, at in after.stages.items() if at.state in STAGE_ENDED)
@@ -188,9 +196,9 @@ def newly_ended(before: Run, after: Run) -> tuple[str, ...]:
 
 def next_check_unix_ms(spec: Pipeline, run: Run, now_unix_ms: int) -> int | None:
     """Return when time alone may advance the run; None for never."""
-    waiting = [stage.gate for stage in spec.stages if _waits(run, stage) and stage.gate is not None]
-    times = [next_time(gate, now_unix_ms) for gate in waiting]
-    times += [_gate_closes_unix_ms(stage, run) for stage in at_their_gates(spec, run)]
+    waiting = at_their_gates(spec, run)
+    times = [next_time(stage.gate, now_unix_ms) for stage in waiting if stage.gate is not None]
+    times += [_gate_closes_unix_ms(stage, run) for stage in waiting]
     times.append(run.overdue_unix_ms)
     return min((time for time in times if time and time > now_unix_ms), default=None)
 
@@ -205,10 +213,16 @@ def at_their_gates(spec: Pipeline, run: Run) -> list[Stage]:
     """Return the waiting stages that nothing but their gates holds back."""
     return [
         stage
-        for stage in spec.stages
+        for stage in map(
+            spec.stage, sorted(first_waiting(spec, run), key=spec.positions.__getitem__)
+        )
         if stage.gate is not None and _waits(run, stage)
         if all(run.stages[name].state in _endings(stage) for name in stage.awaits)
     ]
+
+
+def _is_settled(run: Run) -> bool:
+    return not any(named_in(run, state) for state in _NOT_ENDED)
 
 
 def gate_of(stage: Stage) -> Condition:
@@ -259,7 +273,7 @@ def _waits(run: Run, stage: Stage) -> bool:
 
 
 def _clearing(run: Run) -> str:
-    return next((name for name, at in run.stages.items() if at.state is StageState.CLEARING), "")
+    return next(iter(stages_in(run, StageState.CLEARING)), "")
 
 
 def _fail(spec: Pipeline, run: Run, facts: Facts) -> Run:
@@ -273,7 +287,7 @@ def _fail(spec: Pipeline, run: Run, facts: Facts) -> Run:
     stopped = set(stopped_stages(run, facts))
     failing = {
         stage.name: tally
-        for stage in spec.stages
+        for stage in map(spec.stage, stages_in(run, *_IN_HAND))
         if (tally := facts.tally(stage.name)).has_failure
         and stage.name not in stopped
         and _is_final(stage, run.stages[stage.name])
@@ -300,8 +314,7 @@ def _stop(spec: Pipeline, run: Run, facts: Facts) -> Run:
     if run.failed or run.state in RUN_ENDED:
         return run
     is_overdue = 0 < run.overdue_unix_ms <= facts.now_unix_ms and run.state is RunState.RUNNING
-    is_settled = all(at.state in STAGE_ENDED for at in run.stages.values())
-    if run.causes and (run.fail_fast or is_settled or is_overdue or run.cause):
+    if run.causes and (run.fail_fast or _is_settled(run) or is_overdue or run.cause):
         causes = [failure_cause(name, why) for name, why in run.causes.items()]
         cause = causes[0] if run.fail_fast else "; ".join(causes[:CAUSES_NAMED])
         if run.cause:  # of a cancel
@@ -323,7 +336,10 @@ def _settle(spec: Pipeline, run: Run, facts: Facts) -> Run:
     """Return the run with each stage advanced by one step, and ended if all stages have ended."""
     stopped = set(stopped_stages(run, facts))
     are_jobs_stopping = any(facts.tally(name).open for name in stopped)
-    for stage in spec.stages:
+    due = stopped.union(first_waiting(spec, run), stages_in(run, *_IN_HAND))
+    line = sorted(spec.positions[name] for name in due if name in spec.positions)
+    while line:
+        stage = spec.stages[position := heapq.heappop(line)]
         before = run.stages[stage.name]
         if before.state in STAGE_ENDED:
             continue
@@ -341,12 +357,17 @@ def _settle(spec: Pipeline, run: Run, facts: Facts) -> Run:
             after = msgspec.structs.replace(after, since_unix_ms=facts.now_unix_ms)
         if after != before:
             run = run.with_stage(stage.name, after)
+        if after.state in STAGE_ENDED:
+            for name in spec.awaiting([stage.name]) - due:
+                if spec.positions[name] > position:  # the others are due in the next pass
+                    due.add(name)
+                    heapq.heappush(line, spec.positions[name])
     return _end(run, facts)
 
 
 def _is_held_back(spec: Pipeline, stage: Stage, run: Run) -> bool:
     """Tell whether a stage before a waiting one has not ended; a repair may reopen any of them."""
-    for name in stage.awaits:  # a plain loop, as each step asks this of all waiting stages
+    for name in stage.awaits:
         if run.stages[name].state not in STAGE_ENDED:
             return True
     earlier = spec.suppliers(stage) if run.retries else ()
@@ -362,10 +383,9 @@ def _is_unread(stage: Stage, run: Run, facts: Facts) -> bool:
 
 def _end(run: Run, facts: Facts) -> Run:
     """Return the run; it has ended if nothing is left to do."""
-    if run.state in RUN_ENDED or any(
-        stage.state not in STAGE_ENDED or facts.tally(name).open
-        for name, stage in run.stages.items()
-    ):
+    if run.state in RUN_ENDED or not _is_settled(run):
+        return run
+    if any(facts.tally(name).open for name in run.stages):
         return run
     if all(stage.state in STAGE_ENDED_WELL for stage in run.stages.values()):
         # If it was cancelled when nothing was left to cancel, it has still succeeded.

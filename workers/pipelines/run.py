@@ -6,15 +6,20 @@ msgpack. The first byte distinguishes the two, as for jobs.
 """
 
 import re
+from collections.abc import Iterable, Mapping
 from enum import Enum
+from functools import cached_property
+from itertools import compress
+from operator import is_not
 from typing import Annotated, Any
 
 import msgspec
+from attrs import define, evolve
 
 from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.fields.stored_fields import Since
-from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
+from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten, decode_as
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo, RunOutcome
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, StageWhen
@@ -151,7 +156,7 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         return self.last_round is not None and self.rounds >= self.last_round and not self.reviving
 
 
-class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
+class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     """The progress of a pipeline.
 
     Attributes:
@@ -220,7 +225,7 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def causes(self) -> dict[str, str]:
         """Why each failed stage has failed, by its name."""
-        return {name: at.cause for name, at in self.stages.items() if at.state is StageState.FAILED}
+        return {name: self.stages[name].cause for name in stages_in(self, StageState.FAILED)}
 
     @property
     def has_only_failed(self) -> bool:
@@ -229,7 +234,98 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
 
     def with_stage(self, name: str, stage: StageRun) -> "Run":
         """Return the run with one stage replaced."""
-        return msgspec.structs.replace(self, stages={**self.stages, name: stage})
+        after = msgspec.structs.replace(self, stages={**self.stages, name: stage})
+        if "_index" in vars(self) and name in self.stages:
+            vars(after)["_index"] = self._index.with_change(name, self.stages[name], stage)
+        return after
+
+    @cached_property
+    def _index(self) -> "_Index":
+        return _Index.of(self.stages)
+
+
+@define
+class _Index:
+    """What a step asks about all stages of a run; it has to look only at those that it changes.
+
+    `first` is what `first_waiting` has last found for `spec`, and `changed` has the stages since.
+    """
+
+    positions: Mapping[str, int]
+    by_state: Mapping[StageState, frozenset[str]]
+    noted: frozenset[str]
+    reviving: frozenset[str]
+    spec: Pipeline | None = None
+    first: frozenset[str] = frozenset()
+    changed: frozenset[str] = frozenset()
+
+    @classmethod
+    def of(cls, stages: Mapping[str, StageRun]) -> "_Index":
+        by_state: dict[StageState, list[str]] = {state: [] for state in StageState}
+        for name, at in stages.items():
+            by_state[at.state].append(name)
+        return cls(
+            {name: position for position, name in enumerate(stages)},
+            {state: frozenset(names) for state, names in by_state.items()},
+            frozenset(name for name, at in stages.items() if _has_notes(at)),
+            frozenset(name for name, at in stages.items() if at.reviving),
+        )
+
+    def with_change(self, name: str, before: StageRun, after: StageRun) -> "_Index":
+        by_state = dict(self.by_state)
+        if before.state is not after.state:
+            by_state[before.state] -= {name}
+            by_state[after.state] |= {name}
+        noted = self.noted | {name} if _has_notes(after) else self.noted - {name}
+        reviving = self.reviving | {name} if after.reviving else self.reviving - {name}
+        changed = self.changed | {name}
+        return evolve(self, by_state=by_state, noted=noted, reviving=reviving, changed=changed)
+
+
+def _has_notes(at: StageRun) -> bool:
+    return bool(at.passes or at.changes or at.given_up)
+
+
+def stages_in(run: Run, *states: StageState) -> list[str]:
+    """Return the stages of a run that have one of some states, in their order."""
+    index = run._index
+    names = (name for state in states for name in index.by_state[state])
+    return sorted(names, key=index.positions.__getitem__)
+
+
+def named_in(run: Run, state: StageState) -> frozenset[str]:
+    """Return the stages of a run that have a state, at no cost."""
+    return run._index.by_state[state]
+
+
+def first_waiting(spec: Pipeline, run: Run) -> frozenset[str]:
+    """Return the waiting stages that await only stages which have ended."""
+    index = run._index
+    doubtful = index.first | index.changed | spec.awaiting(index.changed)
+    waiting = index.by_state[StageState.WAITING].intersection(
+        doubtful if index.spec is spec else spec.positions
+    )
+    index.first = frozenset(
+        name
+        for name in waiting
+        if all(run.stages[it].state in STAGE_ENDED for it in spec.stage(name).awaits)
+    )
+    index.spec, index.changed = spec, frozenset()
+    return index.first
+
+
+def reviving_stages(run: Run) -> frozenset[str]:
+    """Return the stages whose failed jobs are being returned to their queues."""
+    return run._index.reviving
+
+
+def changed_stages(before: Run, after: Run) -> list[str]:
+    """Return the stages that a run does not share with an earlier form of it."""
+    return list(
+        compress(
+            after.stages, map(is_not, map(before.stages.get, after.stages), after.stages.values())
+        )
+    )
 
 
 # --- encoding -------------------------------------------------------------------------------------
@@ -253,8 +349,8 @@ _calls_msgpack = msgspec.msgpack.Decoder(Calls)
 
 def encode_run(run: Run) -> bytes:
     """Return a run as stored."""
-    has_notes = any(at.passes or at.changes or at.given_up for at in run.stages.values())
-    return msgspec.json.encode(_Wrapped(run.name, run) if has_notes or run.is_partial else run)
+    is_wrapped = run._index.noted or run.is_partial
+    return msgspec.json.encode(_Wrapped(run.name, run) if is_wrapped else run)
 
 
 def decode_run(value: bytes) -> Run | None:
@@ -263,6 +359,28 @@ def decode_run(value: bytes) -> Run | None:
         return _run_decoder.decode(value)
     wrapped = _wrapped_decoder.decode(value)
     return None if wrapped is None else wrapped.newer
+
+
+class _Outline(msgspec.Struct, frozen=True):
+    stages: dict[str, msgspec.Raw]
+
+
+_outline_decoder = msgspec.json.Decoder(_Outline)
+
+
+def decode_unfailed_stages(value: bytes, names: Iterable[str]) -> dict[str, StageRun] | None:
+    """Return some stages of a stored run in which none has failed; None if `decode_run` must tell.
+
+    This is for workers, which read the run for every job.
+    """
+    if b'"failed"' in value or _WRAPPED.match(value):
+        return None
+    try:
+        stages = _outline_decoder.decode(value).stages
+    except UNREADABLE:
+        return None
+    found = {name: decode_as(bytes(stages[name]), StageRun) for name in names if name in stages}
+    return {name: at for name, at in found.items() if at is not None}
 
 
 def encode(found: Pipeline | Calls) -> bytes:

@@ -6,8 +6,10 @@ one of three ways: they are listed (`jobs`), there is one for each result of an 
 can add jobs to any stage that `feeds` names.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 from functools import cached_property
+from itertools import chain
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 import msgspec
@@ -340,6 +342,23 @@ class Pipeline(
             for name in stage.needs:
                 found[name].append(stage.name)
         return found
+
+    @cached_property
+    def _awaiters(self) -> defaultdict[str, list[str]]:
+        found = defaultdict(list)
+        for stage in self.stages:
+            for name in stage.awaits:
+                found[name].append(stage.name)
+        return found
+
+    def awaiting(self, names: Iterable[str]) -> set[str]:
+        """Return the stages that have one of some stages in their `awaits`."""
+        return set(chain.from_iterable(map(self._awaiters.__getitem__, names)))
+
+    @cached_property
+    def positions(self) -> dict[str, int]:
+        """The place of each stage in `stages`, by its name."""
+        return {stage.name: position for position, stage in enumerate(self.stages)}
 
     def later_than(self, *names: str) -> set[str]:
         """Return some stages, and all that wait for them, directly or not."""

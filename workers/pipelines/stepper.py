@@ -14,7 +14,7 @@ from attrs import evolve, field, frozen
 from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, RangeReply, TxnOp
+from coord.protocol.requests import Compare, Put, RangeReply, TxnOp
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent, emit
@@ -46,8 +46,11 @@ from coord.workers.pipelines.run import (
     Run,
     RunState,
     StageState,
+    changed_stages,
     decode_run,
     encode_run,
+    reviving_stages,
+    stages_in,
 )
 from coord.workers.pipelines.run_gates import StageObservation, trimming
 from coord.workers.pipelines.spec import Pipeline
@@ -90,6 +93,8 @@ class Stepper:
         self._places = PipelinePlaces(site.places)
         self._asked: dict[str, set[str]] = {}
         self._limited: set[str] = set()
+        self._known: dict[str, tuple[bytes, Run]] = {}
+        """The last run of each pipeline with its stored form, which spares decoding that."""
         self.looks: dict[str, int] = {}
         """When time alone may advance a pipeline, in Unix milliseconds."""
 
@@ -101,7 +106,7 @@ class Stepper:
         """
         self.looks.pop(pipeline, None)
         kv = self._view.run(pipeline)
-        run = None if kv is None else decode_run(kv.value)
+        run = None if kv is None else self._decoded(pipeline, kv.value)
         if kv is None:
             self._forget(pipeline)
         elif run is None:
@@ -110,22 +115,27 @@ class Stepper:
             self._view.notice(pipeline, kv, run)
             await self._step(_At(pipeline, kv, run, self._view.absent_cancels(pipeline)))
 
+    def _decoded(self, pipeline: str, value: bytes) -> Run | None:
+        if (known := self._known.get(pipeline)) and known[0] == value:
+            return known[1]
+        if (run := decode_run(value)) is not None:
+            self._known[pipeline] = value, run
+        return run
+
     def ask_again(self, pipeline: str) -> None:
         """Forget which workers were asked to cancel jobs, because they may have died since."""
         self._asked.pop(pipeline, None)
 
     async def _step(self, at: _At) -> None:
-        spec = await self._view.spec(at.id)
-        if spec is None or any(stage.name not in at.run.stages for stage in spec.stages):
+        spec = await self._view.spec(at.id, at.run)
+        if spec is None:
             await self._give_up(at, "its definition is unreadable")
             return
         tallies = await self._view.tallies(at.id)
         now_unix_ms = self._site.timer.now_unix_ms()
         observed = await self._view.gates.read(at.id, spec, at.run, at.kv.mod_revision, now_unix_ms)
         at = evolve(at, observed=observed)
-        reviving = {
-            name: at.kv.mod_revision for name, each in at.run.stages.items() if each.reviving
-        }
+        reviving = dict.fromkeys(reviving_stages(at.run), at.kv.mod_revision)
         facts = self._view.facts(at.id, spec, tallies, now_unix_ms)
         facts = evolve(facts, reviving=reviving, observed=observed)
         after = advance(spec, at.run, facts)
@@ -161,7 +171,7 @@ class Stepper:
 
     async def _release(self, at: _At, spec: Pipeline, run: Run, stopped: Collection[str]) -> None:
         """Enqueue the next jobs of the open stages, as far as they fit into one transaction."""
-        open_ = (name for name, it in run.stages.items() if it.state is StageState.OPEN)
+        open_ = stages_in(run, StageState.OPEN)
         names = [name for name in open_ if not run.stages[name].reviving and name not in stopped]
         while True:
             batches: dict[str, Batch] = {}
@@ -202,14 +212,14 @@ class Stepper:
     async def _send(self, at: _At, run: Run, batches: Mapping[str, Batch]) -> bool:
         """Send batches; return whether that failed because of a limit that is known now."""
         steps = [op for batch in batches.values() for op in batch.steps]
+        after = run
         for name, batch in batches.items():
+            after = after.with_stage(name, batch.stage)
             if batch.stage.state is StageState.OPEN:
                 steps += self._filling(at, name, batch.filled)
-        stages = run.stages | {name: batch.stage for name, batch in batches.items()}
         compare = dict.fromkeys(each for batch in batches.values() for each in batch.compare)
         queues = tuple(dict.fromkeys(each for batch in batches.values() for each in batch.queues))
         reads = limit_reads(self._site.places, queues)
-        after = msgspec.structs.replace(run, stages=stages)
         found = await self._commit(at, after, steps, tuple(compare), reads)
         limited = {queue for queue, limit in zip(queues, found, strict=False) if limit.kvs}
         self._limited |= limited
@@ -284,18 +294,21 @@ class Stepper:
         notices = [stop.notice(self._places) for stop in stops if stop not in known]
         filled = [
             ops.delete(self._places.filling(at.id, name), prefix=True)
-            for name, each in at.run.stages.items()
-            if each.state is StageState.OPEN and (each.released or each.reviving)
+            for name in stages_in(at.run, StageState.OPEN)
+            if at.run.stages[name].released or at.run.stages[name].reviving
             if after.stages[name].state is not StageState.OPEN or after.state in RUN_ENDED
         ]
         compare, steps = self._with_openings(at, after, compare, steps)
         after, events = await self._announcing(at.id, after)
+        noted = noting(self._places, at.id, after)
         reply = await self._site.client.txn(
             [*self._guards(at), *ended, *drained, *compare],
-            [*noting(self._places, at.id, after), *events, *notices, *filled, *steps],
+            [*noted, *events, *notices, *filled, *steps],
             otherwise,
         )
         if reply.succeeded:
+            if after.state not in RUN_ENDED and isinstance(noted[0], Put):
+                self._known[at.id] = noted[0].value, after
             return []
         return [found for found in reply.replies if isinstance(found, RangeReply)]
 
@@ -313,8 +326,8 @@ class Stepper:
         space = self._places.space
         more += [trimming(space, after.info)] if more else []
         if after.state not in RUN_ENDED and any(
-            it.state in STAGE_ENDED and it.state is not at.run.stages[name].state
-            for name, it in after.stages.items()
+            after.stages[name].state in STAGE_ENDED - {at.run.stages[name].state}
+            for name in changed_stages(at.run, after)
         ):
             more.append(ops.put(space.stage_ends(after.schedule)))
         return compare, [*steps, *more]
@@ -341,6 +354,7 @@ class Stepper:
 
     def _forget(self, pipeline: str) -> None:
         self._view.forget(pipeline)
+        self._known.pop(pipeline, None)
         self._asked.pop(pipeline, None)
 
 

@@ -6,7 +6,7 @@ stops a pipeline writes a notice in the same transaction, which all workers watc
 that cancels it, the worker whose job is dead, or the steward for any other failure.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from attrs import frozen
 
@@ -16,7 +16,7 @@ from coord.protocol.requests import Put, Range, RangeReply
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.lifecycle.durable import STOPPED as STOPPED
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.run import Run, StageRun, decode_run
+from coord.workers.pipelines.run import Run, StageRun, decode_run, decode_unfailed_stages
 
 _SOFT = "soft"  # in the notice of a soft cancel, in the place of the job
 
@@ -83,18 +83,21 @@ def stop_reads(places: PipelinePlaces, pipeline: str) -> tuple[Range, ...]:
 
 
 def read_stops(
-    places: PipelinePlaces, pipeline: str, replies: Sequence[RangeReply]
+    places: PipelinePlaces, pipeline: str, replies: Sequence[RangeReply], names: Iterable[str]
 ) -> tuple[dict[str, StageRun], list[Stop]]:
-    """Return the stages of a pipeline and all that stops it; nothing once it has ended."""
+    """Return at least the named stages of a pipeline, and all that stops it, until its end."""
     live, cancel, notices = replies
-    kv = only(live)
-    run = None if kv is None else decode_run(kv.value)
-    if kv is None or run is None:
+    if (kv := only(live)) is None:
         return {}, []
+    failed: list[Stop] = []
+    if (stages := decode_unfailed_stages(kv.value, names)) is None:
+        if (run := decode_run(kv.value)) is None:
+            return {}, []
+        stages, failed = run.stages, failed_stages(pipeline, run)
     # Older versions write no notices, and do not delete those from before a retry.
-    return run.stages, [
+    return stages, [
         *(Stop(pipeline, each.value.decode(errors="replace")) for each in cancel.kvs),
-        *failed_stages(pipeline, run),
+        *failed,
         *(
             read_notice(places, each)
             for each in notices.kvs

@@ -9,6 +9,7 @@ import pytest
 from coord.errors import Misuse, Refused
 from coord.workers import App, Context, Kit, LifecycleEvent, NoRetry, PipelineBuilder, Signal, State
 from coord.workers.errors import NotReplayable
+from coord.workers.pipelines import plan as stepping
 
 app = App()
 broken: set[object] = set()
@@ -272,3 +273,20 @@ def test_the_kit_does_not_report_a_repaired_job_whose_result_is_gone() -> None:
     with Kit(app, check_failures=True) as kit:
         app.pipelines.retry(failing(kit, invoices("stop"), 1))
         kit.advance(days=2)
+
+
+def test_a_step_of_a_chain_looks_at_no_stage_that_is_far_off(kit, monkeypatch) -> None:
+    looks, honest = Counter[int](), stepping._is_held_back
+
+    def counted(spec, stage, run):
+        looks[len(spec.stages)] += 1
+        return honest(spec, stage, run)
+
+    monkeypatch.setattr(stepping, "_is_held_back", counted)
+    for length in (5, 20):
+        night = PipelineBuilder("chain")
+        before: Any = ()
+        for number in range(length):
+            before = night.stage(step, f"s{number}", after=before)(f"{number}")
+        assert state(kit, failing(kit, night)) == "done"
+    assert looks == {5: 5, 20: 20}

@@ -113,7 +113,8 @@ class PipelineStops(Requests):
     async def _check(self) -> None:
         waiting = self._unchecked
         jobs = list(waiting)
-        pipelines = sorted({_family(held)[0] for held in jobs})
+        families = set(map(_family, jobs))
+        pipelines = sorted({pipeline for pipeline, _ in families})
         reads = (self._client.txn(success=stop_reads(self._places, each)) for each in pipelines)
         keys = [self._group_open(held.job.group) + held.id.encode() for held in jobs]
         entries, replies = await asyncio.gather(
@@ -125,7 +126,10 @@ class PipelineStops(Requests):
         stops, self._late = self._late, []
         stages = {}
         for pipeline, reply in zip(pipelines, replies, strict=True):
-            stages[pipeline], found = read_stops(self._places, pipeline, range_replies(reply))
+            names = [stage for each, stage in families if each == pipeline]
+            stages[pipeline], found = read_stops(
+                self._places, pipeline, range_replies(reply), names
+            )
             stops += ((stop, reply.revision) for stop in found)
         for held, entry in zip(jobs, entries, strict=True):
             pipeline, stage = _family(held)
