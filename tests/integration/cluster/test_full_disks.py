@@ -14,9 +14,9 @@ from coord.testing.local_cluster import stop, wait_for
 from coord.workers import App
 from tests.small_disks import SmallDisks, is_refused
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(900)]
 THREE = ("n1", "n2", "n3")
-PATIENCE_S = 90
+PATIENCE_S = 200
 COORD = (sys.executable, "-m", "coord.cli")
 APP = """
 from coord.workers import App

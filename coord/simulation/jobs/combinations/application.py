@@ -146,6 +146,8 @@ class Application:
             at_ms=now_ms,
             revision=record.revision,
         )
+        if record.plan.has_retry_for and not (function.is_durable or function.unique):
+            request.retry_for_ms = luck.choice((0, 60, 250, 700))
         return request
 
     def call(self, request: Request) -> Call[Any]:
@@ -156,6 +158,8 @@ class Application:
             delay_ms=request.delay_ms,
             expires_after_ms=request.expires_after_ms,
         )
+        if request.retry_for_ms:
+            job = job.options(retry_for_ms=request.retry_for_ms)
         return job.call(label=request.label, key=request.key, account=request.account)
 
     # --- what the functions do ------------------------------------------------------------------
@@ -195,6 +199,9 @@ class Application:
 
     def _maybe_fail(self, start: Start) -> None:
         way = self._luck.random()
+        if way > 0.3 and self._record.requests[start.label].retry_for_ms:
+            start.fate = Fate.FAILED
+            raise Retry("on purpose", after_ms=self._luck.choice((None, 1, 20, 300)))
         if way < 0.12:
             start.fate = Fate.FAILED
             raise Retry("on purpose")

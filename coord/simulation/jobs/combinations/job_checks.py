@@ -9,7 +9,7 @@ from coord.simulation.jobs.combinations.history import PLACES, Stay, Trail, run_
 from coord.simulation.jobs.combinations.plan import TENANT
 from coord.simulation.jobs.combinations.record import Fate, Record, Request, Start, Way
 from coord.workers.jobs.calls.new_job import WhenTaken
-from coord.workers.jobs.job import JobOutcome
+from coord.workers.jobs.job import Attempt, JobOutcome
 from coord.workers.jobs.lifecycle.attempts import MAY_HAVE_BEGUN
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
@@ -35,6 +35,8 @@ def check_jobs(record: Record) -> None:
         for claim in trail.entries(State.HELD):
             _check_claim(record, trail, claim)
         _check_attempts(record, trail)
+        if time_ms := record.requests[trail.first.label].retry_for_ms:
+            _check_retry_for(record, trail, time_ms)
     for start in record.starts:
         _check_start(record, start)
     for call, size in Counter(start.call for start in record.starts).items():
@@ -126,8 +128,9 @@ def _check_options(request: Request, trail: Trail, stay: Stay) -> None:
     """Check that a job has what its function and its call have declared, however it was made."""
     function, job = request.function, stay.job
     limits = {f"tenant.{request.account}" if each == TENANT else each for each in function.limits}
-    wanted = function.name, request.queue, request.priority, function.attempts_max
-    found = job.name, trail.id.queue, trail.id.priority, job.attempts_max
+    attempts_max = job.attempts_max if request.retry_for_ms else function.attempts_max
+    wanted = function.name, request.queue, request.priority, attempts_max, request.retry_for_ms
+    found = job.name, trail.id.queue, trail.id.priority, job.attempts_max, job.retry_for_ms
     if found != wanted or not limits <= set(job.limits):
         raise Violation(f"{trail.id} is {job}, but was called as {request}")
 
@@ -236,6 +239,30 @@ def _check_attempts(record: Record, trail: Trail) -> None:
         if failures[row] >= claim.job.attempts_max:
             raise Violation(f"{start} follows {failures[row]} failed attempts")
         failures[row] += start.fate is Fate.FAILED and end.state is State.LATER
+
+
+def _check_retry_for(record: Record, trail: Trail, time_ms: int) -> None:
+    """Check that the last attempt is the first one due after the time, or follows four crashes."""
+    failures: list[Attempt] = []
+    due_unix_ms = 0
+    for before, stay in pairwise(trail.stays):
+        if not before.is_open or stay.job.snoozes > before.job.snoozes:
+            failures = []  # a replay and a snooze begin the time anew
+            continue
+        if before.state is not State.HELD or stay.state not in (State.LATER, State.DEAD):
+            continue
+        is_over = bool(failures) and due_unix_ms >= failures[0].ended_unix_ms + time_ms
+        if stay.ending is not None:
+            starts = (it for it in record.starts if it.job == trail.id and it.at_ms <= stay.at_ms)
+            is_hopeless = any(it.fate is Fate.HOPELESS for it in starts)
+            crashes = stay.ending.attempt - 1 - (failures[-1].number if failures else 0)
+            if not (is_over or is_hopeless or crashes >= 4):
+                raise Violation(f"{trail.id} is dead at {stay.revision}, before its {time_ms} ms")
+            record.counts["jobs that were retried for their whole time"] += is_over
+        elif stay.job.tries > before.job.tries and "on purpose" in stay.job.history[-1].cause:
+            if is_over:
+                raise Violation(f"{trail.id} is retried at {stay.revision}, after its {time_ms} ms")
+            failures, due_unix_ms = [*failures, stay.job.history[-1]], stay.job.due_unix_ms
 
 
 # --- how they end ---------------------------------------------------------------------------------

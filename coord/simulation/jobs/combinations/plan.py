@@ -129,9 +129,14 @@ class Plan:
     is_steady: bool
     overlap: Overlap
 
+    @property
+    def has_retry_for(self) -> bool:
+        """Whether some calls have a `retry_for`. Most of their attempts fail, so few runs do."""
+        return self.seed % 10 in (3, 7)
+
     def lines(self) -> Iterator[str]:
         """Yield it as text."""
-        yield f"features: {', '.join(self.features)}"
+        yield f"features: {', '.join(self.features)}" + ", retry_for" * self.has_retry_for
         yield f"jobs take {self.job_ms} ms; limits {'stay' if self.is_steady else 'change'}"
         yield f"overlap of schedules: {self.overlap.value}"
         yield from (f"limit {name}: {rule!r}" for name, rule in self.limits.items())

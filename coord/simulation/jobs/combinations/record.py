@@ -37,6 +37,7 @@ class Request:
         answer: the job that the caller was told of, also by DuplicateJob.
         answered_revision: the newest revision at that moment.
         is_rejected: whether that was by DuplicateJob.
+        retry_for_ms: the time that replaces the attempts of its function; 0 for none.
     """
 
     label: str
@@ -53,6 +54,7 @@ class Request:
     answer: JobId | None = None
     answered_revision: int = 0
     is_rejected: bool = False
+    retry_for_ms: int = 0
 
     @property
     def declared_key(self) -> str:

@@ -84,6 +84,8 @@ SCENARIOS = (
     Scenario("sick, own waits", 3, 120, 2, (), 8, 0, has_sick_worker=True, retry_after_s=3),
     Scenario("sick, one attempt", 3, 120, 2, (), 8, 0, 1, has_sick_worker=True, dead_max=12),
     Scenario("failing customer", 2, 20, 1, (), 2, 0, failing_jobs=12, dead_max=12),
+    # Such jobs give no evidence, so this is the price of sparing those of a sick worker.
+    Scenario("failing, one attempt", 2, 20, 1, (), 26, 0, 1, failing_jobs=12, dead_max=12),
     Scenario("half fail", 3, 120, 1, (), 3, 0, attempts_max=20, failure_rate=0.5),
     Scenario("deployment", 2, 16, 12, ((3, Blow.DEPLOY), (13, Blow.DEPLOY)), 4, 58),
     Scenario("poison", 2, 120, 2, (), 16, 9, attempts_max=1, has_poison=True, dead_max=7),
@@ -97,11 +99,11 @@ def report(names: Sequence[str], play: Callable[[Scenario], Cost], slack_s: floa
         ClickException: one has cost too much.
     """
     breaches = []
-    click.echo(f"{'scenario':20}{'idle s':>8}{'worst wait s':>14}{'discarded s':>13}{'dead':>6}")
+    click.echo(f"{'scenario':21}{'idle s':>8}{'worst wait s':>14}{'discarded s':>13}{'dead':>6}")
     for scenario in (each for each in SCENARIOS if not names or each.name in names):
         cost = play(scenario)
         figures = f"{cost.idle_s:8.1f}{cost.worst_wait_s:14.1f}{cost.discarded_s:13.1f}"
-        click.echo(f"{scenario.name:20}{figures}{cost.dead:6}")
+        click.echo(f"{scenario.name:21}{figures}{cost.dead:6}")
         breaches += scenario.breaches(cost, slack_s)
     if breaches:
         raise click.ClickException("; ".join(breaches))

@@ -12,7 +12,9 @@ from coord.simulation.jobs.combinations.run import run_seed
 from coord.workers.gates import chore, condition_reads, released
 from coord.workers.gates.conditions import QueueSize
 from coord.workers.jobs.calls import order
+from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.jobs.lifecycle.transitions import Move, admit_if
 from coord.workers.limits import chore as admission
 from coord.workers.limits import queue_access
@@ -169,3 +171,20 @@ def test_a_planted_mistake_is_found(
     found = find_seed(range(1_000), shows)
     monkeypatch.undo()
     assert run_seed(found).failure == ""
+
+
+@pytest.mark.parametrize(("share", "said"), [(0, "before its"), (2, "after its")])
+def test_a_retry_for_that_is_not_its_time_is_found(
+    monkeypatch: pytest.MonkeyPatch, share: int, said: str
+) -> None:
+    def after_failure(job: Job, attempt: int, now_unix_ms: int, due_unix_ms: int) -> Job:
+        since_unix_ms = now_unix_ms + (share - 1) * job.retry_for_ms
+        return right(job, attempt, since_unix_ms, due_unix_ms)
+
+    right = retry_time.after_failure
+    monkeypatch.setattr(retry_time, "after_failure", after_failure)
+    found = find_seed(range(3, 1_000, 10), lambda seed: said in run_seed(seed).failure)
+    monkeypatch.undo()
+    outcome = run_seed(found)
+    assert outcome.failure == ""
+    assert outcome.counts["jobs that were retried for their whole time"]
