@@ -146,6 +146,8 @@ def _explicit(schema: Any) -> Any:
         key: each if key in ("default", "examples") else _explicit(each)
         for key, each in schema.items()
     }
+    if found.get("items") is False:  # of a tuple, whose `maxItems` says the same
+        del found["items"]
     if found.get("type") == "array":
         found.setdefault("items", {})
     if found.get("type") == "object" and "properties" not in found:
