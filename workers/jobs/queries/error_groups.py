@@ -9,6 +9,7 @@ from functools import partial
 from itertools import pairwise
 
 import msgspec
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
@@ -16,10 +17,18 @@ from coord.protocol.requests import SortOrder, TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.key_counts import count_by_folder
-from coord.recipes.parts.paging import read_each
+from coord.recipes.parts.paging import read_each, read_keys
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lifecycle.error_kinds import ErrorKind, error_entry, is_retrying
+from coord.workers.jobs.fields.tracebacks import short_headline
+from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.lifecycle.error_kinds import (
+    TEXT_CHARS_MAX,
+    ErrorKind,
+    error_entry,
+    is_retrying,
+    kind_of,
+    last_failure,
+)
 from coord.workers.jobs.queries.listing import every_job
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.role_fallback import if_permitted
@@ -146,7 +155,8 @@ async def checked_groups(site: Site, queues: Iterable[str]) -> list[ErrorGroup]:
     """Return the groups of some queues, after repairing an index that does not fit their jobs.
 
     Older versions write no entries, or tell kinds apart in another way. A repair reads all dead and
-    delayed jobs of the queue; it is left out if the user may not write.
+    delayed jobs of the queue; it is left out if the user may not write. A group of one job
+    has that job's own line as its text.
     """
     found: list[ErrorGroup] = []
     places = [
@@ -163,7 +173,24 @@ async def checked_groups(site: Site, queues: Iterable[str]) -> list[ErrorGroup]:
                 await _repair(site, queue)
             groups = await error_groups(site, queue)
         found += groups
-    return sorted(found, key=_largest_first)
+    return await _with_whole_lines(site, sorted(found, key=_largest_first))
+
+
+async def _with_whole_lines(site: Site, groups: Sequence[ErrorGroup]) -> list[ErrorGroup]:
+    """Give the groups of one job its own line, since nothing in them varies."""
+    single = [it for it in groups if it.dead + it.retrying == 1 and "#" in it.text][:KINDS_MAX]
+    lines = {}
+    with if_permitted():
+        stored = await read_keys(site.client, [_sample_key(site, each) for each in single])
+        for group, kv in zip(single, stored, strict=True):
+            if kv and (job := decode_job(kv.value)) and kind_of(job).text == group.text:
+                lines[group.id] = short_headline(last_failure(job).cause, TEXT_CHARS_MAX)
+    return [replace(it, text=lines[it.id]) if it.id in lines else it for it in groups]
+
+
+def _sample_key(site: Site, group: ErrorGroup) -> bytes:
+    at = site.places.queue(group.queue)
+    return (at.dead if group.dead else at.later) + JobId.parse(group.sample).item.encode()
 
 
 async def _fit(site: Site, queue: str, groups: Sequence[ErrorGroup]) -> bool:

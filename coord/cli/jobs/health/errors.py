@@ -36,7 +36,8 @@ async def errors(
     """Count the dead, retrying and suspended jobs of QUEUE or of all queues by kind of error.
 
     A kind is a function, the statement that raised the exception, and its message with # in place
-    of numbers, paths and quoted names. `coord job show` prints the traceback of its sample.
+    of numbers, paths and quoted names if it has several jobs. `coord job show` prints the
+    traceback of its sample.
     For suspended jobs, it tells what helps, such as `coord job resolve SAMPLE new --all`.
 
     \b

@@ -66,6 +66,17 @@ def counted(app):
     return {each.text: (each.dead, each.retrying) for each in read(app, error_groups)}
 
 
+def test_the_error_of_a_single_job_is_shown_whole(shop):
+    app, kit, ids = shop
+    for each in ids[1:10]:
+        app.jobs.cancel(each)
+    for dead in (0, 1):
+        found = {it.text: it.dead for it in read(app, checked_groups, ["default"])}
+        assert found == {"TimeoutError: order 0": dead, "KeyError: 10": dead}
+        kit.advance(minutes=2)
+    assert "KeyError: #" in counted(app)  # the overview and the doctor read no jobs for it
+
+
 def test_the_counts_follow_the_jobs(shop):
     app, kit, ids = shop
     assert counted(app) == {"TimeoutError: order #": (0, 7), "KeyError: #": (0, 4)}
