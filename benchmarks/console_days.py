@@ -1,17 +1,22 @@
 """The list of a day with many daily schedules that have run for some days, and an import.
 
-python -m benchmarks.console_days [--schedules 20000] [--days 4]
+python -m benchmarks.console_days [--schedules 20000] [--days 4] [--against PYTHON]
 
 Each figure is for one request to a console: the time until its answer, and the processor time that
 console and member have used for it, which depends less on other work on the machine.
+
+With --against, only the first request is measured: new consoles of this and of another environment
+take turns, with the same member.
 """
 
 import asyncio
 import base64
 import statistics
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -34,11 +39,13 @@ from coord.workers.schedules.starting.stored_form import encode_state
 from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.times import dues
 
+TICK_S = 0.01  # of processor times
 ZONES = ("Europe/Berlin", "Asia/Shanghai", "Asia/Kolkata", "America/New_York")
 REQUESTS = {
     "yesterday": "due-times?day=yesterday",
     "today": "due-times",
     "tomorrow, in India": "due-times?day=tomorrow&zone=Asia/Kolkata",
+    "yesterday, with totals": "due-times?day=yesterday&totals=true",
     "yesterday, with a search": "due-times?day=yesterday&search=offer+1234",
     "yesterday, only failed": "due-times?day=yesterday&outcome=failed",
     "schedules, with a search": "schedules?search=offer+1234",
@@ -96,14 +103,41 @@ def show(what: str, *samples: tuple[float, float]) -> None:
     click.echo(f"{what}: {wall_s:.2f} s; processor {cpu_s:.2f} s")
 
 
+def first_request_s(endpoints: str, member: int, python: str, path: str) -> float:
+    """Return the processor seconds that the first request to a new console takes."""
+    with (
+        served(endpoints, python) as (address, pid),
+        httpx.Client(base_url=f"{address}/api/v1/", timeout=600) as http,
+    ):
+        return measure(http, [pid, member], path)[1]
+
+
+def compare(endpoints: str, member: int, other: str, rounds: int) -> None:
+    """Print the medians of both environments, and that of their ratios with its range."""
+    for day in ("today", "yesterday"):
+        first_s = partial(first_request_s, endpoints, member, path=f"due-times?day={day}")
+        pairs = [(first_s(sys.executable), first_s(other)) for _ in range(rounds)]
+        own_s, other_s = map(statistics.median, zip(*pairs, strict=True))
+        ratios = sorted(own / max(theirs, TICK_S) for own, theirs in pairs)
+        click.echo(
+            f"{day}, at first: processor {own_s:.2f} s beside {other_s:.2f} s; "
+            f"ratio {statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
+        )
+
+
 @click.command(help=__doc__)
 @click.option("--schedules", default=20_000, show_default=True)
 @click.option("--days", default=4, show_default=True, help="For how long they have run.")
 @click.option("--rows", default=2_000, show_default=True, help="Of the import.")
-def main(schedules: int, days: int, rows: int) -> None:
+@click.option("--against", metavar="PYTHON", help="That of an environment with another version.")
+@click.option("--rounds", default=5, show_default=True, help="Of the comparison.")
+def main(schedules: int, days: int, rows: int, against: str | None, rounds: int) -> None:
     """Measure each request."""
     with tempfile.TemporaryDirectory() as folder, started_cluster(Path(folder), nodes=1) as cluster:
         asyncio.run(fill(cluster.endpoints, schedules, days))
+        if against:
+            compare(cluster.endpoints, cluster.pid("n1") or 0, against, rounds)
+            return
         with (
             served(cluster.endpoints) as (address, pid),
             httpx.Client(base_url=f"{address}/api/v1/", timeout=600) as http,

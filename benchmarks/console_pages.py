@@ -37,9 +37,9 @@ async def fill(endpoints: str, queue: str, jobs: int) -> None:
 
 
 @contextmanager
-def served(endpoints: str) -> Iterator[tuple[str, int]]:
-    """Start a console; give its address and process id."""
-    command = [sys.executable, "-u", "-m", "coord.cli", "console", "--listen", "127.0.0.1:0"]
+def served(endpoints: str, python: str = sys.executable) -> Iterator[tuple[str, int]]:
+    """Start the console of an environment; give its address and process id."""
+    command = [python, "-uP", "-m", "coord.cli", "console", "--listen", "127.0.0.1:0"]
     process = subprocess.Popen(
         [*command, "--endpoints", endpoints], stdout=subprocess.PIPE, text=True
     )

@@ -469,6 +469,7 @@ class ScheduleStore:
         name: str = ...,
         after: str = ...,
         limit: int = ...,
+        totals: bool = ...,
     ) -> DayPage:
         """Return a page of the due times of all schedules on a day, with what was or will be sent."""
     def removed(self, *, after: int = ..., limit: int = ...) -> RemovedPage:

@@ -363,6 +363,7 @@ def _next_time(line: str, zone: ZoneInfo, after_s: int) -> int | None:
     return None
 
 
+@lru_cache(maxsize=REMEMBERED)  # all zones ask what follows the same local due time
 def _next_wall(line: str, wall: datetime) -> datetime | None:
     return next(CronSim(line, wall), None)
 

@@ -1,6 +1,7 @@
 """The command `coord console`."""
 
 import asyncio
+import gc
 import re
 import signal
 from collections.abc import AsyncIterator, Sequence
@@ -23,6 +24,8 @@ from coord.process.parent_death import die_with_parent
 from coord.process.supervisor import Supervisor
 from coord.workers.codecs.sealing import sealer
 from coord.workers.jobs.store import JobStore
+
+_GC_THRESHOLD = 50_000  # new objects; else a list of all schedules spends a sixth on collections
 
 
 def _base_path(text: str) -> str:
@@ -151,4 +154,6 @@ def console(
 
     if parent_pid is None:  # or the command that has started it says which store it is
         warn_own_store(endpoints)
+    gc.freeze()
+    gc.set_threshold(_GC_THRESHOLD)
     return asyncio.run(until_signalled(served()))

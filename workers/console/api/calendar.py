@@ -29,13 +29,15 @@ async def list_due_times(
     name: str = "",
     after: After = "",
     limit: Annotated[int, msgspec.Meta(ge=1, le=1_000)] = PAGE_DUE_TIMES,
+    totals: bool = False,
 ) -> DayPage:
     """Return a page of the due times of all schedules on a day, with what was or will be sent.
 
     `outcome` can be given several times. `name` selects one schedule, even a `frequent` one.
+    `totals` also counts the whole day by outcome, which takes longer.
     """
     return await console_of(request).schedules.day(
-        day, zone, text=search, outcomes=outcome, name=name, after=after, limit=limit
+        day, zone, text=search, outcomes=outcome, name=name, after=after, limit=limit, totals=totals
     )
 
 

@@ -4,20 +4,21 @@ A run is listed from its record, with the version of the schedule that it was st
 other due time follows from the version that applied at that time.
 """
 
-from collections.abc import Iterator, Sequence
-from functools import cached_property
+from collections.abc import Sequence
 from typing import Literal, NamedTuple, TypeAlias
 
-from attrs import define, frozen
+import msgspec
 
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.jobs.fields.unknown_fields import Decoder
 from coord.workers.jobs.run_info import RunStatus
 from coord.workers.schedules.message import searched_text
 from coord.workers.schedules.pauses.gaps import gaps_of, with_gaps
-from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState
+from coord.workers.schedules.schedule import Edit, Overlap, Schedule, ScheduleState, decode
 from coord.workers.schedules.starting.owed import is_owed
 from coord.workers.timetable.days import first_dues
 from coord.workers.timetable.intervals import Interval
+from coord.workers.timetable.rules import Rule
 
 Outcome: TypeAlias = Literal["planned", "paused", "skipped", "missed"] | RunStatus
 _OVERLAPPED = "the previous run had not ended"
@@ -39,21 +40,60 @@ class Period(NamedTuple):
         return self[0] <= other[0] and other[1] <= self[1]
 
 
-@frozen(slots=False)
-class Settings:
-    """A schedule from one edit on; None while it is removed."""
+# A day has several of the following records for each schedule. Structs are made fastest, and these
+# have no cycles for the garbage collector to look for.
+class Timing(msgspec.Struct, frozen=True, gc=False):
+    """The fields of a stored `Schedule` that decide about its due times."""
 
-    schedule: Schedule | None
+    rule: Rule
+    overlap: Overlap = Overlap.SKIP
+    paused: bool = False
+
+
+class _Edited(msgspec.Struct, frozen=True, gc=False):
+    """The same of a stored `Edit`."""
+
+    schedule: Timing | None
+    at_unix_ms: int = 0
+
+
+_edits = Decoder(_Edited)
+
+
+class Settings(msgspec.Struct, gc=False):
+    """A schedule from one edit on. All but its timing is only decoded to be shown or searched.
+
+    Attributes:
+        timing: None while it is removed.
+        since_unix_ms, revision, value: those of the edit.
+    """
+
+    timing: Timing | None
     since_unix_ms: int
     revision: int
+    value: bytes
+    _searched: str = ""
 
-    @cached_property
+    @classmethod
+    def of(cls, value: bytes, revision: int) -> "Settings | None":
+        """Return the settings after a stored edit; None if the value is not one."""
+        edit = _edits.decode(value)
+        return None if edit is None else cls(edit.schedule, edit.at_unix_ms, revision, value)
+
+    def schedule(self) -> Schedule | None:
+        """Return the whole schedule; None while it is removed, or if it is unreadable."""
+        edit = decode(self.value, Edit)
+        return edit.schedule if edit else None
+
+    @property
     def searched(self) -> str:
         """What a search looks at."""
-        return searched_text(self.schedule) if self.schedule else ""
+        if not self._searched and (schedule := self.schedule()):
+            self._searched = searched_text(schedule)
+        return self._searched
 
 
-class Started(NamedTuple):
+class Started(msgspec.Struct, frozen=True, gc=False):
     """A recorded run: its number, the id of its job or pipeline, and when it was stored."""
 
     number: int
@@ -62,8 +102,7 @@ class Started(NamedTuple):
     interval: Interval
 
 
-@define
-class Past:
+class Past(msgspec.Struct, gc=False):
     """What the store knows of one name.
 
     Attributes:
@@ -83,11 +122,8 @@ class Past:
     forgotten_unix_ms: int = 0
 
 
-class Entry(NamedTuple):
-    """A line of the list, which is ordered by its first three fields.
-
-    With a run, `outcome` is "unknown" until that is looked up.
-    """
+class Entry(msgspec.Struct, gc=False):
+    """A line of the list. With a run, `outcome` is "unknown" until that is looked up."""
 
     at_unix_ms: int
     name: str
@@ -96,66 +132,80 @@ class Entry(NamedTuple):
     outcome: Outcome
     note: str = ""
     run: Started | None = None
+    ended_unix_ms: int = 0
 
 
-def due_times(past: Past, period: Period, most: int) -> dict[int, Settings] | None:
-    """Return the due times by its rules, also paused and skipped ones; None if above `most`."""
+class Dues(dict[Rule, tuple[int, ...] | None]):
+    """The due times of rules in a period, also paused and skipped ones; None if above `most`."""
+
+    def __init__(self, period: Period, most: int) -> None:
+        self.period, self._most = period, most
+
+    def __missing__(self, rule: Rule) -> tuple[int, ...] | None:
+        whole = with_gaps(rule, ()) if rule.calendar else rule
+        found = first_dues(whole, *self.period, self._most + 1)
+        self[rule] = found if len(found) <= self._most else None
+        return self[rule]
+
+
+def due_times(past: Past, dues: Dues) -> dict[int, Settings] | None:
+    """Return the due times by its rules, each with its settings; None if there are too many."""
     found: dict[int, Settings] = {}
-    until_unix_ms = UNIX_MS_MAX
+    (after_unix_ms, end_unix_ms), until_unix_ms = dues.period, UNIX_MS_MAX
     for each in reversed(past.versions):
-        if each.schedule and each.since_unix_ms < min(until_unix_ms, period.until_unix_ms):
-            rule = each.schedule.rule
-            # Of the whole period, whose times are cached for all schedules with this rule.
-            whole = first_dues(with_gaps(rule, ()) if rule.calendar else rule, *period, most + 1)
-            if len(whole) > most:
+        if (since_unix_ms := each.since_unix_ms) >= until_unix_ms:
+            continue
+        if each.timing and since_unix_ms < end_unix_ms:
+            if (whole := dues[each.timing.rule]) is None:
                 return None
             for due in whole:
-                if each.since_unix_ms < due <= until_unix_ms:
+                if since_unix_ms < due <= until_unix_ms:
                     found[due] = each
-        until_unix_ms = min(until_unix_ms, each.since_unix_ms)
-        if until_unix_ms <= period.after_unix_ms:
+        if since_unix_ms <= after_unix_ms:
             break
+        until_unix_ms = since_unix_ms
     return found
 
 
-def entries(past: Past, period: Period, times: dict[int, Settings]) -> Iterator[Entry]:
-    """Yield the runs that were due or started in a period, and those `times` that have none."""
-    served = set()
+def entries(past: Past, period: Period, times: dict[int, Settings]) -> list[Entry]:
+    """Return the runs that were due or started in a period, and those `times` that have none."""
+    found, served, (after_unix_ms, until_unix_ms) = [], set(), period
     for run in past.runs:
-        due, fired = run.interval.due_unix_ms, run.interval.fired_unix_ms
-        at = due if period.has(due) else fired
-        if period.has(at) and (settings := _settings_of(past, run)):
-            yield Entry(at, past.name, run.number, settings, "unknown", "", run)
+        due = run.interval.due_unix_ms
+        at = due if after_unix_ms < due <= until_unix_ms else run.interval.fired_unix_ms
+        if after_unix_ms < at <= until_unix_ms and (settings := _settings_of(past, run)):
+            found.append(Entry(at, past.name, run.number, settings, "unknown", "", run))
             if run.interval.is_decisive:
                 served.add(due)
     for due, settings in times.items():
         if due not in served:
-            yield Entry(due, past.name, 0, *_without_run(past, due, settings))
+            found.append(Entry(due, past.name, 0, *_without_run(past, due, settings)))
+    return found
 
 
 def _settings_of(past: Past, run: Started) -> Settings | None:
     """Go by revisions, since the clocks of an editor and of the steward may differ."""
     for each in reversed(past.versions):
-        if each.revision < run.revision and each.schedule:
+        if each.revision < run.revision and each.timing:
             return each
     return None
 
 
 def _without_run(past: Past, due: int, then: Settings) -> tuple[Settings, Outcome, str]:
     state, now = past.state, past.versions[-1]
-    assert then.schedule is not None
-    if state.owed and now.schedule and is_owed(state, due):
+    assert then.timing is not None
+    if state.owed and now.timing and is_owed(state, due):
         return now, "waiting", "for the previous run, or for the end of a pause"
-    for gap in gaps_of(then.schedule.rule):
+    for gap in gaps_of(then.timing.rule):
         if gap.covers(due):
             return then, "skipped" if gap.kind == "skip" else "paused", ""
-    if due > state.settled_unix_ms and now.schedule:
-        if now.schedule.overlap is Overlap.QUEUE_ALL and now.schedule.paused:
+    if due > state.settled_unix_ms and now.timing:
+        if now.timing.overlap is Overlap.QUEUE_ALL and now.timing.paused:
             return now, "paused", "it will run when the schedule is resumed"
-        return now, "paused" if now.schedule.paused else "planned", ""
-    if due <= past.forgotten_unix_ms and not then.schedule.paused:
+        return now, "paused" if now.timing.paused else "planned", ""
+    if due <= past.forgotten_unix_ms and not then.timing.paused:
         return then, "unknown", "its history no longer reaches back so far"
-    if then.schedule.paused:
+    if then.timing.paused:
         return then, "paused", ""
     causes = [_LATE] * bool(state.missed) + [_OVERLAPPED] * bool(state.skipped)
     return then, "missed", ", or ".join(causes)

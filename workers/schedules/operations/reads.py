@@ -220,6 +220,7 @@ class ScheduleReads:
         name: str = "",
         after: str = "",
         limit: int = PAGE_DUE_TIMES,
+        totals: bool = False,
     ) -> DayPage:
         """Return a page of the due times of all schedules on a day, with what was or will be sent.
 
@@ -234,12 +235,20 @@ class ScheduleReads:
             outcomes: only due times with one of these; see `DueTime`.
             name: only this schedule, even if it is due too often for the list of all.
             after, limit: as for `search`.
+            totals: also count the day's due times by outcome, which reads that of every run.
 
         Raises:
             Misuse: the day, the zone or an outcome is invalid.
         """
         return await self._days.page(
-            day, zone, text=text, outcomes=outcomes, name=name, after=after, limit=limit
+            day,
+            zone,
+            text=text,
+            outcomes=outcomes,
+            name=name,
+            after=after,
+            limit=limit,
+            totals=totals,
         )
 
     async def removed(self, *, after: int = 0, limit: int = PAGE_SCHEDULES) -> RemovedPage:

@@ -5,6 +5,7 @@ job or pipeline itself is read: it has not ended, or an older version has ended 
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Sequence
 from datetime import datetime
 
@@ -15,7 +16,7 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.queries.lookup import JobStatus, find
+from coord.workers.jobs.queries.lookup import JobStatus, find, find_all
 from coord.workers.jobs.run_info import RunOutcome, RunStatus, local_time
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
@@ -103,6 +104,13 @@ async def read_outcomes(site: Site, runs: Sequence[tuple[str, int, str]]) -> lis
     """Return what has come of runs of many schedules, each given by name, number and id."""
     keys = [site.places.run_outcome(name, number) for name, number, _ in runs]
     stored = [*map(_stored, await read_keys(site.client, keys))]
+    jobs = defaultdict[str, dict[int, JobId]](dict)  # after an outage, thousands may wait
+    for at, outcome in enumerate(stored):
+        if outcome is None and isinstance(started := started_id(runs[at][2]), JobId):
+            jobs[started.queue][at] = started
+    for ids in jobs.values():
+        for at, status in zip(ids, await find_all(site, [*ids.values()]), strict=True):
+            stored[at] = _of_job(status)
     others = [at for at, outcome in enumerate(stored) if outcome is None]
     found = iter(await with_each(others, lambda at: _unstored(site, keys[at], runs[at][2])))
     return [outcome or next(found) for outcome in stored]
@@ -136,18 +144,21 @@ def _stored(kv: KeyValue | None) -> RunOutcome | None:
 
 async def _observed(site: Site, started: str) -> RunOutcome | None:
     if isinstance(started, JobId):
-        found = await find(site, started)
-        if found is None:
-            return None
-        if found.ending is not None:
-            return RunOutcome.of_job(found.ending)
-        return RunOutcome("running" if _job_has_begun(found) else "waiting")
+        return _of_job(await find(site, started))
     run = await _pipeline(site, started)
     if run is None:
         return None
     if run.state in RUN_ENDED:
         return run.outcome
     return RunOutcome("running" if await _pipeline_has_begun(site, started, run) else "waiting")
+
+
+def _of_job(found: JobStatus | None) -> RunOutcome | None:
+    if found is None:
+        return None
+    if found.ending is not None:
+        return RunOutcome.of_job(found.ending)
+    return RunOutcome("running" if _job_has_begun(found) else "waiting")
 
 
 async def has_reached(site: Site, run: RunRecord, kind: DeadlineKind) -> bool:

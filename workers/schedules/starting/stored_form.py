@@ -46,6 +46,8 @@ def decode_state(value: bytes, rule: Rule | None) -> ScheduleState | None:
     """Return the state of a schedule with this rule, if any; None if the value is not one."""
     if (stored := decode(value, ScheduleState)) is None:
         return None
+    if not (stored.buffered_unix_ms or stored.is_backfilling or stored.interval_starts):
+        return stored
     state = replace(stored, buffered_unix_ms=0, is_backfilling=False, interval_starts=())
     if state.owed or state.holder or state.coming:
         return state

@@ -12,6 +12,7 @@ from coord.workers.schedules.lists.day_list import OUTCOMES, DueTime
 from coord.workers.schedules.store import ScheduleStore
 
 NAMES_SHOWN = 10
+LATE_MS = 60_000  # the line of a run that ended later says when
 
 
 @click.command(name="day")
@@ -64,6 +65,9 @@ async def day(store: ScheduleStore, form: Format, day: str, zone: str, **filters
 
 
 def _row(due: DueTime, zone: str) -> tuple[str, ...]:
-    at = local_time(due.at_unix_ms, zone).strftime("%H:%M:%S").removesuffix(":00")
-    texts = (" ".join(each.split()) for each in (due.title, due.text, due.note))
-    return at, due.outcome, due.name, *texts
+    at, ended = local_time(due.at_unix_ms, zone), local_time(due.ended_unix_ms, zone)
+    late = f"ended {ended:%H:%M}" if ended.date() == at.date() else f"ended {ended:%Y-%m-%d %H:%M}"
+    is_late = due.ended_unix_ms > due.at_unix_ms + LATE_MS
+    note = "; ".join(filter(None, (late if is_late else "", due.note)))
+    texts = (" ".join(each.split()) for each in (due.title, due.text, note))
+    return at.strftime("%H:%M:%S").removesuffix(":00"), due.outcome, due.name, *texts
