@@ -111,7 +111,8 @@ def fill_runs(served: Served) -> dict[str, str]:
     async def start(jobs: JobStore) -> tuple[str, str]:
         schedules = ScheduleStore(jobs.client, jobs.places)
         pipelines = PipelineStore(jobs.client, jobs.places)
-        offer = Schedule("push-offer", Job("push", OFFER), Cron("30 9 * * MON,THU", ZONE), QUEUE)
+        boots = Job("push", OFFER, tags=("winter",))
+        offer = Schedule("push-offer", boots, Cron("30 9 * * MON,THU", ZONE), QUEUE)
         await schedules.set(offer, by="mia", why="winter campaign")
         await schedules.start_backfill(offer.name, days_ago(28), max_running=0)
         await schedules.set(Schedule.of_pipeline("sales", SALES, Cron("0 0 * * *", ZONE)), by="ann")
@@ -132,6 +133,10 @@ def fill_runs(served: Served) -> dict[str, str]:
             QUEUE, Job("fulfil", {"order": 4714}, backoff=SOON, created_unix_ms=now)
         )
 
+    async def failed_night(jobs: JobStore) -> str:
+        runs = await ScheduleStore(jobs.client, jobs.places).runs("sales")
+        return str(next(each.id for each in runs if each.state == "failed"))
+
     async def has_settled(jobs: JobStore) -> bool:
         running = await PipelineStore(jobs.client, jobs.places).list()
         revenues = [
@@ -146,4 +151,5 @@ def fill_runs(served: Served) -> dict[str, str]:
         "push": "schedules/push-offer", "grid": "schedules/sales", "day": "schedules?view=day",
         "import": "schedules?view=import", "run": f"pipelines/{run}?stage=orders",
         "durable": f"jobs/{order}", "batch": "gates/truck",
+        "failed-run": f"pipelines/{served.do(failed_night)}",
     }  # fmt: skip

@@ -121,6 +121,11 @@ def test_a_schedule_is_tried_set_changed_run_and_undone(browser: Browser) -> Non
         "cron line"
         in browser.post("/api/schedules/try", 400, rule={**rule, "line": "61 *"})["error"]
     )
+    settings = {"cron": "0 3 * * *", "zone": "Europe/Berlin"}
+    month = browser.post("/api/v1/rules/preview?month=2098-02", settings=settings)
+    assert (month["rule"], len(month["days"])) == (tried["rule"], 28)
+    for both in ({}, {"rule": rule, "settings": settings}):
+        assert "either" in browser.post("/api/v1/rules/preview", 422, **both)["error"]
     arguments = {"token": "abc", "city": "Bonn"}
     made = browser.post("/api/schedules/report/set", job="report", rule=rule, args=arguments)
     shown = browser.get("/api/schedules/report")

@@ -45,7 +45,7 @@ from coord.workers.schedules.changes.history import (
     version_before,
 )
 from coord.workers.schedules.checks import as_meant, check_schedule
-from coord.workers.schedules.lists.listing import PAGE_SCHEDULES, SortBy
+from coord.workers.schedules.lists.listing import PAGE_SCHEDULES, SortBy, last_run, missed_since
 from coord.workers.schedules.message import details_of, text_of
 from coord.workers.schedules.pauses.gaps import copy_of
 from coord.workers.schedules.pauses.stops import with_stops_of
@@ -86,12 +86,14 @@ _ROW = {
     **{"rule_text": str, "rule_words": str, "zone": str, "next_unix_ms": int | None},
     **{"note": str, "edited_by": str, "edited_unix_ms": int, "declared": JsonObject | None},
     **{"firings": int, "skipped": int, "missed": int, "last_run": (RUN, None)},
-    **{"text": str, "details": dict[str, str]},
+    **{"text": str, "details": dict[str, str], "tags": list[str]},
+    **{"missed_unix_ms": int | None, "skipped_in_a_row": int},
 }
 _COPIED = dict.fromkeys(("job", "args", "params"))  # named in the preview of a copy
 NEXT = [{"unix_ms": int, "there": str, "zone": str}]
 SETTING_CHANGES = [{"setting": str, "before?": Any, "after?": Any}]
 _SIDE = {"rule_words": str, "next": NEXT}
+_MONTH = {"zone": str, "month": str, "days": JsonObject}
 _DETAILS = {
     **{"name": str, "removed": bool, "history": list[JsonObject], "declared": JsonObject | None},
     **{"revision?": int, "job?": JsonObject, "rule?": JsonObject, "paused?": bool, "next?": NEXT},
@@ -99,12 +101,12 @@ _DETAILS = {
     **{"title?": str, "description?": str, "forget_after_ms?": int},
     **{"text": str, "details": dict[str, str], "unended_runs": [RUN], "pauses": list[int]},
     **{"paused_until_unix_ms?": int | None, "skips_unix_ms?": list[int]},
+    **{"missed_unix_ms?": int | None, "tags?": list[str]},
 }
 _PREVIEW = {
     **{"before": (_SIDE, None), "after": _SIDE, "warnings": list[str]},
     "changes": SETTING_CHANGES,
-    **{"zone": str, "month": str, "days": JsonObject, "repeats_in": str},
-    **{"text": str, "runs": str},
+    **{**_MONTH, "repeats_in": str, "text": str, "runs": str},
 }
 _SIGNATURE = {
     **{"names": list[str], "parameters": list[JsonObject], "schema": JsonObject | None},
@@ -236,9 +238,10 @@ class StartedRun(msgspec.Struct, omit_defaults=True):
 
 
 class TryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A rule to try out."""
+    """A rule to try out: either as it is stored, or as the `settings` of a schedule's times."""
 
-    rule: Rule
+    rule: Rule | UnsetType = UNSET
+    settings: Settings | UnsetType = UNSET
 
 
 class SetBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -372,8 +375,13 @@ async def show_schedule(request: Request, name: Name) -> dict[str, Any]:
         common["undo_to"] = version_before(history)
     if listed is None:
         return {"name": name, "removed": True, "history": edits, **common}
+    site = console_of(request).jobs.site
+    if listed.state.missed:
+        run = await last_run(site, listed.schedule, listed.state)
+        common["missed_unix_ms"] = await missed_since(site, name, run)
     return {
         **_json(listed, await store.firings(name), await store.standing(name)),
+        "tags": listed.schedule.job.tags,
         **common,
         "removed": False,
         "history": edits,
@@ -381,15 +389,24 @@ async def show_schedule(request: Request, name: Name) -> dict[str, Any]:
     }
 
 
-@operation("POST /rules/preview", released="/schedules/try", answer={"rule": str, **_SIDE})
-async def try_rule(request: Request, body: TryBody) -> dict[str, Any]:
-    """Return the next due times of a rule without setting it."""
-    schedule = as_meant(Schedule("tried", Job("tried"), body.rule))
-    check_schedule(schedule)
+@operation(
+    "POST /rules/preview", released="/schedules/try", answer={"rule": str, **_SIDE, **_MONTH}
+)
+async def try_rule(request: Request, body: TryBody, month: str = "") -> dict[str, Any]:
+    """Return the next due times of a rule, and those in a `month`, without setting it."""
+    if body.rule is not UNSET and body.settings is UNSET:
+        rule = body.rule
+    elif body.settings is not UNSET and body.rule is UNSET:
+        settings = checked_settings(body.settings) | {"job": "tried"}
+        rule = with_settings("tried", None, settings, Catalog()).rule
+    else:
+        raise Misuse("give either `rule` or `settings`", ErrorCode.INVALID_OPTION)
+    check_schedule(schedule := as_meant(Schedule("tried", Job("tried"), rule)))
     return {
         "rule": rule_text(schedule.rule),
         "rule_words": rule_words(schedule.rule),
         "next": next_times(console_of(request), schedule),
+        **_month(console_of(request), schedule.rule, month),
     }
 
 
@@ -659,18 +676,21 @@ async def _preview(
     catalog = await catalog_of(request) if edit.settings or edit.unset else Catalog()
     check_schedule(new := _changed(name, old or like, catalog, edit, all_args=all_args))
     preview = await console.schedules.preview(old, new, next_period=edit.next_period)
-    new, now_unix_ms = preview.schedule, console.schedules.timer.now_unix_ms()
-    days = month_of(month, new.rule.zone, now_unix_ms)
+    new = preview.schedule
     return {
         "before": old and {"rule_words": rule_words(old.rule), "next": next_times(console, old)},
         "after": {"rule_words": rule_words(new.rule), "next": next_times(console, new)},
         "changes": differences(old, new, (_COPIED if like else {}) | edit.settings),
         "warnings": [*preview.warnings, *sorted(catalog.warnings)],
         **{"repeats_in": preview.repeats_in, "text": text_of(new), "runs": new.runs},
-        "zone": new.rule.zone,
-        "month": days[0].month,
-        "days": due_days(new.rule, days, now_unix_ms),
+        **_month(console, new.rule, month),
     }
+
+
+def _month(console: Console, rule: Rule, month: str) -> JsonObject:
+    now_unix_ms = console.schedules.timer.now_unix_ms()
+    days = month_of(month, rule.zone, now_unix_ms)
+    return {"zone": rule.zone, "month": days[0].month, "days": due_days(rule, days, now_unix_ms)}
 
 
 def _row(summary: Summary) -> JsonObject:
@@ -685,6 +705,8 @@ def _row(summary: Summary) -> JsonObject:
         **{"firings": state.firings, "skipped": state.skipped, "missed": state.missed},
         **{"zone": schedule.rule.zone, "last_run": run and record_json(run)},
         **{"text": text_of(schedule), "details": details_of(schedule)},
+        **{"missed_unix_ms": summary.missed_unix_ms, "skipped_in_a_row": state.skipped_in_a_row},
+        "tags": schedule.job.tags,
         **declared_json(summary.drift),
     }
 

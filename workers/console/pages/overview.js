@@ -1,4 +1,4 @@
-// On one screen: health, the last hour, and what needs attention.
+// On one screen: health, what needs attention, and the last hour.
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
@@ -23,7 +23,6 @@ export function view(data, _route, { refresh }) {
       health(data),
     ),
     totals(data),
-    lastHour(data.last_hour),
     h(
       "div",
       { class: "two overview" },
@@ -40,6 +39,7 @@ export function view(data, _route, { refresh }) {
       ),
       h("div", null, section("Busiest queues", busiestQueues(data.queues)), section("Now and next", nowAndNext(data))),
     ),
+    lastHour(data.last_hour),
     liveCharts(data),
   ];
 }

@@ -37,6 +37,7 @@ import {
 import { Draft, mayHaveSecrets, parseObject } from "./schedule_draft.js";
 import { scheduleForm, verbOf } from "./schedule_form.js";
 import { historyList, signature } from "./schedule_history.js";
+import { tagLinks } from "./schedule_parts.js";
 import { comparison, nextTimes, scheduleMonth } from "./schedule_preview.js";
 import { dueText, nextPeriodChoice, sends } from "./schedule_questions.js";
 import { restoreButton } from "./schedule_undo.js";
@@ -141,7 +142,11 @@ async function previewOf(current) {
   const { name, isNew, like } = current.schedule;
   if (current.kind === "now") return { isNow: true };
   try {
-    const settings = { ...current.ruleSettings(), ...(isNew && !like && { job: "preview" }) };
+    const settings = current.ruleSettings();
+    if (isNew && !like) {
+      const tried = await post(`/api/v1/rules/preview?month=${month}`, { settings });
+      return { ...tried, after: tried };
+    }
     return await post(`${apiPath({ name: name || UNUSED })}/preview?month=${month}`, {
       settings,
       ...(like && { like }),
@@ -217,7 +222,10 @@ function summary(data, refresh) {
       ["When", data.rule_words],
       ["Next", relativeTime(data.next_unix_ms)],
       ["Skips", data.skips_unix_ms.length > 0 && skips(data, refresh)],
-      ["Last run", last && [link(pageOf(last.id), last.due_text), " ", badge(last.state)]],
+      data.missed_unix_ms
+        ? ["Last due time", [absoluteTime(data.missed_unix_ms), " ", badge("missed")]]
+        : ["Last run", last && [link(pageOf(last.id), last.due_text), " ", badge(last.state)]],
+      ["Tags", tagLinks(data.tags)],
       ["Paused", pauses.length > 0 && pauses.map((each) => h("div", null, signature(each)))],
       ["Name", data.title && h("code", null, data.name)],
     ),

@@ -7,7 +7,7 @@ import { h } from "./dom.js";
 import { formatNumber, plural, zone } from "./format.js";
 import { pageOf } from "./runs.js";
 import { apiPath, nameOf } from "./schedule_actions.js";
-import { choice, filterForm, messageOf, pageLinks, pathWith } from "./schedule_parts.js";
+import { choice, filterForm, messageOf, pageLinks, pathWith, tagLinks } from "./schedule_parts.js";
 
 const NAMES_SHOWN = 10;
 const LATE_MS = 60_000;
@@ -21,16 +21,26 @@ const OUTCOMES = {
 };
 const ZONES = ["UTC", ...Intl.supportedValuesOf("timeZone")];
 
-export async function loadDay(query) {
+let counted = ""; // the list whose totals are on the page
+
+export const forgetDay = () => {
+  counted = "";
+};
+
+/** The totals need the outcome of every run, so a new list is first given to `show` without them. */
+export async function loadDay(query, show) {
   const asked = new URLSearchParams({ zone: query.get("zone") || zone });
   for (const name of ["day", "search", "name", "after"]) if (query.get(name)) asked.set(name, query.get(name));
   for (const each of query.get("outcome")?.split(" ") ?? []) if (each) asked.append("outcome", each);
-  const page = await get(`/api/v1/due-times?${asked}`);
+  const subject = JSON.stringify(["zone", "day", "search", "name"].map((name) => asked.get(name)));
+  if (subject !== counted) {
+    const first = await get(`/api/v1/due-times?${asked}`);
+    if (!show(first)) return first;
+  }
+  const page = await get(`/api/v1/due-times?${asked}&totals=true`);
+  counted = subject;
   // The end of a run is no change of its schedule.
-  return {
-    ...page,
-    hasSamples: page.due_times.some((each) => each.id && ["waiting", "running"].includes(each.outcome)),
-  };
+  return { ...page, hasSamples: Boolean(page.totals.waiting || page.totals.running) };
 }
 
 export function dayList(page, query, { go, refresh }) {
@@ -43,6 +53,7 @@ export function dayList(page, query, { go, refresh }) {
     return h("a", { class: "button small", href: pathOf(other), "aria-current": other === day && "date" }, label);
   };
   const zones = Object.fromEntries([where, ...ZONES].map((each) => [each, each]));
+  const outcome = query.get("outcome") ?? "";
   const only = query.get("name");
   const caption = `${count > times.length ? `${times.length} of ` : ""}${plural(count, "due time")}, in ${where}`;
   return [
@@ -62,14 +73,15 @@ export function dayList(page, query, { go, refresh }) {
         h("input", { type: "date", name: "day", value: day, min: "1971-01-01", max: "8999-12-31" }),
       ),
       choice("Time zone", "zone", zones, where),
-      choice("Outcome", "outcome", OUTCOMES, query.get("outcome")),
+      choice("Outcome", "outcome", { ...OUTCOMES, [outcome]: OUTCOMES[outcome] ?? outcome }, outcome),
     ),
+    totals(page, query),
     only && h("p", null, `Only the schedule ${only}. `, link(pathWith(query, { name: "" }), "Show all")),
     times.length
       ? h(
           "div",
           { class: "schedules" },
-          table(caption, columns(where, refresh), times, (each) => `${each.name} ${each.at_unix_ms} ${each.id}`),
+          table(caption, columns(page, query, refresh), times, (each) => `${each.name} ${each.at_unix_ms} ${each.id}`),
         )
       : emptyText(query.get("search") || query.get("outcome") ? "No due time matches." : "Nothing is due on this day."),
     pageLinks(query, page.after, { day }),
@@ -84,21 +96,46 @@ export function dayList(page, query, { go, refresh }) {
   ];
 }
 
-function columns(where, refresh) {
+/** How many due times have each outcome; each leads to the list of those. */
+function totals({ day, totals: counts }, query) {
+  const total = ([outcome, count]) => {
+    const isCurrent = query.get("outcome") === outcome;
+    return h(
+      "a",
+      {
+        class: "chip dot",
+        href: pathWith(query, { day, outcome: isCurrent ? "" : outcome }),
+        "data-state": outcome,
+        "aria-current": isCurrent && "true",
+      },
+      `${formatNumber(count)} ${outcome}`,
+    );
+  };
+  return h(
+    "div",
+    { class: "acts outcomes", role: "group", "aria-label": "Totals by outcome" },
+    counts ? Object.entries(counts).map(total) : h("small", null, "Counting…"),
+  );
+}
+
+function columns({ day, zone: where }, query, refresh) {
   const clock = (unixMs) => wallTime(unixMs, where).slice(11).replace(/:00$/, "");
   const moment = (unixMs) => `${formatDay(wallTime(unixMs, where).slice(0, 10))}, ${clock(unixMs)}`;
+  const when = (unixMs) => (wallTime(unixMs, where).startsWith(day) ? clock(unixMs) : moment(unixMs));
   const time = ({ at_unix_ms: at, due_unix_ms: due, started_unix_ms: started, cause }) => [
     h("strong", null, h("time", { datetime: new Date(at).toISOString() }, clock(at))),
     due !== at && h("small", null, `for ${moment(due)}`),
-    started > at + LATE_MS && h("small", null, `started ${moment(started)}`),
+    started > at + LATE_MS && h("small", null, `started ${when(started)}`),
     ["run", "backfill"].includes(cause) && h("small", null, "on request"),
   ];
-  const named = ({ name, title, is_removed: isRemoved }) => [
+  const named = ({ name, title, is_removed: isRemoved, tags }) => [
     link(`/schedules/${name}`, h("bdi", null, title || name)),
     h("small", null, [title && name, isRemoved && "removed since"].filter(Boolean).join(" · ")),
+    tagLinks(tags, query),
   ];
-  const outcome = ({ id, outcome, note }) => [
+  const outcome = ({ id, outcome, note, at_unix_ms: at, ended_unix_ms: ended }) => [
     id ? link(pageOf(id), badge(outcome)) : badge(outcome),
+    ended > at + LATE_MS && h("strong", { class: "ended" }, ` at ${when(ended - (ended % 60_000))}`),
     note && h("small", null, note),
   ];
   const skip = (each) =>

@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 import { formatNumber, plural, zone } from "./format.js";
 import { pageOf } from "./runs.js";
 import { actOnMany, pauseBadge, pauseOrResume, runButton } from "./schedule_actions.js";
-import { choice, filterForm, messageOf, pageLinks } from "./schedule_parts.js";
+import { choice, filterForm, messageOf, pageLinks, tagLinks } from "./schedule_parts.js";
 import { exportSchedules, forgetChanges } from "./schedule_sheets.js";
 
 const STATES = { "": "all", false: "active", true: "paused" };
@@ -60,7 +60,11 @@ export function scheduleList({ schedules, count, after }, query, tools) {
       ? h(
           "div",
           { class: "schedules" },
-          table(caption, [...(mayEdit ? [marks(schedules, tools.draw)] : []), ...columns(tools.refresh)], schedules),
+          table(
+            caption,
+            [...(mayEdit ? [marks(schedules, tools.draw)] : []), ...columns(query, tools.refresh)],
+            schedules,
+          ),
         )
       : emptyText(count ? "There are no further schedules." : "No schedule matches."),
     pageLinks(query, after),
@@ -87,10 +91,11 @@ function marks(schedules, draw) {
   return [all, (each) => box(`Select ${each.name}`, [each.name]), "mark"];
 }
 
-function columns(refresh) {
+function columns(query, refresh) {
   const named = (each) => [
     link(`/schedules/${each.name}`, h("bdi", null, each.title || each.name)),
     h("small", null, each.title && `${each.name} · `, each.runs, driftMark(each.declared)),
+    tagLinks(each.tags, query),
   ];
   return [
     ["schedule", named],
@@ -110,19 +115,13 @@ function next(each) {
   return each.firings ? "no more" : "never";
 }
 
-function lastRun({ last_run: run, skipped, missed }) {
-  const lost = [
-    skipped > 0 && `${formatNumber(skipped)} skipped for overlap`,
-    missed > 0 && `${formatNumber(missed)} missed`,
-  ].filter(Boolean);
+/** What came of its last due time. Earlier losses are in the list of a day. */
+function lastRun({ last_run: run, missed_unix_ms: missed, skipped_in_a_row: skipped }) {
+  const outcome = run ? h("a", { href: pageOf(run.id), title: run.error }, badge(run.state)) : "none";
   return [
-    run
-      ? [
-          h("a", { href: pageOf(run.id), title: run.error }, badge(run.state)),
-          h("small", null, relativeTime(run.fired_unix_ms)),
-        ]
-      : "none",
-    lost.length > 0 && h("small", { class: "bad" }, lost.join(", ")),
+    missed ? badge("missed") : outcome,
+    (missed || run) && h("small", null, relativeTime(missed || run.fired_unix_ms)),
+    skipped > 0 && h("small", { class: "bad" }, `${formatNumber(skipped)} skipped for overlap`),
   ];
 }
 

@@ -26,7 +26,7 @@ export function filterForm(query, go, ...fields) {
     h(
       "label",
       { class: "wide" },
-      "Text, title, name or function",
+      "Text, title, name, tag or function",
       h("input", { type: "search", name: "search", value: search, "data-own": true }),
     ),
     h("button", null, "Search"),
@@ -46,6 +46,15 @@ export const pageLinks = (query, after, kept = {}) =>
     { class: "acts" },
     query.get("after") && link(pathWith(query, kept), "← First page"),
     after && link(pathWith(query, { ...kept, after }), "Next page →"),
+  );
+
+/** The tags of a schedule; each searches for itself, in the list that `query` describes. */
+export const tagLinks = (tags, query = new URLSearchParams()) =>
+  tags.length > 0 &&
+  h(
+    "span",
+    { class: "tags" },
+    tags.map((tag) => h("a", { class: "count", href: pathWith(query, { search: tag }) }, h("bdi", null, tag))),
   );
 
 /** The text of a push, with its other arguments below it. */

@@ -3,7 +3,7 @@
 import { isAllowed } from "./api.js";
 import { pageHeader, tabs } from "./components.js";
 import { h } from "./dom.js";
-import { dayList, loadDay } from "./schedule_day.js";
+import { dayList, forgetDay, loadDay } from "./schedule_day.js";
 import { clearSelection, loadList, scheduleList, selection } from "./schedule_list.js";
 import { editOfMany, forgetChanges, importForm } from "./schedule_sheets.js";
 import { loadTaken, viewTaken } from "./schedule_undo.js";
@@ -16,13 +16,15 @@ const FORMER_VIEWS = { hours: "day", month: "day" }; // people may have bookmark
 export function enter() {
   clearSelection();
   forgetChanges();
+  forgetDay();
 }
 
-export async function load({ query }) {
+export async function load({ query }, show) {
   const shown = FORMER_VIEWS[query.get("view")] ?? query.get("view");
   if (shown === "import" || shown === "edit") return { shown };
   if (shown === "removed" || shown === "actions") return { ...(await loadTaken(query)), shown };
-  return shown === "day" ? { shown, ...(await loadDay(query)) } : { shown: "", ...(await loadList(query)) };
+  if (shown === "day") return { shown, ...(await loadDay(query, (page) => show({ shown, ...page }))) };
+  return { shown: "", ...(await loadList(query)) };
 }
 
 export function view(data, { query }, tools) {

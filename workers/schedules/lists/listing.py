@@ -11,6 +11,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.mirror import read_all
+from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys, read_page
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
@@ -94,6 +95,18 @@ async def last_run(site: Site, schedule: Schedule, state: ScheduleState) -> RunR
     return next(iter(await read_runs(site, schedule, firings[-1:])), None)
 
 
+async def missed_since(site: Site, name: str, run: RunRecord | None) -> int | None:
+    """Return the due time that a schedule has missed since its last run; None if it has not."""
+    kv = only(await site.client.get(SchedulePlaces(site.places).missed_due(name)))
+    return _missed_since(kv, run) if kv else None
+
+
+def _missed_since(miss: KeyValue, run: RunRecord | None) -> int | None:
+    missed = decode(miss.value, Interval)
+    is_last = missed and (run is None or run.fired_unix_ms < missed.due_unix_ms)
+    return missed.due_unix_ms if missed and is_last else None
+
+
 async def _failing(site: Site, schedules: Sequence[Schedule]) -> set[str]:
     """Return those whose last run has failed or expired, or that have missed a due time since."""
     client, at = site.client, SchedulePlaces(site.places)
@@ -113,9 +126,8 @@ async def _failing(site: Site, schedules: Sequence[Schedule]) -> set[str]:
     }
 
     async def check_miss(schedule: Schedule) -> None:
-        missed = decode(misses[at.missed_due(schedule.name)].value, Interval)
         run = await last_run(site, schedule, states[schedule.name])
-        if missed and (run is None or run.fired_unix_ms < missed.due_unix_ms):
+        if _missed_since(misses[at.missed_due(schedule.name)], run):
             failing.add(schedule.name)
 
     has_missed = [it for it in schedules if it.name in states and at.missed_due(it.name) in misses]

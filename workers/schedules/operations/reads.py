@@ -38,6 +38,7 @@ from coord.workers.schedules.lists.listing import (
     find_all,
     find_matches,
     last_run,
+    missed_since,
 )
 from coord.workers.schedules.many.action_plans import Planner
 from coord.workers.schedules.pauses import gaps
@@ -78,11 +79,15 @@ class Listed:
 
 @frozen
 class Summary:
-    """A schedule in a list, with its last run and how it differs from its declaration, if any."""
+    """A schedule in a list, with its last run and how it differs from its declaration, if any.
+
+    `missed_unix_ms` is the due time that it has missed since that run; None if it has not.
+    """
 
     listed: Listed
     last_run: RunRecord | None
     drift: Drift | None
+    missed_unix_ms: int | None = None
 
 
 @frozen
@@ -198,7 +203,9 @@ class ScheduleReads:
             state = decode_state(kept.value, schedule.rule) if kept else None
             listed = self._listed(schedule, spec.mod_revision, state)
             drift = (await self.drift(names[at])).get(names[at])
-            return Summary(listed, await last_run(site, schedule, listed.state), drift)
+            run = await last_run(site, schedule, listed.state)
+            missed = await missed_since(site, names[at], run) if listed.state.missed else None
+            return Summary(listed, run, drift, missed)
 
         summaries = tuple(filter(None, await with_each(range(len(names)), summary)))
         return SchedulePage(summaries, found.count, found.after)

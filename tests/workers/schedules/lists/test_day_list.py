@@ -2,25 +2,26 @@
 
 import pytest
 
+from coord.cli.jobs.schedules.schedule_day import _row
 from coord.errors import Misuse
 from coord.simulation.jobs.harness.schedule_world import in_world
 from coord.workers import App, Cron, Every, Job, Kit, Schedule
-from coord.workers.timetable.times import iso
+from coord.workers.timetable.times import iso, parse_time
 
 
 @pytest.fixture
 def kit():
     app = App()
-    sent = []
+    sent, outages = [], []
 
     @app.job(name="push", max_attempts=1)
     def push(text: str, audience: str = "all", api_key: str = "") -> None:
-        if "broken" in text:
+        if "broken" in text or outages:
             raise ValueError("no such audience")
         sent.append(text)
 
     with Kit(app, start="2027-03-01T00:00:00Z", check_failures=False) as entered:
-        vars(entered).update(sent=sent)
+        vars(entered).update(sent=sent, outages=outages, queued=app.jobs)
         yield entered
 
 
@@ -113,6 +114,46 @@ def test_pages_have_each_due_time_once(kit):
     assert (first.count, second.after) == (6, "")
 
 
+def test_a_push_that_is_retried_hours_later_says_when_it_went_out(kit):
+    kit.schedules.set(Schedule("a", Job("push", {"text": "x"}, tags=("may",)), Cron("0 9 * * *")))
+    kit.outages.append("provider")
+    kit.advance(hours=15)
+    (dead,) = kit.schedules.day().due_times
+    kit.outages.clear()
+    kit.queued.replay(dead.id)
+    kit.run()
+    (due,) = kit.schedules.day().due_times
+    assert (dead.outcome, due.outcome, due.tags) == ("failed", "done", ("may",))
+    assert [iso(it)[11:16] for it in (due.at_unix_ms, due.ended_unix_ms)] == ["09:00", "15:00"]
+    assert _row(due, "Europe/Berlin") == ("10:00", "done", "a", "", "x", "ended 16:00")
+
+
+def test_totals_count_the_whole_day_whatever_page_or_outcome_is_asked_for(kit):
+    add(kit, "a", "0 9,10,18 * * *")
+    add(kit, "b", text="broken")
+    add(kit, "c", paused=True)
+    kit.advance(hours=12)
+    page = kit.schedules.day(limit=1, outcomes=["done"], totals=True)
+    assert (page.count, page.totals) == (2, {"planned": 1, "paused": 1, "done": 2, "failed": 1})
+    assert kit.schedules.day(text="broken", totals=True).totals == {"failed": 1}
+    assert kit.schedules.day().totals is None
+
+
+@pytest.mark.parametrize("days", [2, 12], ids=["one range", "a range each"])
+def test_each_schedule_has_its_own_runs_although_its_name_begins_another(kit, days):
+    names = ["a", "a-b", "a.b", "a0", "b"]
+    for name in names:
+        add(kit, name, text=name)
+    kit.advance(days=days, hours=10)
+    for _ in range(3):  # more than the first read of a day has
+        kit.schedules.run("a-b", due="2027-03-01", again=True)
+        kit.run()
+    due = [("09:00", name, "done", name) for name in names]
+    assert listed(kit, "today") == due + [("10:00", "a-b", "done", "a-b")] * 3
+    assert listed(kit, "yesterday") == due
+    assert listed(kit, "2027-03-01") == sorted(due + due[1:2] * 3)
+
+
 def test_a_schedule_that_is_made_anew_has_nothing_of_the_forgotten_one(kit):
     add(kit, "a")
     kit.advance(days=1)
@@ -174,3 +215,18 @@ async def test_a_due_time_without_a_worker_is_planned_and_then_missed(world):
     await world.schedules.run("s", due="2026-11-22")
     assert [it.outcome for it in (await world.schedules.day()).due_times] == ["waiting"]
     assert await world.schedules.names(failed=True) == ()
+
+
+@in_world
+async def test_totals_tell_waiting_runs_from_running_ones_and_a_miss_lasts_until_a_run(world):
+    for name in "abc":
+        await world.schedules.set(Schedule(name, Job("f"), Cron("0 12 * * *"), queue=name))
+    await world.advance(4 * 3_600_000)
+    await world.steward()
+    for name in "ab":
+        await world.schedules.run(name, due="2026-11-22")
+    await world.hold("a")
+    totals = (await world.schedules.day(totals=True)).totals
+    assert totals == {"running": 1, "waiting": 1, "missed": 1}
+    misses = [each.missed_unix_ms for each in (await world.schedules.search()).schedules]
+    assert misses == [None, None, parse_time("2026-11-22T12:00")]
