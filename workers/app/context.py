@@ -25,7 +25,7 @@ from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
 from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_whole
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.fields.limit_names import limit_name
-from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.job import WAITS_FOR, Job, JobId
 from coord.workers.jobs.run_info import RunInfo, is_shared_by_runs, run_of
 
 if TYPE_CHECKING:
@@ -110,7 +110,6 @@ class Skip(Exception):
 
 
 LOGGER = "job"
-WAITS_FOR = "waits for job "
 REPORT_AFTER_S = 1.0
 
 

@@ -31,6 +31,7 @@ RESULT_BYTES_MAX = VALUE_BYTES_MAX - 1024  # the rest is for the names and times
 # Invalid in msgpack, so that a reader which does not know pages fails instead of finding None.
 NOT_INLINE = b"\xc1"
 NOT_KEPT = "(not kept:"  # starts what stands in place of such an argument
+WAITS_FOR = "waits for job "  # starts the progress message of a job that awaits a result
 DAY_MS = 86_400_000
 FLOW = "@flow"  # starts the names of the arguments that mark a durable job; see `durable`
 JOURNAL_FORMAT = 3  # 1 is that of version 0.3.0, and 2 that of 0.4.0

@@ -70,6 +70,8 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     log/event/Q:SEQ            the same, from a user who may only cancel jobs of this queue
     subscription/TYPE/HANDLER  a handler of events of this type           value: Subscription
     statistics/MS/WORKER/START what a worker has run in one period, likewise     value: Report
+    statistics/.last/done/NAME    the last success of a function             value: LastSuccess
+    statistics/.last/expired/Q    the last job that has expired              value: Unix ms, name
     progress/ID                progress of a running job, under its worker's lease
     worker/NAME                a living worker, under its lease
     functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
@@ -416,6 +418,21 @@ class Places:
     def statistics(self) -> bytes:
         """The prefix of the counts of workers, oldest first."""
         return self.space + b"statistics/"
+
+    @property
+    def last_successes(self) -> bytes:
+        """The prefix of the last success of each function; it sorts before all counts."""
+        return self.statistics + b".last/done/"
+
+    @property
+    def last_expiries(self) -> bytes:
+        """The prefix of the last expiry in each queue."""
+        return self.statistics + b".last/expired/"
+
+    @property
+    def expired_dues(self) -> bytes:
+        """The prefix of the last due time of each schedule whose run has expired."""
+        return self.schedules + b"expired/"
 
     def statistics_at(self, unix_ms: int) -> bytes:
         """Return the prefix of the counts for the period that starts at this time."""

@@ -8,7 +8,8 @@ schedule/fired/NAME/N/ID     its last jobs, N is their number            value: 
 schedule/backfill/NAME       past due times to fire again                value: Backfill
 schedule/deadline/MS/DUE/KIND/NAME   a deadline to check at MS           value: Deadline
 schedule/late/NAME           the last deadline that it has missed        value: MissedDeadline
-schedule/missed/NAME         the last due time missed while it was the latest   value: Interval
+schedule/missed/NAME         the last due time missed, until it is run   value: Interval
+schedule/expired/NAME        likewise, the last whose run has expired    value: Unix ms
 schedule/action/record/ID    an action on many schedules                 value: ScheduleAction
 schedule/action/names/ID/N   some of its schedules                       value: their runs, by name
 schedule/action/open/mark/ID    it has not ended                    value: "all or nothing", or ""

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterable
+from typing import ClassVar
 
 import msgspec
 
@@ -59,6 +60,14 @@ def total(some: Iterable[Counts]) -> Counts:
     for each in some:
         found.add(each)
     return found
+
+
+class LastSuccess(msgspec.Struct, frozen=True):
+    """When a job of a function last succeeded, and the longest run that its worker has seen."""
+
+    since: ClassVar[int] = 3  # under a key of its own, which earlier releases do not read
+    unix_ms: int
+    longest_ms: int
 
 
 class PeriodCounts(msgspec.Struct, frozen=True):

@@ -7,10 +7,12 @@ import msgspec
 from attrs import define, field
 
 from coord.client import ops
+from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.site import Site
-from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, PeriodCounts
+from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, LastSuccess, PeriodCounts
 
 _OPEN_MS = 2 * PERIOD_MS  # workers may be late, or their clocks behind
 _PAGE_REPORTS = 500
@@ -51,22 +53,39 @@ class StatisticsReader:
     async def last_day(self) -> dict[int, Period]:
         """Return the periods in which any job has run, by their start, oldest first."""
         async with self._reading:
-            places, now_unix_ms = self._site.places, self._site.timer.now_unix_ms()
+            now_unix_ms = self._site.timer.now_unix_ms()
             first = now_unix_ms - KEPT_MS
-            start = places.statistics_at(max(first, self._closed_unix_ms))
-            end, fresh = ops.prefix_end(places.statistics), dict[int, Period]()
-            async for reply in Pages(self._site.client, start, end, limit=_PAGE_REPORTS):
-                for kv in reply.kvs:
-                    try:
-                        report = msgspec.json.decode(kv.value, type=PeriodCounts)
-                    except UNREADABLE:
-                        continue
-                    fresh.setdefault(report.unix_ms, Period()).add(report)
+            fresh = await read_periods(self._site, max(first, self._closed_unix_ms))
             self._closed_unix_ms = now_unix_ms - _OPEN_MS - PERIOD_MS
             self._periods = {
                 at: each for at, each in sorted((self._periods | fresh).items()) if at >= first
             }
             return self._periods
+
+
+async def read_periods(site: Site, first_unix_ms: int) -> dict[int, Period]:
+    """Return the periods in which any job has run, by their start, from a time on."""
+    start, end = site.places.statistics_at(first_unix_ms), ops.prefix_end(site.places.statistics)
+    found = dict[int, Period]()
+    async for reply in Pages(site.client, start, end, limit=_PAGE_REPORTS):
+        for kv in reply.kvs:
+            try:
+                report = msgspec.json.decode(kv.value, type=PeriodCounts)
+            except UNREADABLE:
+                continue
+            found.setdefault(report.unix_ms, Period()).add(report)
+    return found
+
+
+async def read_last_successes(site: Site) -> dict[str, LastSuccess]:
+    """Return the last success of each function that has had one."""
+    prefix = site.places.last_successes
+    kvs, _ = await read_all(site.client, prefix, prefix=True)
+    return {
+        key.removeprefix(prefix).decode(errors="replace"): last
+        for key, kv in kvs.items()
+        if (last := decode_as(kv.value, LastSuccess))
+    }
 
 
 def deployments(periods: dict[int, Period]) -> list[tuple[int, str]]:

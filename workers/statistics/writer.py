@@ -1,28 +1,42 @@
 """Counts the attempts of a worker, and stores the counts under keys that expire after a day.
 
 A worker has one key for each period in which it has run a job. It rewrites that every few seconds,
-so one that is killed takes the counts of these seconds with it.
+so one that is killed takes the counts of these seconds with it. The last success of each
+function, and the last expiries, are written along with the counts, and stay.
 """
 
 import asyncio
 from collections.abc import Callable
+from itertools import islice
 
 import msgspec
 import structlog
 
+from coord.client import ops
 from coord.errors import CoordError
+from coord.protocol.requests import Put
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
-from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, PeriodCounts, bucket_of
+from coord.workers.jobs.lifecycle.expiries import expiry_marks
+from coord.workers.statistics.counts import (
+    KEPT_MS,
+    PERIOD_MS,
+    Counts,
+    LastSuccess,
+    PeriodCounts,
+    bucket_of,
+)
 from coord.workers.worker_registry import WorkerEntry
 
 WRITE_MS = 5_000
 FUNCTIONS_MAX = 500  # in one period; further ones are counted together
 OTHERS = "(others)"
+_MARKS_MAX = 100  # in one write
 _PERIODS_MAX = 12  # kept while they cannot be written
 
 log = structlog.get_logger("workers")
@@ -38,6 +52,10 @@ class StatisticsWriter:
         self._newest = 0
         self._unwritten: set[int] = set()
         self._has_news = asyncio.Event()
+        self._marks: dict[bytes, bytes] = {}
+        self._longest_ms: dict[str, int] = {}
+        self._succeeded_unix_ms: dict[str, int] = {}  # these two until they are written
+        self._expired: dict[tuple[str, str], tuple[Job, int]] = {}
 
     def attempt(
         self, queue: str, job: Job, started_unix_ms: int, ended_unix_ms: int, count: int = 1
@@ -59,6 +77,18 @@ class StatisticsWriter:
                 counts.waits[bucket] = counts.waits.get(bucket, 0) + count
         return counts
 
+    def succeeded(self, name: str, started_unix_ms: int, ended_unix_ms: int) -> None:
+        """Note the success of a function, whose attempt was counted."""
+        self._succeeded_unix_ms[name] = ended_unix_ms
+        ran_ms = started_unix_ms and ended_unix_ms - started_unix_ms
+        if ran_ms > self._longest_ms.get(name, 0):
+            self._longest_ms[name] = ran_ms
+
+    def expired(self, queue: str, job: Job, unix_ms: int) -> None:
+        """Note that a job was claimed too late."""
+        self._expired[queue, job.headers.get(RUN, "")] = job, unix_ms
+        self._has_news.set()
+
     async def run(self, places: Places) -> None:
         """Write some seconds after each change, until cancelled."""
         while True:
@@ -69,13 +99,24 @@ class StatisticsWriter:
     async def write(self, places: Places) -> None:
         """Store what has changed; after an error, that is logged and left for the next call."""
         self._has_news.clear()
+        succeeded, self._succeeded_unix_ms = self._succeeded_unix_ms, {}
+        expired, self._expired = self._expired, {}
+        marks = {
+            places.last_successes + name.encode(): msgspec.json.encode(
+                LastSuccess(unix_ms, self._longest_ms.get(name, 0))
+            )
+            for name, unix_ms in succeeded.items()
+        }
+        for (queue, _), (job, unix_ms) in expired.items():
+            marks |= expiry_marks(places, queue, job, unix_ms)
+        self._marks |= marks
         for period in sorted(self._unwritten):
             is_written = False
             try:
                 lease = await self._leases.lease_for(KEPT_MS)
                 self._unwritten.discard(period)
                 key, value = self._report(places, period)
-                await self._client.put(key, value, lease=lease)
+                await self._put(ops.put(key, value, lease=lease))
                 is_written = True
             except CoordError as error:
                 self._leases.forget_if_lost(error)
@@ -84,6 +125,17 @@ class StatisticsWriter:
             finally:
                 if not is_written and period in self._periods:
                     self._begin(period)
+        try:
+            while self._marks:
+                await self._put()
+        except CoordError as error:
+            self._has_news.set()
+            log.warning("cannot write statistics", error=str(error))
+
+    async def _put(self, *counts: Put) -> None:
+        marks = dict(islice(self._marks.items(), _MARKS_MAX))
+        await self._client.txn(success=[*counts, *(ops.put(*each) for each in marks.items())])
+        self._marks = {key: it for key, it in self._marks.items() if marks.get(key) != it}
 
     def _begin(self, period: int) -> None:
         self._periods.setdefault(period, {})

@@ -8,9 +8,10 @@ process decides what is due.
 
 import asyncio
 from collections.abc import Sequence
+from itertools import compress
 
 import structlog
-from attrs import define
+from attrs import define, frozen
 
 from coord.client import ops
 from coord.errors import Misuse
@@ -22,6 +23,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.expiries import expiry_marks
 from coord.workers.jobs.lifecycle.transitions import (
     Due,
     DueKind,
@@ -35,6 +37,7 @@ from coord.workers.jobs.lifecycle.transitions import (
 )
 from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.jobs.operations.moves import review_record
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.steward.chore import EarliestDueWatch, Tenure, make_moves
@@ -44,6 +47,13 @@ PAGE_ENTRIES = 1000
 STUCK_PAUSE_MS = 100  # pause if none of the due entries could be carried out
 
 log = structlog.get_logger("steward")
+
+
+@frozen
+class _Expiring(Move):
+    """The step of a job that expires, with the marks to write once that has happened."""
+
+    marks: dict[bytes, bytes]
 
 
 class DueSteps:
@@ -122,7 +132,9 @@ class DueSteps:
             history=job.history,
         )
         lease = await self._leases.lease_for(job.kept_ms) if job.kept_ms else 0
-        return end_waiting(self._tenure.places, due.job, kv, job, ending, lease)
+        move = end_waiting(self._tenure.places, due.job, kv, job, ending, lease)
+        marks = expiry_marks(self._tenure.places, due.job.queue, job, ending.ended_unix_ms)
+        return _Expiring(move.compare, move.ops, marks)
 
 
 class DueChore:
@@ -164,7 +176,7 @@ class DueChore:
                 moves = await self._moves(tenure, steps, due)
                 swept.left |= len(moves) < len(due)
                 swept.record(await writing)
-                writing = asyncio.ensure_future(make_moves(tenure, moves))
+                writing = asyncio.ensure_future(_carry_out(tenure, moves))
                 if len(due) < len(page.kvs) or not page.more:
                     swept.next_unix_ms = times[len(due)] if len(due) < len(times) else None
                     swept.record(await writing)
@@ -211,6 +223,15 @@ class _Swept:
         """Record which steps succeeded."""
         self.done |= any(taken)
         self.left |= not all(taken)
+
+
+async def _carry_out(tenure: Tenure, moves: Sequence[Move]) -> list[bool]:
+    taken = await make_moves(tenure, moves)
+    expired = (each for each in compress(moves, taken) if isinstance(each, _Expiring))
+    if marks := {key: value for each in expired for key, value in each.marks.items()}:
+        with if_permitted():
+            await make_moves(tenure, [Move((), (ops.put(*each),)) for each in marks.items()])
+    return taken
 
 
 async def _nothing() -> list[bool]:

@@ -94,6 +94,7 @@ class HeldJob(msgspec.Struct, eq=False):
         is_restartable: what its function is declared with; see `App.job`.
         reported_by: the hooks that have reported its failure.
         stack: the calls in which it stood when it was to be killed at a time limit.
+        progressed_unix_ms: see `CurrentJob`.
     """
 
     id: JobId
@@ -124,6 +125,11 @@ class HeldJob(msgspec.Struct, eq=False):
     is_regained: bool = False
     is_probe: bool = False
     stack: str = ""
+    progressed_unix_ms: int = 0
+
+    def note_progress(self, now_unix_ms: int) -> None:
+        """Note a sign of progress, to the minute, so that its worker's entry seldom changes."""
+        self.progressed_unix_ms = now_unix_ms - now_unix_ms % 60_000
 
     def record_progress(self) -> None:
         """Put its first start and last checkpoint into a job that may run again.

@@ -162,6 +162,9 @@ def count_attempts(statistics: StatisticsWriter, jobs: Sequence[HeldJob], verdic
             statistics.attempt(
                 queue, job, started_unix_ms, ending.ended_unix_ms, count
             ).done += count
+            statistics.succeeded(job.name, started_unix_ms, ending.ended_unix_ms)
+        elif ending.state is State.EXPIRED:
+            statistics.expired(queue, job, ending.ended_unix_ms)
         elif ending.state is State.DEAD:
             statistics.attempt(queue, job, started_unix_ms, ending.ended_unix_ms).dead += 1
     elif isinstance(verdict, RetryLater):

@@ -151,7 +151,13 @@ class Worker:
             children=self._pool.pids,
             held=len(held),
             jobs=tuple(
-                CurrentJob(str(job.id), job.job.name, job.attempt, job.started_unix_ms)
+                CurrentJob(
+                    str(job.id),
+                    job.job.name,
+                    job.attempt,
+                    job.started_unix_ms,
+                    job.progressed_unix_ms,
+                )
                 for job in held[:JOBS_LISTED_MAX]
             ),
             done=tally.done,

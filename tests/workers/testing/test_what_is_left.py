@@ -38,8 +38,10 @@ def test_nothing_is_left_of_jobs_that_ended_long_ago_but_rules_and_the_dead() ->
             "group",
             "limit",
             "queue",
+            "statistics",  # the last success of the function
         }
         app.jobs.purge("mail", State.DEAD)
         kit.advance(days=60)  # for the record of the purge
         own = [f"coord/limit/few/{part}" for part in ("bucket", "rule", "spent/")]
+        own.append("coord/statistics/.last/done/work")
         assert everything(kit)[1:] == ["coord/feature/@recording", *own]

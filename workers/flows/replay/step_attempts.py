@@ -180,7 +180,9 @@ class StepAttempts:
         """Wait for the next attempt; meanwhile the job is listed with the error of the last."""
         failed = None
         if record.attempts:
-            failed = Attempt(record.attempts, record.error, ended_unix_ms=record.ended_unix_ms)
+            failed = Attempt(
+                record.attempts, record.error, "", record.started_unix_ms, record.ended_unix_ms
+            )
         yield from self._run.wait(Wait(record.due_unix_ms, failed_step=failed))
 
     def _note_start(self, call: Call, record: Record) -> Effects[Record]:

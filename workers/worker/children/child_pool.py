@@ -822,6 +822,11 @@ class ChildPool:
             for each in jobs_of(held):
                 self.owner.on_progress(each, report)
 
+    def on_advanced(self, held: HeldJob) -> None:
+        """See ChildOwner."""
+        for each in jobs_of(held):
+            each.note_progress(self._timer.now_unix_ms())
+
     def on_flow_message(self, held: HeldJob, body: bytes) -> None:
         """See ChildOwner."""
         if self.owner is not None:

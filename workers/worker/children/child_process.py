@@ -49,6 +49,7 @@ from coord.workers.child_protocol import (
     from_child,
     pack,
 )
+from coord.workers.jobs.job import WAITS_FOR
 from coord.workers.worker.children.loop_watch import LoopAction, LoopWatch
 from coord.workers.worker.held_call import HeldCall
 from coord.workers.worker.held_job import Answer, HeldJob
@@ -103,6 +104,10 @@ class ChildOwner(Protocol):
 
     def on_started(self, held: HeldJob) -> None:
         """A job under a rate has started."""
+        ...
+
+    def on_advanced(self, held: HeldJob) -> None:
+        """A job has reported its progress, set a checkpoint or made a durable call."""
         ...
 
     def on_progress(self, held: HeldJob, report: ProgressReport) -> None:
@@ -463,6 +468,9 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self.not_loaded = message.why
 
     def _on_job_event(self, held: HeldJob, event: JobEvent) -> None:
+        is_waiting = isinstance(event, ProgressReport) and event.message.startswith(WAITS_FOR)
+        if not (is_waiting or isinstance(event, Started | LogChunk | Stack)):
+            self._owner.on_advanced(held)
         if isinstance(event, FromFlow):
             self._owner.on_flow_message(held, event.body)
         elif isinstance(event, ProgressReport):
