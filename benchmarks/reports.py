@@ -112,7 +112,9 @@ async def plant(store: JobStore) -> None:
     client, at, timer = store.client, store.places, store.site.timer
     now, failed = timer.now_unix_ms(), Job("f", history=(Attempt(1, "ValueError: no"),))
     ids = {
-        name: await store.enqueue(name, Job("f"))
+        name: await store.enqueue(
+            name, Job("f", created_unix_ms=now - DAY_MS * (name != "zz.full"))
+        )
         for name in ("zz-unserved", "zz.dead", "zz.paused", "zz.suspended", "zz.full")
     }
     found = await store.find(ids["zz.dead"])
@@ -125,13 +127,17 @@ async def plant(store: JobStore) -> None:
     await GateStore(client, at, timer).set(Gate("zz-stuck", Drained("misspelt")))
     await write_report(store, RelayReport("zz", now, failure="OperationalError"))
     suspension = encode_record(Record(Kind.SUSPENSION, Status.WAITING, cause="NameError"))
-    left = await store.enqueue("zz.unknown", Job("gone", limits=("zz",)))
+    left = await store.enqueue(
+        "zz.unknown", Job("gone", created_unix_ms=now - DAY_MS, limits=("zz",))
+    )
     wanted, pipelines = wanted_by(Job("gone")), PipelinePlaces(at)
     schedules, yearly = ScheduleStore(client, at, timer), Every(timedelta(days=365))
     states = {
         "zz-late": ScheduleState(now - 400 * DAY_MS),
         "zz-missed": ScheduleState(now, missed=1),
-        "zz-skipping": ScheduleState(now, skipped=1, skipped_in_a_row=1, last_skipped_unix_ms=now),
+        "zz-skipping": ScheduleState(
+            now, skipped=1, skipped_in_a_row=1, last_skipped_unix_ms=now - DAY_MS
+        ),
         "zz-overdue": ScheduleState(now),
     }
     for name in states:

@@ -26,6 +26,7 @@ class Finding:
             that cannot be acknowledged.
         extent: numbers that grow when the problem gets worse or happens again.
         acknowledged_by: who has acknowledged it, which has made it a note; "" for nobody.
+        cause: the subject of the finding that explains it, and that it follows; "" for none.
     """
 
     severity: Severity
@@ -35,6 +36,7 @@ class Finding:
     problem: str = ""
     extent: tuple[int, ...] = ()
     acknowledged_by: str = ""
+    cause: str = ""
 
     def named(self, problem: str, *extent: int) -> "Finding":
         """Return this finding with its kind and extent."""

@@ -172,13 +172,14 @@ groups:
           summary: "No worker is steward: delays, limits, schedules and gates stand still"
 
       # The steward judges these as `coord doctor` does, so each ends when its problem is mended or acknowledged.
+      # The patience is the doctor's; `for` only bridges a scrape in which counts lag behind.
       - alert: CoordJobsWaitLong
         expr: >-
-          max by (cluster, name) (coord_problems{kind="queue",problem=~"waiting|unserved|deadlocked"})
-        for: 5m
+          max by (cluster, name) (coord_problems{kind=~"queue|celery",problem=~"waiting|unserved|deadlocked"})
+        for: 1m
         labels: {severity: warning, queue: "{{ $labels.name }}"}
         annotations:
-          summary: "Jobs of {{ $labels.name }} wait for a worker"
+          summary: "Jobs of {{ $labels.name }} stand still: run coord doctor"
           console: "/queues/{{ $labels.name }}"
 
       - alert: CoordJobsDie
@@ -200,23 +201,23 @@ groups:
 
       - alert: CoordSchedulesLate
         expr: sum by (cluster) (coord_problems{problem="late"})
-        for: 2m
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} schedules are due and do not fire"
+          summary: "{{ $value }} schedules are behind their due times"
           console: "/schedules"
 
       - alert: CoordRunsLost
         expr: sum by (cluster) (coord_problems{problem=~"missed|expired"})
         labels: {severity: warning}
         annotations:
-          summary: "The latest runs of {{ $value }} schedules were missed or have expired"
+          summary: "{{ $value }} schedules or queues have missed or expired work"
           console: "/"
 
       - alert: CoordScheduleSkips
         expr: >-
           max by (cluster, name) (coord_problems{problem="skipping"})
-        for: 10m
+        for: 1m
         labels: {severity: warning, schedule: "{{ $labels.name }}"}
         annotations:
           summary: "{{ $labels.name }} skips due times, as its previous run has not ended"
@@ -281,7 +282,7 @@ groups:
         annotations:
           summary: "The quota {{ $labels.name }} is more than 80 % used"
 
-      # All problems that have no alert above, such as a paused queue or a gate that is stuck.
+      # All problems that have no alert above, such as a gate that is stuck.
       - alert: CoordProblem
         expr: >-
           max by (cluster, kind, name, problem) (

@@ -26,6 +26,7 @@ NOT_STORED = (
     "pipelines.retry_plan", "gates.evaluation", "testing",
     "jobs.calls.new_job", "jobs.operations.enqueue",
     # Parts of records, which are only read.
+    "overview.celery_debts",
     "pipelines.retries", "gates.run_reads", "pipelines.dependents", "schedules.changes.long_waits",
 )  # fmt: skip
 """Packages, modules and structs below `coord.workers`."""

@@ -4,7 +4,7 @@ These are the findings of `coord doctor`, and gates and pipelines that wait for 
 """
 
 import re
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator
 from typing import Annotated
 
@@ -26,8 +26,10 @@ from coord.workers.console.offers import (
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.states import State
+from coord.workers.overview.debts import MEND, SEE
 from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.findings import findings
+from coord.workers.overview.lost_dues import LostDue
 from coord.workers.overview.run_health import RunHealth
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.run import RUN_ENDED, Run
@@ -37,7 +39,12 @@ SHOWN_MAX = 200  # findings, and as many approvals
 EXPLAINED_MAX = 20  # only for programs that import it; all gates and pipelines are examined
 ACKNOWLEDGED = "acknowledged"
 _ORDER = ("error", "warning", "waits", ACKNOWLEDGED)
-_DIGITS = re.compile(r"\d+")
+_ADVICE = re.compile(f"{SEE}|{MEND}")
+_VARYING = re.compile(
+    r"(?<=run of ).*?(?= did not)|, the oldest"
+    r"|(?:\w*\d[\w.]* ?(?:(?:job|task|due time)s?(?: (?:is|are|has|have))?|min|[dhms])?\b ?)+"
+)
+_COUNTED = re.compile(r"^\d+ x ", re.MULTILINE)
 
 
 class Seen(msgspec.Struct, frozen=True):
@@ -62,6 +69,9 @@ class Need(msgspec.Struct, frozen=True):
         dead: the number of dead jobs, if it is a queue.
         suspended: likewise, that of suspended jobs.
         problems: those of its problems that can be acknowledged, or are.
+        count: for how many subjects it stands; more than 1 only for the kind "others".
+        pattern: the same for needs that differ only in names and numbers.
+        cause: the kind and name of the need that explains it; "" for none.
     """
 
     severity: str
@@ -74,6 +84,9 @@ class Need(msgspec.Struct, frozen=True):
     dead: int = 0
     suspended: int = 0
     problems: tuple[Seen, ...] = ()
+    count: int = 1
+    pattern: str = ""
+    cause: str = ""
 
 
 async def find_needs(console: Console, overview: Overview) -> list[Need]:
@@ -85,32 +98,46 @@ async def find_needs(console: Console, overview: Overview) -> list[Need]:
             (known if each.acknowledged_by else unknown)[each.about].append(each)
     subjects = _Subjects(overview, facts.runs)
     approvals = [*_gates(facts.runs), *await _pipelines(console, facts.runs)]
-    needs = [*approvals[:SHOWN_MAX], *_others("waits", len(approvals), "wait for an approval")]
-    for severity, group, rest in (
-        ("warning", unknown, "need attention; coord doctor lists them all"),
-        (ACKNOWLEDGED, known, "are acknowledged; coord doctor lists them all"),
-    ):
-        needs += (subjects.need(*each) for each in _in_turns(sorted(group.items()))[:SHOWN_MAX])
-        needs += _others(severity, len(group), rest)
-    return sorted(
-        needs,
-        key=lambda it: (_ORDER.index(it.severity), -it.dead, it.kind == "others", it.kind, it.name),
+    needs = _cut(approvals)
+    for group in (unknown, known):
+        shown = _cut([subjects.need(*each) for each in sorted(group.items())])
+        needs += map(subjects.with_offers, shown)
+    # A cause is as severe as its worst effect, and stands above it.
+    ranks = defaultdict[str, int](lambda: len(_ORDER))
+    for effect in (it for it in needs if it.cause):
+        ranks[effect.cause] = min(ranks[effect.cause], _ORDER.index(effect.severity))
+
+    def place(it: Need) -> tuple[object, ...]:
+        rank = _ORDER.index(it.severity)
+        if it.severity != ACKNOWLEDGED:
+            rank = min(rank, ranks[f"{it.kind} {it.name}".strip()])
+        return rank, bool(it.cause), -it.dead, it.kind == "others", it.kind, it.name
+
+    return sorted(needs, key=place)
+
+
+def _cut(needs: list[Need]) -> list[Need]:
+    """Return SHOWN_MAX needs, of all patterns in turn, and one for the others of each pattern."""
+    alike = defaultdict[str, list[Need]](list)
+    for each in needs:
+        alike[each.pattern].append(each)
+    turns = sorted(
+        ((turn, each) for some in alike.values() for turn, each in enumerate(some)),
+        key=lambda it: (it[0], bool(it[1].cause), _ORDER.index(it[1].severity)),
     )
+    shown, rest = [each for _, each in turns[:SHOWN_MAX]], defaultdict[str, list[Need]](list)
+    patterns = {each.pattern for each in shown}
+    for _, each in turns[SHOWN_MAX:]:
+        rest[each.pattern if each.pattern in patterns else ""].append(each)
+    return shown + [_others(*each) for each in rest.items()]
 
 
-def _others(severity: str, count: int, text: str) -> list[Need]:
-    more = count - SHOWN_MAX
-    return [Need(severity, "others", "", (f"{more} more {text}",))] if more > 0 else []
-
-
-def _in_turns(subjects: list[tuple[str, list[Finding]]]) -> list[tuple[str, list[Finding]]]:
-    """Order subjects so that a thousand with one kind of trouble do not hide another kind."""
-    seen, ranks = Counter[str](), {}
-    for about, some in subjects:
-        kind = about.partition(" ")[0] + "".join(_DIGITS.sub("", each.text)[:24] for each in some)
-        seen[kind] += 1
-        ranks[about] = (seen[kind], some[0].severity is not Severity.ERROR)
-    return sorted(subjects, key=lambda each: ranks[each[0]])
+def _others(pattern: str, some: list[Need]) -> Need:
+    return Need(
+        some[0].severity, "others", "", (f"{len(some)} more; coord doctor lists them all",),
+        problems=tuple(seen for each in some for seen in each.problems), count=len(some),
+        pattern=pattern, cause=some[0].cause if pattern else "",
+    )  # fmt: skip
 
 
 class _Subjects:
@@ -120,39 +147,60 @@ class _Subjects:
         self._revision = overview.revision
         self._queues = {f"queue {each.name}": each for each in overview.queues}
         self._runs = {f"pipeline {key}": run for key, run in (*runs.failed, *runs.stalled)}
-        self._lost = {each.listed.schedule.name: each for each in runs.lost}
+        self._lost: dict[tuple[str, str], LostDue] = {
+            (each.listed.schedule.name, each.how): each for each in runs.lost
+        }
         self._schedules = {each.schedule.name: each for each in runs.schedules}
         self._open = {gate.name: gate for gate, _ in runs.open}
 
     def need(self, about: str, some: list[Finding]) -> Need:
-        """Return the need for the findings of one subject, of which the first is the worst."""
+        """Return the need for the findings of one subject."""
         kind, _, name = about.partition(" ")
         queue, run = self._queues.get(about), self._runs.get(about)
         title = run.title if run else ""
         if kind == "schedule" and name in self._schedules:
             title = self._schedules[name].schedule.title
-        details = [_detail(each, queue) for each in some]
+        details = tuple(dict.fromkeys(filter(None, (_detail(each, queue) for each in some))))
+        # Findings name a command. The page has links and buttons instead.
+        texts = tuple(_ADVICE.split(finding.text)[0] for finding in some)
+        worst = min((each.severity.value for each in some), key=lambda it: it != "error")
+        severity = ACKNOWLEDGED if some[0].acknowledged_by else worst
+        cause = some[0].cause if all(each.cause for each in some) else ""
+        # The details keep their numbers, because status 503 is not status 402.
+        shape = (
+            "".join(_VARYING.sub("", " ".join(texts)).split()),
+            _COUNTED.sub("", "\n".join(details)),
+        )
         return Need(
-            severity=ACKNOWLEDGED if some[0].acknowledged_by else some[0].severity.value,
+            severity=severity,
             kind=kind,
             name=name,
-            # Findings name a command that shows more. The page has a link instead.
-            texts=tuple(finding.text.partition("; see coord ")[0] for finding in some),
-            details=tuple(dict.fromkeys(filter(None, details))),
-            offers=tuple(self._offers(about, name, {each.problem for each in some})),
+            texts=texts,
+            details=details,
+            pattern=" ".join((severity, kind, cause, *shape)),
+            cause=cause,
             title=title,
             dead=queue.counts[State.DEAD] if queue else 0,
             suspended=queue.suspended if queue else 0,
             problems=tuple(Seen(about, it.problem, it.extent) for it in some if it.problem),
         )
 
+    def with_offers(self, need: Need) -> Need:
+        """Return a need with the actions that can help."""
+        if need.kind == "others":
+            return need
+        problems = {each.problem for each in need.problems}
+        offers = self._offers(f"{need.kind} {need.name}", need.name, problems)
+        return msgspec.structs.replace(need, offers=tuple(offers))
+
     def _offers(self, about: str, name: str, problems: set[str]) -> Iterator[Offer]:
         if about in self._queues:
             yield from queue_offers(self._queues[about], self._revision)
         if "failed" in problems:
             yield retry_offer(name, self._runs[about])
-        if problems & {"missed", "expired"}:
-            yield make_up_offer(self._lost[name])
+        if about.startswith("schedule "):
+            lost = [self._lost[name, how] for how in problems & {"missed", "expired"}]
+            yield from map(make_up_offer, sorted(lost, key=lambda it: it.due_unix_ms)[-1:])
         if "backfill_paused" in problems:
             yield from backfill_offers(self._schedules[name])
         if "held_open" in problems:
@@ -162,7 +210,8 @@ class _Subjects:
 def _detail(finding: Finding, queue: QueueView | None) -> str:
     if by := finding.acknowledged_by:
         return f"Acknowledged by {by}" + (f": {finding.detail}" if finding.detail else "")
-    return _pause_text(queue) if queue and finding.problem == "paused" else finding.detail
+    is_paused = queue and "pause" in queue.shut and "is closed by" in finding.text
+    return _pause_text(queue) if queue and is_paused else finding.detail
 
 
 def _pause_text(queue: QueueView) -> str:
@@ -191,6 +240,7 @@ def _gates(runs: RunHealth) -> Iterator[Need]:
                     approval(path, each, subject, {"signal": each, "since_unix_ms": since}, effect)
                     for each in found.signals
                 ),
+                pattern=f"waits gate {found.signals} {gate.note}",
             )
 
 
@@ -207,9 +257,9 @@ async def _pipelines(console: Console, runs: RunHealth) -> list[Need]:
         path, texts = f"/api/v1/pipelines/{pipeline_id}/signals", (f"waits: {found.waits_for}",)
         effect = "The stages that wait for it start once their other conditions hold too."
         offers = tuple(approval(path, each, run.title, {"name": each}, effect) for each in signals)
-        return (
-            Need("waits", "pipeline", pipeline_id, texts, (), offers, run.title) if offers else None
-        )
+        need = Need("waits", "pipeline", pipeline_id, texts, (), offers, run.title)
+        pattern = f"waits pipeline {_VARYING.sub('#', texts[0])}"
+        return msgspec.structs.replace(need, pattern=pattern) if offers else None
 
     waiting = [
         each for each in runs.living if each[1].state not in RUN_ENDED and not at_work(each[1])

@@ -9,6 +9,7 @@ from coord.workers.jobs.queries.queues import QueueView, waited_ms
 from coord.workers.jobs.quota import QuotaView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.monitoring.last_runs import LastRuns
 from coord.workers.overview.builds import BuildReport
 from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.findings import findings
@@ -16,6 +17,8 @@ from coord.workers.overview.reader import count_startable, read_job_overview
 from coord.workers.overview.relays import RelayReport
 from coord.workers.overview.run_health import RunHealth
 from coord.workers.overview.unrun import Unrun
+
+LATE_MS = 10_000
 
 
 @frozen
@@ -35,6 +38,7 @@ class JobNumbers:
         unrun: the jobs and schedules that no living worker can run.
         problems: the errors and warnings that nobody has acknowledged.
         builds: the elected builds.
+        functions_unix_ms, schedules_unix_ms: the last success of each.
     """
 
     queues: tuple[QueueView, ...]
@@ -49,19 +53,21 @@ class JobNumbers:
     unrun: tuple[Unrun, ...] = ()
     problems: tuple[Finding, ...] = ()
     builds: tuple[BuildReport, ...] = ()
+    functions_unix_ms: Mapping[str, int] = field(factory=dict)
+    schedules_unix_ms: Mapping[str, int] = field(factory=dict)
 
 
-async def count_jobs(store: JobStore) -> JobNumbers:
+async def count_jobs(store: JobStore, last_runs: LastRuns | None = None) -> JobNumbers:
     """Count the jobs, and judge their health. 100,000 waiting jobs cost as much as ten."""
     overview = await read_job_overview(store)
     facts, queues = await quick_facts(store, overview), overview.queues
-    found = findings(facts)
+    found, dues = findings(facts), (each.next_unix_ms for each in overview.schedules)
     return JobNumbers(
         queues,
         {one.name: waited_ms(one, overview.unix_ms) / 1000 for one in queues},
         {one.name: (one.waiting_count, one.room == 0) for one in facts.limits},
         len(overview.workers),
-        sum(each.problem == "late" for each in found),
+        sum(overview.unix_ms - due > LATE_MS for due in dues if due is not None),
         facts.runs,
         facts.relays,
         facts.quotas,
@@ -69,4 +75,6 @@ async def count_jobs(store: JobStore) -> JobNumbers:
         overview.unrun,
         tuple(each for each in found if each.severity is not Severity.NOTE),
         facts.builds.reports,
+        {name: each.unix_ms for name, each in facts.successes.items()},
+        await (last_runs or LastRuns()).read(store.site, overview.schedules),
     )

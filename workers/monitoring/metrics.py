@@ -1,7 +1,7 @@
 """The metrics of a worker, and those of all jobs, which only the steward reports."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 
 from coord.monitoring.metrics import Kind, Metric
 from coord.workers.jobs.states import State
@@ -59,6 +59,10 @@ def _problems(numbers: JobNumbers) -> Counter[tuple[str, ...]]:
         name = pipelines.get(name, name) if kind == "pipeline" else name
         found[kind, name, each.problem or "other", each.severity.value] += 1
     return found
+
+
+def _seconds(unix_ms: Mapping[str, int]) -> dict[str, float]:
+    return {name: each / 1000 for name, each in unix_ms.items()}
 
 
 def _shut(numbers: JobNumbers) -> dict[tuple[str, ...], float]:
@@ -181,6 +185,12 @@ OF_ALL_JOBS: tuple[Metric[JobNumbers], ...] = (
            "1 for each schedule that is unreadable, or whose jobs no living worker can run.",
            lambda it: dict.fromkeys((*_unrunnable(it, "schedule"), *it.runs.unreadable), 1),
            labels=("schedule",)),
+    Metric("coord_function_success_timestamp_seconds", GAUGE,
+           "When a job of a function last succeeded.",
+           lambda it: _seconds(it.functions_unix_ms), labels=("function",)),
+    Metric("coord_schedule_success_timestamp_seconds", GAUGE,
+           "When a run of a schedule last succeeded; 0 if its history has no success.",
+           lambda it: _seconds(it.schedules_unix_ms), labels=("schedule",)),
     Metric("coord_schedule_skipped_total", COUNTER,
            "Due times skipped because the previous run had not ended.",
            _by_schedule(lambda it: it.state.skipped), labels=("schedule",)),
@@ -205,6 +215,6 @@ OF_ALL_JOBS: tuple[Metric[JobNumbers], ...] = (
            "Failed pipelines that were not retried, made up for or deleted.",
            lambda it: Counter(run.name for _, run in it.runs.failed), labels=("pipeline",)),
     Metric("coord_pipelines_stalled", GAUGE,
-           "Pipelines in which no stage has begun or ended for a day.",
+           "Pipelines that have not advanced for a day.",
            lambda it: Counter(run.name for _, run in it.runs.stalled), labels=("pipeline",)),
 )  # fmt: skip

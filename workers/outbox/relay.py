@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import closing, suppress
+from functools import partial
 from itertools import accumulate
 from typing import Any, Self, TypeVar
 
@@ -217,7 +218,7 @@ class Relay:
     def _space(self) -> str:
         return short_hash(self._app.places.space)
 
-    def _report(self, failure: str = "") -> None:
+    def _report(self, failure: str = "", *, is_single: bool = False) -> None:
         """Tell the cluster how the table is doing, now and then."""
         if time.monotonic() < self._next_report_s or self._leaves_to_kit:
             return
@@ -234,7 +235,7 @@ class Relay:
             failure=failure,
         )
         try:
-            self._in_cluster(write_report, report)
+            self._in_cluster(partial(write_report, is_single=is_single), report)
         except CoordError as error:  # `coord doctor` tells of missing reports
             log.info("the relay of %s cannot report: %s", self._name, error)
         self._next_report_s = time.monotonic() + REPORT_S

@@ -9,7 +9,10 @@ from attrs import evolve
 from coord.diagnostics.finding import Finding, Severity
 from coord.recipes.mirror import read_all
 from coord.workers.jobs.fields.unknown_fields import decode_as
+from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.site import Site
+
+ACKNOWLEDGED_MS_MAX = 365 * DAY_MS
 
 
 class Acknowledgement(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -34,6 +37,13 @@ def name_of(finding: Finding) -> str:
     return f"{kind}/{name}/{finding.problem}"
 
 
+def names_of(finding: Finding) -> list[str]:
+    """Return that name, and those under which 0.6.0 has stored acknowledgements of the problem."""
+    is_of_queue = finding.problem == "waiting" and finding.about.startswith("queue ")
+    former = ("unserved", "deadlocked", "paused") if is_of_queue else ()
+    return [name_of(finding), *(name_of(finding.named(each)) for each in former)]
+
+
 def is_within(extent: tuple[int, ...], known: tuple[int, ...]) -> bool:
     """Tell whether a problem is no worse, and no newer, than it was known to be."""
     return len(extent) == len(known) and all(map(le, extent, known))
@@ -43,9 +53,13 @@ def as_acknowledged(
     finding: Finding, stored: Mapping[str, Acknowledgement], now_unix_ms: int
 ) -> Finding:
     """Return a finding as a note if an acknowledgement covers it, and otherwise unchanged."""
-    said = stored.get(name_of(finding)) if finding.severity is not Severity.NOTE else None
-    if said and now_unix_ms < said.until_unix_ms and is_within(finding.extent, said.extent):
-        return evolve(finding, severity=Severity.NOTE, detail=said.reason, acknowledged_by=said.by)
+    if not stored or finding.severity is Severity.NOTE:
+        return finding
+    for said in filter(None, map(stored.get, names_of(finding))):
+        if now_unix_ms < said.until_unix_ms and is_within(finding.extent, said.extent):
+            return evolve(
+                finding, severity=Severity.NOTE, detail=said.reason, acknowledged_by=said.by
+            )
     return finding
 
 

@@ -3,42 +3,50 @@
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping
 
 from attrs import evolve, field, frozen
 
-from coord.client import ops
 from coord.diagnostics.cluster_facts import ClusterFacts, find_cluster_facts
 from coord.diagnostics.finding import Finding
 from coord.diagnostics.members import Member, statuses_of
 from coord.errors import CoordError
-from coord.recipes.parts.paging import read_each
-from coord.workers.jobs.calls.order import line_key, order_limit
+from coord.recipes.mirror import read_all
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.fleet.holds import read_holds
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.transitions import due_unix_ms
-from coord.workers.jobs.queries.listing import every_job
 from coord.workers.jobs.queries.lookup import JobStatus, status_from_key
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.quota import QuotaView
+from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.limits.store import LimitStore, LimitView, count_limits, read_limits
+from coord.workers.limits.store import LimitView, count_limits
 from coord.workers.overview.acknowledgements import Acknowledgement, read_acknowledgements
 from coord.workers.overview.builds import Builds, read_builds
+from coord.workers.overview.celery_debts import read_celery_debts
+from coord.workers.overview.debts import Debt
 from coord.workers.overview.flow_findings import find_flow_findings
 from coord.workers.overview.protection_findings import find_protection_findings
 from coord.workers.overview.reader import read_members, read_overview
 from coord.workers.overview.relays import RelayReport, read_reports
+from coord.workers.overview.run_debts import (
+    read_schedule_debts,
+    read_stage_debts,
+    read_steward_debts,
+)
 from coord.workers.overview.run_health import RunHealth, read_run_health
+from coord.workers.overview.started_debts import read_started_debts
+from coord.workers.overview.successes import Successes
 from coord.workers.overview.values import Overview
-from coord.workers.pipelines.job_explanation import order_reason
+from coord.workers.overview.waiting_debts import read_waiting_debts
 from coord.workers.quotas.store import QuotaStore
+from coord.workers.statistics.counts import LastSuccess
+from coord.workers.statistics.reader import read_last_successes
 
 DEAD_LOOKED_AT = 50  # per queue, as examples
-UNMOVED_MS = 1_000
 READS = 5  # number of reads to time, one after another
 
 
@@ -51,14 +59,12 @@ class QueueFacts:
         served_by: living workers that serve it and are not stopping.
         oldest: the job that is claimed next; None if none is ready.
         dead: the first of its dead jobs.
-        blocked: for all of them that block their order key, how many jobs wait behind each.
     """
 
     view: QueueView
     served_by: tuple[str, ...] = ()
     oldest: JobStatus | None = None
     dead: tuple[JobStatus, ...] = ()
-    blocked: tuple[tuple[JobStatus, int], ...] = ()
 
     @property
     def causes(self) -> Counter[str]:
@@ -78,8 +84,7 @@ class Facts:
         queues: the queues by name.
         limits: the limits by name.
         due_unix_ms: the earliest due time; None if there is none.
-        unmoved: queues ("queue NAME") and limits ("limit NAME") whose first job was still there
-            after a second, although there was room for it.
+        unmoved: always empty; only for programs that read it.
         read_ms: durations of linearizable reads, sorted.
         counts: number of keys by place.
         cluster: facts about the members.
@@ -91,6 +96,9 @@ class Facts:
         holds: why no worker may enter the space.
         acknowledgements: the problems that people know.
         builds: the elected builds.
+        debts: the work that is owed, as far as it may stand still.
+        successes: the last success of each function.
+        expiries: by queue, when its last job has expired, and the function of that.
     """
 
     unix_ms: int
@@ -112,6 +120,9 @@ class Facts:
     holds: tuple[str, ...] = ()
     acknowledgements: Mapping[str, Acknowledgement] = field(factory=dict)
     builds: Builds = field(factory=Builds)
+    debts: tuple[Debt, ...] = ()
+    successes: Mapping[str, LastSuccess] = field(factory=dict)
+    expiries: Mapping[str, tuple[int, str]] = field(factory=dict)
 
 
 async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
@@ -129,8 +140,7 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
             members, cluster = await _examine_members(store, compare_all)
         overview = await read_overview(store)
         facts = await quick_facts(store, overview)
-        unmoved, counts, flows, protections = await asyncio.gather(
-            _unmoved(store, overview, facts.queues, facts.limits),
+        counts, flows, protections = await asyncio.gather(
             _counts(store),
             find_flow_findings(store, [each.name for each in overview.queues if each.suspended]),
             find_protection_findings(store, facts.builds, has_outbox=bool(facts.relays)),
@@ -139,7 +149,6 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
             facts,
             unix_ms=now_unix_ms,
             members=members,
-            unmoved=unmoved,
             read_ms=read_ms,
             counts=counts,
             cluster=cluster,
@@ -160,13 +169,13 @@ async def _examine_members(
 
 async def quick_facts(store: JobStore, overview: Overview) -> Facts:
     """Return the facts that a few small reads give, without timing or repeated reads."""
-    queues = await _queues(store, overview)
-    return Facts(
+    site = store.site
+    facts = Facts(
         unix_ms=overview.unix_ms,
         members=overview.members,
         overview=overview,
-        queues=queues,
-        limits=await _limits(store),
+        queues=await _queues(store, overview),
+        limits=tuple(await count_limits(store.client, store.places, overview.unix_ms)),
         due_unix_ms=await _soonest_due(store),
         cluster=ClusterFacts(listed=overview.listed),
         quotas=tuple(await QuotaStore(store.client, store.places, store.site.timer).list()),
@@ -175,7 +184,35 @@ async def quick_facts(store: JobStore, overview: Overview) -> Facts:
         runs=await read_run_health(store.site, overview.schedules),
         acknowledgements=await read_acknowledgements(store.site),
         builds=await read_builds(store.client),
+        successes=await read_last_successes(site),
+        expiries=await _expiries(site),
     )
+    return await _with_debts(site, overview, facts)
+
+
+async def _with_debts(site: Site, overview: Overview, facts: Facts) -> Facts:
+    now, runs = facts.unix_ms, facts.runs
+    successes = Successes(site, facts.successes, now)
+    served_by = {each.view.name: each.served_by for each in facts.queues}
+    debts = await read_waiting_debts(site, overview, served_by, runs, facts.limits, successes)
+    debts += await read_started_debts(site, overview, successes)
+    standing = {each.about for each in debts if each.stands_still(now)}
+    of_stages = await read_stage_debts(site, runs.living, standing, now)
+    debts += await read_schedule_debts(site, overview.schedules, now)
+    debts += await read_steward_debts(site, facts.due_unix_ms)
+    debts += await read_celery_debts(site.client)
+    idle = {each.about for each in of_stages}
+    stalled = tuple(each for each in runs.living if f"pipeline {each[0]}" in idle)
+    return evolve(facts, debts=(*debts, *of_stages), runs=evolve(runs, stalled=stalled))
+
+
+async def _expiries(site: Site) -> dict[str, tuple[int, str]]:
+    prefix, found = site.places.last_expiries, {}
+    for key, kv in (await read_all(site.client, prefix, prefix=True))[0].items():
+        unix_ms, _, name = kv.value.decode(errors="replace").partition(" ")
+        if unix_ms.isdecimal():
+            found[key.removeprefix(prefix).decode(errors="replace")] = int(unix_ms), name
+    return found
 
 
 def why_in_short(found: JobStatus) -> str:
@@ -196,47 +233,8 @@ def free_slots(overview: Overview, queue: QueueFacts) -> int:
     )
 
 
-async def _unmoved(
-    store: JobStore,
-    overview: Overview,
-    queues: Sequence[QueueFacts],
-    limits: Iterable[LimitView],
-) -> frozenset[str]:
-    """Check again after a second where jobs are waiting although there is room for them."""
-    suspects = {
-        store.places.queue(queue.view.name).ready: (f"queue {queue.view.name}", queue.oldest.kv.key)
-        for queue in queues
-        if queue.oldest is not None and not queue.view.shut and free_slots(overview, queue)
-    }
-    explain = LimitStore(store.client, store.places, store.site.timer).explain
-    served = {
-        each.view.name for each in queues if not each.view.shut and free_slots(overview, each)
-    }
-    for limit in limits:
-        if limit.waiting and limit.room != 0:
-            job_id, kv = min(limit.waiting, key=lambda entry: entry[1].key)
-            found = await store.find(job_id) if job_id.queue in served else None
-            if found is None or await order_reason(store.site, found):
-                continue  # it could not start anyway
-            if not any(standing.is_full for standing in await explain(job_id)):
-                suspects[store.places.waiting(limit.name)] = (f"limit {limit.name}", kv.key)
-    if not suspects:
-        return frozenset()
-    timer = store.site.timer
-    await timer.until(timer.now_unix_ms() + UNMOVED_MS)
-    reads = [ops.get(place, prefix=True, limit=1, keys_only=True) for place in suspects]
-    firsts = await read_each(store.client, reads)
-    return frozenset(
-        name
-        for (name, key), reply in zip(suspects.values(), firsts, strict=True)
-        if any(kv.key == key for kv in reply.kvs)
-    )
-
-
 async def _queues(store: JobStore, overview: Overview) -> tuple[QueueFacts, ...]:
     workers = [worker for worker in overview.workers if not worker.ending]
-    lines = await store.client.get(store.places.order_limits, prefix=True, count_only=True)
-    may_block = lines.count and any(view.counts[State.PARKED] for view in overview.queues)
 
     def alive(view: QueueView) -> QueueFacts:
         served_by = tuple(worker.name for worker in workers if worker.runs(view.name))
@@ -246,33 +244,12 @@ async def _queues(store: JobStore, overview: Overview) -> tuple[QueueFacts, ...]
         return QueueFacts(view, served_by, oldest)
 
     async def with_dead(view: QueueView) -> QueueFacts:
-        dead, blocked = (await store.list(view.name, State.DEAD, DEAD_LOOKED_AT)).jobs, []
-        if may_block:
-            async for found in every_job(store.site, view.name, State.DEAD):
-                blocked += [(found, count)] if (count := await _blocked_by(store, found)) else []
-        return evolve(alive(view), dead=dead, blocked=tuple(blocked))
+        dead = (await store.list(view.name, State.DEAD, DEAD_LOOKED_AT)).jobs
+        return evolve(alive(view), dead=dead)
 
     dying = [view for view in overview.queues if view.counts[State.DEAD]]
     read = {each.view.name: each for each in await with_each(dying, with_dead)}
     return tuple(read.get(view.name) or alive(view) for view in overview.queues)
-
-
-async def _limits(store: JobStore) -> tuple[LimitView, ...]:
-    """Return all limits; with their first waiting jobs only where those could be admitted."""
-    now_unix_ms = store.site.timer.now_unix_ms()
-    counted = await count_limits(store.client, store.places, now_unix_ms)
-    windows = {each.name: 1 for each in counted if each.waiting_count and each.room != 0}
-    read = await read_limits(store.client, store.places, windows, now_unix_ms)
-    return tuple(read.get(each.name, each) for each in counted)
-
-
-async def _blocked_by(store: JobStore, dead: JobStatus) -> int:
-    """Return how many jobs wait behind a dead one in the line of its order key."""
-    if dead.job is None or dead.job.skip_if_dead or not (limit := order_limit(dead.job)):
-        return 0
-    start = ops.key_after(line_key(store.places, limit, dead.id))
-    end = ops.prefix_end(store.places.line(limit))
-    return (await store.client.get(start, range_end=end, count_only=True)).count
 
 
 async def _soonest_due(store: JobStore) -> int | None:

@@ -25,7 +25,6 @@ from coord.workers.overview.text import span_text
 
 JOBS_LOOKED_AT = 200  # named; the others are counted
 PAGE_RECORDS = 2_000
-FAILURES_MANY = 3  # in a row, of one step
 REPLAYS_MANY = 1_000  # each passes all records, so their cost grows with the square
 
 
@@ -83,13 +82,8 @@ async def _suspects(store: JobStore) -> dict[JobId, bool]:
 def _may_need_a_person(record: Record, was_dead: bool) -> bool:
     is_unindexed = record.kind is Kind.SUSPENSION and not record.cause
     is_skipped = was_dead and record.is_pending_undo
-    is_stuck = record.is_fatal or record.is_unreadable or _keeps_failing(record)
+    is_stuck = record.is_fatal or record.is_unreadable
     return is_unindexed or is_skipped or is_stuck
-
-
-def _keeps_failing(record: Record) -> bool:
-    is_step = record.kind in (Kind.STEP, Kind.UNDO)
-    return is_step and not record.is_final and record.attempts >= FAILURES_MANY
 
 
 def _is_endless(record: Record, now_unix_ms: int) -> bool:
@@ -121,9 +115,6 @@ def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
             yield warning(about, f"{name} has stopped at {where}; {see}", headline(record.error))
         elif record.is_unreadable:
             yield warning(about, f"{name} waits for a release that can read {where}; {see}")
-        elif _keeps_failing(record) and view.found.ending is None:
-            text = f"{name} has failed {record.attempts} times at {where}; {see}"
-            yield warning(about, text, headline(record.error))
         elif _is_endless(record, now_unix_ms) and view.found.state is State.LATER:
             waited = f"has waited {span_text(waited_ms)} for a signal, without a time limit"
             yield note(about, f"{name} {waited}: {where}")

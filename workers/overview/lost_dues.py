@@ -1,4 +1,4 @@
-"""Finds the schedules whose latest due time has come to nothing: it was missed, or has expired.
+"""Finds the schedules with a due time that has come to nothing: it was missed, or has expired.
 
 A run that fails needs no such search, because its dead job or failed pipeline stays.
 """
@@ -16,7 +16,7 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.run_info import RunOutcome, local_time
 from coord.workers.jobs.site import Site
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.schedule import decode
+from coord.workers.schedules.schedule import CatchUp, decode
 from coord.workers.schedules.store import Listed
 from coord.workers.timetable.intervals import Fired, Interval, decode_fired, read_fired
 from coord.workers.timetable.times import next_due
@@ -24,10 +24,10 @@ from coord.workers.timetable.times import next_due
 
 @frozen
 class LostDue:
-    """The latest due time of a schedule, for which nothing has run.
+    """A due time of a schedule for which nothing has run.
 
     Attributes:
-        number: that of the run that has expired; 0 if there was none.
+        number: that of the run that has expired; 0 if there was none, or others have followed.
         is_for_now: whether somebody has asked for that run, whose time is thus none of the rule.
     """
 
@@ -48,23 +48,39 @@ async def read_lost_dues(site: Site, schedules: Sequence[Listed]) -> tuple[LostD
     places = SchedulePlaces(site.places)
     stored, _ = await read_all(site.client, places.missed_dues, prefix=True)
 
+    marked, _ = await read_all(site.client, site.places.expired_dues, prefix=True)
+
     def missed_unix_ms(listed: Listed) -> int:
         kv = stored.get(places.missed_due(listed.schedule.name)) if listed.state.missed else None
         return found.due_unix_ms if kv and (found := decode(kv.value, Interval)) else 0
 
-    lost, expirable = list[LostDue](), list[tuple[Listed, Fired]]()
-    suspects = [each for each in schedules if missed_unix_ms(each) or _may_expire(each)]
+    def expired_unix_ms(listed: Listed) -> int:
+        kv = (
+            marked.get(site.places.expired_dues + listed.schedule.name.encode()) if marked else None
+        )
+        return int(kv.value) if kv and kv.value.isdigit() else 0
+
+    lost: dict[tuple[str, str], LostDue] = {}
+    expirable = list[tuple[Listed, Fired]]()
+    suspects = [
+        it for it in schedules if missed_unix_ms(it) or expired_unix_ms(it) or _may_expire(it)
+    ]
     for listed, run in zip(suspects, await _latest_runs(site, suspects), strict=True):
-        if (missed := missed_unix_ms(listed)) > (run.firing.due_unix_ms if run else 0):
-            lost.append(LostDue(listed, missed, "missed"))
-        elif run and _may_expire(listed):
+        name, latest = listed.schedule.name, run.firing.due_unix_ms if run else 0
+        is_superseded = listed.schedule.catch_up is CatchUp.LATEST  # by any later run
+        if (due := missed_unix_ms(listed)) and (due > latest if is_superseded else due != latest):
+            lost[name, "missed"] = LostDue(listed, due, "missed")
+        if (due := expired_unix_ms(listed)) and due != latest and not is_superseded:
+            lost[name, "expired"] = LostDue(listed, due, "expired")
+        if run and _may_expire(listed):
             expirable.append((listed, run))
     keys = [site.places.run_outcome(each.schedule.name, run.number) for each, run in expirable]
     for (listed, run), kv in zip(expirable, await read_keys(site.client, keys), strict=True):
         if kv and (outcome := decode(kv.value, RunOutcome)) and outcome.state == "expired":
             due_unix_ms, is_for_now = run.firing.due_unix_ms, run.firing.is_for_now
-            lost.append(LostDue(listed, due_unix_ms, "expired", run.number, is_for_now))
-    return tuple(lost)
+            found = LostDue(listed, due_unix_ms, "expired", run.number, is_for_now)
+            lost[listed.schedule.name, "expired"] = found
+    return tuple(lost.values())
 
 
 def _may_expire(listed: Listed) -> bool:

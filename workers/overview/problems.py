@@ -14,12 +14,16 @@ from coord.workers.interfaces import user_of
 from coord.workers.jobs.activity import DETAIL_CHARS_MAX
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.acknowledgements import Acknowledgement, name_of
+from coord.workers.overview.acknowledgements import (
+    ACKNOWLEDGED_MS_MAX,
+    Acknowledgement,
+    name_of,
+    names_of,
+)
 from coord.workers.overview.facts import find_facts
 from coord.workers.overview.findings import findings
 
 WRITTEN_AT_ONCE = 200
-YEAR_MS = 365 * DAY_MS
 EVENTS = frozenset({"dead", "failed", "missed", "expired"})
 """The problems that are over, and whose extent tells the next time from the last."""
 
@@ -51,7 +55,7 @@ class ProblemStore:
             problems: some from `list`.
             reason: a text for people.
             duration: how long at most. By default a year for what is over (dead jobs, failed
-                pipelines, missed and expired due times), and a day for what goes on.
+                pipelines, missed and expired work), and a day for what goes on.
             by: who says so; by default, the user.
 
         Raises:
@@ -59,7 +63,7 @@ class ProblemStore:
                 has more than 500 characters. Nothing was done.
         """
         given_ms = None if duration is None else milliseconds("duration", duration)
-        if given_ms is not None and not 0 < given_ms <= YEAR_MS:
+        if given_ms is not None and not 0 < given_ms <= ACKNOWLEDGED_MS_MAX:
             raise _invalid("the duration must be positive, and at most a year")
         if len(reason) > DETAIL_CHARS_MAX:
             raise _invalid(f"a reason of {len(reason)} characters; {DETAIL_CHARS_MAX} are allowed")
@@ -68,7 +72,7 @@ class ProblemStore:
         site, by = self._jobs.site, by or await user_of(self._jobs.client) or this_person()
 
         async def storing(problem: Finding) -> TxnOp:
-            for_ms = given_ms or (YEAR_MS if problem.problem in EVENTS else DAY_MS)
+            for_ms = given_ms or (ACKNOWLEDGED_MS_MAX if problem.problem in EVENTS else DAY_MS)
             said = Acknowledgement(by, site.timer.now_unix_ms() + for_ms, problem.extent, reason)
             lease = await site.leases.lease_for(for_ms)
             return ops.put(self._key(name_of(problem)), msgspec.json.encode(said), lease=lease)
@@ -81,7 +85,8 @@ class ProblemStore:
 
     async def withdraw(self, problems: Sequence[Finding], *, by: str = "") -> None:
         """Let acknowledged problems count again. If the call fails, some may do so already."""
-        await self._write([ops.delete(self._key(each)) for each in {*map(name_of, problems)}])
+        names = {name for each in problems for name in names_of(each)}
+        await self._write([ops.delete(self._key(each)) for each in sorted(names)])
         await self._record("withdraw acknowledgement", problems, "", by)
 
     def _key(self, name: str) -> bytes:

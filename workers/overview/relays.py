@@ -1,22 +1,22 @@
 """What the relays of outboxes report, for `coord doctor` and the metrics.
 
-A report outlives its relay, so that the absence of a newer one can be noticed.
+A report outlives its relay, so that the absence of a newer one can be noticed. A worker whose
+application names an outbox writes an empty one, so that the same holds for the first.
 """
 
 from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from coord.client import ops
 from coord.diagnostics.finding import Finding, error, warning
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.store import JobStore
+from coord.workers.overview.debts import MEND, PATIENCE_MS
 from coord.workers.overview.text import span_text
 
 REPORT_S = 10.0
-LATE_MS = 60_000
-KEPT_MS = 7 * DAY_MS
 
 
 class RelayReport(msgspec.Struct, frozen=True):
@@ -39,11 +39,24 @@ class RelayReport(msgspec.Struct, frozen=True):
     failure: str = ""
 
 
-async def write_report(store: JobStore, report: RelayReport) -> None:
-    """Store a report in place of the last one of its name."""
-    lease = await store.site.leases.lease_for(KEPT_MS)
+async def write_report(store: JobStore, report: RelayReport, *, is_single: bool = False) -> None:
+    """Store a report in place of the last one of its name.
+
+    A relay that `is_single` runs once, so it renews a report, but lets nobody expect another.
+    """
     key = _prefix(store) + report.name.encode()
-    await store.client.put(key, msgspec.json.encode(report), lease=lease)
+    put = ops.put(key, msgspec.json.encode(report))
+    await store.client.txn([ops.exists(key)] if is_single else [], [put])
+
+
+async def expect_reports(store: JobStore, names: Iterable[str]) -> None:
+    """Let the time without a report count from now on for outboxes that have never had one."""
+    for name in names:
+        key, report = (
+            _prefix(store) + name.encode(),
+            RelayReport(name, store.site.timer.now_unix_ms()),
+        )
+        await store.client.txn([ops.missing(key)], [ops.put(key, msgspec.json.encode(report))])
 
 
 async def read_reports(store: JobStore) -> tuple[RelayReport, ...]:
@@ -61,8 +74,9 @@ def relay_findings(reports: Iterable[RelayReport], now_unix_ms: int) -> Iterator
     """Yield what is wrong with outboxes."""
     for each in reports:
         about, silent_ms = f"outbox {each.name}", now_unix_ms - each.unix_ms
-        if silent_ms > LATE_MS:
+        if silent_ms >= PATIENCE_MS:
             text = f"no relay has run for {span_text(silent_ms)}; its jobs may wait"
+            text += f"{MEND}outbox relay"
             yield error(about, text).named("relay_down")
         elif each.failure:
             text = f"its relay fails with {each.failure}; see the relay's log"
@@ -70,7 +84,7 @@ def relay_findings(reports: Iterable[RelayReport], now_unix_ms: int) -> Iterator
         elif each.set_aside:
             text = f"rows set aside: {each.set_aside}; see coord outbox status"
             yield warning(about, text).named("set_aside", each.set_aside)
-        elif each.oldest_ms > LATE_MS:
+        elif each.oldest_ms >= PATIENCE_MS:
             text = f"rows waiting: {each.rows}, for up to {span_text(each.oldest_ms)}"
             yield warning(about, text).named("waiting")
 

@@ -32,7 +32,8 @@ def lines(found: Sequence[Finding], *, with_values: bool) -> Iterator[str]:
     """Yield the findings as lines of text."""
     for finding in found:
         known = f" (acknowledged by {finding.acknowledged_by})" if finding.acknowledged_by else ""
-        yield f"{finding.severity.value:8} {finding.about}: {finding.text}{known}"
+        indent = "  " if finding.cause else ""
+        yield f"{finding.severity.value:8} {indent}{finding.about}: {finding.text}{known}"
         if with_values:
             yield from (f"{'':9}{line}" for line in finding.detail.splitlines())
     yield "nothing is wrong" if is_healthy(list(found)) else f"{len(found)} findings"
@@ -125,6 +126,7 @@ def _finding_json(finding: Finding, *, with_values: bool) -> dict[str, str]:
         "text": finding.text,
     }
     named = {"problem": finding.problem, "acknowledged_by": finding.acknowledged_by}
+    named["cause"] = finding.cause
     said |= {field: value for field, value in named.items() if value}
     return said | ({"detail": finding.detail} if with_values else {})
 

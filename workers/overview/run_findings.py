@@ -1,13 +1,13 @@
-"""Findings about lost, skipped and late runs, and failed and stalled pipelines. Pure functions."""
+"""Findings about lost runs, missed deadlines and failed pipelines. Pure functions."""
 
 from collections.abc import Iterator
 
 from coord.diagnostics.finding import Finding, error, note, warning
-from coord.durations import span_text
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import due_text, local_time
+from coord.workers.overview.debts import MEND
 from coord.workers.overview.lost_dues import LostDue
-from coord.workers.overview.run_health import RunHealth, ScheduleHealth, advanced_unix_ms
+from coord.workers.overview.run_health import RunHealth, ScheduleHealth
 from coord.workers.reconcile.reconciler import conflict_text
 from coord.workers.views.run_text import backfill_text
 
@@ -27,24 +27,17 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
         yield warning(f"{change.kind} {change.name}", text).named("conflict")
     for pipeline, run in health.failed:
         where = f" in stage {', '.join(run.causes)}" if run.causes else ""
-        text = f"{run.title} has failed{where}; see coord pipeline show {pipeline}"
+        text = f"{run.title} has failed{where}{MEND}pipeline retry {pipeline}"
         failures = (run.stages[name].since_unix_ms for name in run.causes if name in run.stages)
         extent = run.retries, max(failures, default=0)
         yield warning(f"pipeline {pipeline}", text).named("failed", *extent)
-    for pipeline, run in health.stalled:
-        idle = span_text(now_unix_ms - advanced_unix_ms(run))
-        text = f"no stage of {run.title} has begun or ended for {idle}"
-        text += f"; see coord pipeline show {pipeline}"
-        if run.schedule:
-            text += f"; after a release, coord pipeline retry {pipeline} updates its stages"
-        yield warning(f"pipeline {pipeline}", text).named("stalled", advanced_unix_ms(run))
 
 
 def _lost(lost: LostDue) -> Finding:
     name, due = lost.listed.schedule.name, due_text(lost.due)
     why = "it was not started in time" if lost.how == "missed" else "it expired while waiting"
     text = f"the run of {due} did not take place: {why}"
-    text += f"; see coord schedule {'intervals' if lost.how == 'missed' else 'runs'} {name}"
+    text += f"{MEND}schedule run {name}" + f" --due {lost.due.isoformat()}" * (not lost.is_for_now)
     return warning(f"schedule {name}", text).named(lost.how, lost.due_unix_ms, lost.number)
 
 
@@ -56,13 +49,7 @@ def _schedule(health: ScheduleHealth, now_unix_ms: int) -> Iterator[Finding]:
     elif missed is not None and now_unix_ms - missed.deadline.at_unix_ms < RECENT_MS:
         yield note(about, f"{missed.cause}; that run or a later one has caught up")
     last = due_text(local_time(state.last_skipped_unix_ms, health.schedule.rule.zone))
-    if health.skipping:
-        which = (
-            last if health.skipping == 1 else f"{health.skipping} due times in a row, up to {last},"
-        )
-        text = f"has skipped {which} because the previous run had not ended; {see}"
-        yield warning(about, text).named("skipping")
-    elif state.last_skipped_unix_ms and now_unix_ms - state.last_skipped_unix_ms < RECENT_MS:
+    if state.last_skipped_unix_ms and now_unix_ms - state.last_skipped_unix_ms < RECENT_MS:
         yield note(about, f"has skipped due times: {state.skipped} so far, the last was {last}")
     if health.backfill is not None:
         finding = warning if health.backfill.paused else note

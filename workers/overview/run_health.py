@@ -6,16 +6,14 @@ from itertools import filterfalse, islice
 
 from attrs import frozen
 
-from coord.errors import Misuse
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_keys
 from coord.workers.app.catalog import Catalog
-from coord.workers.errors import UnknownGate, UnknownPipeline
+from coord.workers.errors import UnknownGate
 from coord.workers.gates.evaluation import STILL_FILLING, GateExplanation
 from coord.workers.gates.gate import Gate, GateState
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.store import JobStore
@@ -23,7 +21,6 @@ from coord.workers.manifest.store import ManifestStore
 from coord.workers.overview.lost_dues import LostDue, read_lost_dues
 from coord.workers.overview.values import SCHEDULES_MAX
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.plan import next_check_unix_ms
 from coord.workers.pipelines.run import Run, RunState, decode_run
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.reconcile.plan import Change
@@ -40,7 +37,6 @@ from coord.workers.schedules.starting.runs import has_reached, read_firings, rea
 from coord.workers.schedules.starting.stored_form import decode_backfill
 from coord.workers.schedules.store import Listed, ScheduleStore
 
-STALLED_MS = DAY_MS  # without a stage that begins or ends
 PIPELINES_MAX = 200  # per read
 
 
@@ -75,14 +71,14 @@ class RunHealth:
     Attributes:
         schedules: all that are in trouble, and others up to SCHEDULES_MAX.
         failed: failed pipelines by id, newest first, unless their due time has since succeeded.
-        stalled: living pipelines that have not advanced for STALLED_MS, and wait for no time.
+        stalled: living pipelines that stand still; only `quick_facts` finds them.
         conflicts: schedules, gates and limits in which a change of the source has met an edit.
         gates: the names of gates that have failed or may never open, each with a reason.
         unreadable: the names of schedules that cannot be read, and so never fire.
         living: all living pipelines by id, oldest first.
         shut: what each gate that is shut waits for.
         open: the gates that are open.
-        lost: the latest due times that were missed, or whose runs have expired.
+        lost: of each schedule, the last due time that was missed, or whose run has expired.
     """
 
     schedules: tuple[ScheduleHealth, ...] = ()
@@ -108,7 +104,7 @@ async def read_run_health(site: Site, schedules: Sequence[Listed] | None = None)
     return RunHealth(
         await _schedules(site, schedules),
         await _failed(site),
-        await _stalled(pipelines, living),
+        (),
         await ManifestStore(jobs, Catalog()).conflicts(),
         tuple((each.gate.name, why) for each in shut for why in _why_stuck(each)),
         await _unreadable(site, schedules),
@@ -141,11 +137,6 @@ async def _gates(
 def _why_stuck(gate: GateExplanation) -> Iterable[str]:
     failed = (f"it has failed: {why}" for why in gate.state.by)
     return failed if gate.state.has_failed else (it for it in gate.warnings if it != STILL_FILLING)
-
-
-def advanced_unix_ms(run: Run) -> int:
-    """Return when a stage of a pipeline last changed its state."""
-    return max([run.started_unix_ms, *(stage.since_unix_ms for stage in run.stages.values())])
 
 
 async def _by_name(site: Site, prefix: bytes) -> dict[str, bytes]:
@@ -207,21 +198,6 @@ async def _failed(site: Site) -> tuple[tuple[str, Run], ...]:
         for pipeline, kv in zip(ids, kvs, strict=True)
         if kv and (run := decode_run(kv.value)) and (run.state is RunState.FAILED or run.causes)
     )
-
-
-async def _stalled(
-    pipelines: PipelineStore, living: Iterable[tuple[str, Run]]
-) -> tuple[tuple[str, Run], ...]:
-    now_unix_ms, found = pipelines.site.timer.now_unix_ms(), []
-    for pipeline, run in living:
-        if now_unix_ms - advanced_unix_ms(run) > STALLED_MS:
-            try:
-                spec = await pipelines.spec(pipeline)
-            except (UnknownPipeline, Misuse):
-                continue  # deleted meanwhile, or unreadable, so that the steward fails it
-            if next_check_unix_ms(spec, run, now_unix_ms) is None:
-                found.append((pipeline, run))
-    return tuple(found)
 
 
 async def _living(pipelines: PipelineStore) -> AsyncIterator[tuple[str, Run]]:

@@ -1,4 +1,4 @@
-"""Finds jobs that no living worker can run, and schedules that will create such jobs."""
+"""Finds jobs that no living worker can run, and schedules and handlers that will have such jobs."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
@@ -7,8 +7,11 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.old_names.renamed import add_old_names
+from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_each
+from coord.workers.events.subscription import Subscription, decode_subscription
 from coord.workers.jobs.fleet.functions import BAD_ARGUMENTS, Wanted, wanted_by
+from coord.workers.jobs.job import Job
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -28,10 +31,10 @@ class Unrun:
     """Jobs that no living worker can run.
 
     Attributes:
-        about: where they are, or where they come from: "queue mail", "schedule nightly".
+        about: where they are, or where they come from: "queue mail", "handler page".
         name: the name of the job function.
         why: why no worker can run them.
-        jobs: number of jobs waiting; 0 for a schedule.
+        jobs: number of jobs waiting; 0 for a schedule or handler.
     """
 
     about: str
@@ -64,7 +67,9 @@ async def find_unrunnable(
     found: list[Unrun] = []
     for queue, reply in zip(parked, await read_each(store.client, reads), strict=True):
         found += await _left(store, queue, living) if reply.kvs else ()
-    return (*found, *_scheduled(schedules, living))
+    stored, _ = await read_all(store.client, store.places.subscriptions, prefix=True)
+    handlers = {it.handler: it for it in map(decode_subscription, stored.values()) if it}
+    return (*found, *_to_come(schedules, handlers.values(), living))
 
 
 async def _left(store: JobStore, queue: str, living: Sequence[WorkerFunctions]) -> list[Unrun]:
@@ -81,10 +86,12 @@ async def _left(store: JobStore, queue: str, living: Sequence[WorkerFunctions]) 
     ]
 
 
-def _scheduled(schedules: Iterable[Listed], living: Sequence[WorkerFunctions]) -> Iterator[Unrun]:
+def _to_come(
+    schedules: Iterable[Listed], handlers: Iterable[Subscription], living: Sequence[WorkerFunctions]
+) -> Iterator[Unrun]:
     @cache  # most schedules are alike in this
     def fault(queue: str, wanted: Wanted) -> str:
-        serving = [each for each in living if each.worker.runs(queue)]
+        serving = [it for it in living if it.worker.runs(queue) and not it.worker.ending]
         is_unrun = serving and nobody_runs(serving, queue, wanted)
         return serving[0].fault(queue, wanted) if is_unrun else ""
 
@@ -93,6 +100,9 @@ def _scheduled(schedules: Iterable[Listed], living: Sequence[WorkerFunctions]) -
         for queue, job in schedule.kinds_of_jobs if _will_start(listed) else ():
             if why := fault(queue, wanted_by(job)):
                 yield Unrun(f"schedule {schedule.name}", job.name, why)
+    for each in handlers:
+        if why := fault(each.queue, wanted_by(Job(each.handler, {each.parameter: None}))):
+            yield Unrun(f"handler {each.handler}", each.handler, why)
 
 
 def _will_start(listed: Listed) -> bool:

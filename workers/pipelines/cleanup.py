@@ -3,7 +3,8 @@
 One transaction deletes the pipeline itself, which is then unknown. The data of its jobs can be
 large, and is deleted in slices, because a large delete blocks all other requests. The entry that
 schedules the deletion is deleted last, so that a new steward continues where the last one stopped.
-The failed run of a schedule is kept day by day, for as long as it counts for its due time.
+The failed run of a schedule is kept day by day, for as long as it counts for its due time. So
+is any failed pipeline that nobody has acknowledged, unless it was given a shorter time to be kept.
 """
 
 from collections.abc import Sequence
@@ -29,9 +30,9 @@ from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.journals import forget_stopped
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of
-from coord.workers.pipelines.run import Run, decode_run, encode_run
+from coord.workers.pipelines.run import Run, RunState, decode_run, encode_run
 from coord.workers.pipelines.run_steps import is_awaiting_repair, remembering_steps
-from coord.workers.pipelines.spec import Stage
+from coord.workers.pipelines.spec import KEEP_MS_DEFAULT, Stage
 from coord.workers.steward.chore import EarliestDueWatch, Tenure
 
 PAGE_ENTRIES = 64
@@ -76,7 +77,7 @@ async def _forget_one(tenure: Tenure, site: Site, places: PipelinePlaces, entry:
     run = None if ended is None else decode_run(ended.value)
     # A retry deletes the entry, so a pipeline that runs again is not deleted under its jobs.
     guards = [tenure.guard(), ops.modified(entry.key, "==", entry.mod_revision)]
-    if ended and run and await is_awaiting_repair(site, pipeline, run):
+    if ended and run and await _is_needed(site, places, pipeline, run):
         guards.append(ops.modified(ended.key, "==", ended.mod_revision))
         kept = _keeping(places, pipeline, run, site.timer.now_unix_ms() + DAY_MS)
         is_kept = (await tenure.client.txn(guards, [ops.delete(entry.key), *kept])).succeeded
@@ -93,6 +94,17 @@ async def _forget_one(tenure: Tenure, site: Site, places: PipelinePlaces, entry:
     if not done and only(await tenure.client.get(entry.key)) is not None:
         raise NotLeader
     log.info("forgot a pipeline", pipeline=pipeline)
+
+
+async def _is_needed(site: Site, places: PipelinePlaces, pipeline: str, run: Run) -> bool:
+    if await is_awaiting_repair(site, pipeline, run):
+        return True
+    if run.state is not RunState.FAILED or run.keep_ms < KEEP_MS_DEFAULT:
+        return False
+    known = site.places.acknowledgements + f"pipeline/{pipeline}/failed".encode()
+    keys = [places.failed_of(run.info) + pipeline.encode(), known]
+    listed, acknowledged = await read_keys(site.client, keys)
+    return listed is not None and acknowledged is None
 
 
 def _keeping(places: PipelinePlaces, pipeline: str, run: Run, until_unix_ms: int) -> list[TxnOp]:

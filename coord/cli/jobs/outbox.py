@@ -136,6 +136,7 @@ def relay_(relays: list[Relay], once: bool, parent_pid: int | None) -> int:
     if once:
         for each in relays:
             each.run_once()
+            each._report(is_single=True)
     else:
         ending = {signal.SIGINT, signal.SIGTERM}
         signal.pthread_sigmask(signal.SIG_BLOCK, ending)  # also for the threads that start now

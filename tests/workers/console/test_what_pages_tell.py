@@ -72,13 +72,12 @@ def test_a_waiting_run_names_its_day_on_every_page(shop, page):
         page.wait_for(selector, "etl of 2020-01-01")
 
 
-def test_skipped_due_times_are_on_the_overview_and_the_schedule(shop, page):
+def test_skipped_due_times_are_on_the_page_of_the_schedule(shop, page):
     stage = Stage("load", GATED.stages[0].jobs, gate=Signal("never"))
     schedule = Schedule.of_pipeline("often", Pipeline("stuck", (stage,)), Every(1_000))
     schedules(shop, lambda store: store.set(schedule))
-    for path, selector in (("", ".need"), ("schedules/often", ".bad")):
-        page.open(f"{shop.address}/{path}")
-        page.wait_for(selector, "has skipped")
+    page.open(f"{shop.address}/schedules/often")
+    page.wait_for(".bad", "has skipped")
     schedules(shop, lambda store: store.remove("often"))
 
 

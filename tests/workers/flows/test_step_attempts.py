@@ -17,7 +17,6 @@ from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.durable import DEAD, RECORDS, FlowKeys
-from coord.workers.overview.flow_findings import flow_findings
 from coord.workers.views.flow_text import journal_lines
 from tests.workers.flows.both import Shop, do
 from tests.workers.flows.releases import Releases
@@ -52,8 +51,6 @@ def test_a_failing_step_is_among_the_errors_until_it_succeeds(shop: Shop, kit: K
     ]
     assert "raise ConnectionError" in failed[0]["exception"]
     assert "raise ConnectionError" in "".join(journal_lines(shop.app.flows.view(handle.id)))
-    (finding,) = flow_findings(shop.app.flows.view(handle.id), 0)
-    assert "has failed 4 times at call_carrier#1" in finding.text
     kit.advance(seconds=1)
     assert (errors(kit), handle.status().job.signals) == ([], ("arrived",))
 

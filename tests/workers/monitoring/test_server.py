@@ -72,7 +72,7 @@ async def test_many_scrapes_have_the_cluster_count_once(
 ) -> None:
     counted = 0
 
-    async def count(store: JobStore) -> JobNumbers:
+    async def count(store: JobStore, _: object) -> JobNumbers:
         nonlocal counted
         counted += 1
         return JobNumbers((), {}, {}, 1, 0)
@@ -112,9 +112,9 @@ async def test_a_worker_told_to_end_lives_and_is_not_ready(app: str) -> None:
 async def test_a_slow_count_is_left_out_with_a_warning_and_serves_the_next_scrape(app, monkeypatch):
     may_end, counts = asyncio.Event(), []
 
-    async def slowly(store):
+    async def slowly(store, last_runs):
         counts.append(await may_end.wait())
-        return await count_jobs(store)
+        return await count_jobs(store, last_runs)
 
     monkeypatch.setattr(monitoring, "count_jobs", slowly)
     monkeypatch.setattr(monitoring, "KEPT_S", 0)

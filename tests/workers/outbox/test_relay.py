@@ -307,7 +307,7 @@ def test_rows_of_another_space_are_left_and_the_doctor_learns_of_late_ones(kit, 
     db.commit()
     relay._report()
     reports = app.wait(read_reports(app.wait(app.store())))
-    (now,), (later,) = (relay_findings(reports, kit.now_unix_ms + ms) for ms in (0, 61_000))
+    (now,), (later,) = (relay_findings(reports, kit.now_unix_ms + ms) for ms in (0, 601_000))
     assert (now.about, now.text[:17]) == ("outbox coord_outbox@ä shop.db", "rows set aside: 1")
     assert later.text.startswith("no relay has run")
 

@@ -1,6 +1,5 @@
 """What a doctor makes of facts: rules, each with a case that is fine and one that is not."""
 
-import asyncio
 from datetime import timedelta
 from typing import Any
 
@@ -17,12 +16,11 @@ from coord.recipes.progress import Progress
 from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready, status
 from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
-from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
+from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.version import VERSION
 from coord.workers.jobs.calls.new_job import NewJob
-from coord.workers.jobs.job import Job, JobOutcome
+from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle.transitions import end_waiting
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import Rule
@@ -44,12 +42,8 @@ class Patient:
         self.store = JobStore(self.client, timer=self.timer)
 
     async def facts(self) -> Facts:
-        """Examine it, letting a second pass where the doctor waits."""
-        finding = asyncio.create_task(find_facts(self.store))
-        await settle()
-        if not finding.done():
-            self.timer.advance(1_000)
-        return await finding
+        """Examine it."""
+        return await find_facts(self.store)
 
     async def told(self) -> list[str]:
         """Return what is found, as text."""
@@ -149,8 +143,8 @@ async def test_a_queue_nobody_runs_is_told_with_how_long_it_waits() -> None:
     patient = await _well()
     await ready(patient.store, queue="other", waited_ms=300_000)
     assert await patient.told() == [
-        "error queue other: 1 job is ready, the first was enqueued 5 min ago, "
-        "and no living worker runs this queue"
+        "error queue other: 1 job has waited for 5 min: no living worker runs this queue, "
+        "and none has so far; to mend: coord worker start -Q other"
     ]
 
 
@@ -161,7 +155,7 @@ async def test_a_hold_is_the_only_error_although_it_keeps_all_workers_out() -> N
     await ScheduleStore(patient.client, timer=patient.timer).set(
         Schedule("push", Job("f"), Every(timedelta(seconds=1)))
     )
-    patient.timer.advance(60_000)
+    patient.timer.advance(660_000)
     facts = await patient.facts()
 
     def errors(facts: Facts) -> set[str]:
@@ -178,7 +172,7 @@ async def test_a_worker_that_is_told_to_end_runs_no_queue() -> None:
         patient.client,
         entry("v", "other").__class__("v", "b", 1, VERSION, ("other",), 1, ending="drain"),
     )
-    await ready(patient.store, queue="other")
+    await ready(patient.store, queue="other", waited_ms=600_000)
     told = await patient.told()
     assert "no living worker runs this queue" in told[0]
     assert told[1] == "note worker v: was asked to drain; it holds 0 jobs"
@@ -187,20 +181,9 @@ async def test_a_worker_that_is_told_to_end_runs_no_queue() -> None:
 @in_loop
 async def test_a_queue_that_stands_still_though_slots_are_free_is_told() -> None:
     patient = await _well()
-    await ready(patient.store, waited_ms=60_000)
+    await ready(patient.store, waited_ms=600_000)
     (told,) = await patient.told()
-    assert told.endswith("though 4 slots are free")
-
-
-@in_loop
-async def test_a_queue_that_moves_is_fine() -> None:
-    patient = await _well()
-    await ready(patient.store)
-    finding = asyncio.create_task(find_facts(patient.store))
-    await settle()
-    await HandWorker(patient.client, (await patient.client.session()).lease).take("q")
-    patient.timer.advance(1_000)
-    assert findings(await finding) == []
+    assert told.startswith("error queue q: 1 job has waited for 10 min: it waits for a worker")
 
 
 @in_loop
@@ -208,8 +191,11 @@ async def test_a_queue_held_shut_is_told_by_whom() -> None:
     patient = await _well()
     await patient.store.pause("q", "s3cret")
     assert await patient.told() == ["note queue q: is closed by pause; 0 jobs are ready"]
-    await ready(patient.store)
-    assert await patient.told() == ["warning queue q: is closed by pause; 1 job is ready"]
+    await ready(patient.store, waited_ms=3_600_000)
+    assert await patient.told() == [
+        "warning queue q: 1 job has waited for 1 h: it is closed by pause; "
+        "to mend: coord queue resume q"
+    ]
 
 
 @in_loop
@@ -220,7 +206,9 @@ async def test_dead_jobs_are_told_without_what_they_say() -> None:
     (held,) = await worker.take("q")
     await worker.bury(held, "ValueError: s3cret")
     (finding,) = findings(await patient.facts())
-    assert finding.text == "1 job is dead, of f; see coord errors"
+    assert (
+        finding.text == "1 job is dead, of f; see coord errors; to mend: coord queue replay q --all"
+    )
     assert finding.detail == "1 x ValueError: #"
 
 
@@ -254,9 +242,9 @@ async def test_what_is_overdue_is_told() -> None:
     due_unix_ms = patient.timer.now_unix_ms() + 1_000
     await patient.store.enqueue("q", Job("f", due_unix_ms=due_unix_ms))
     assert await patient.told() == []
-    patient.timer.advance(61_000)
+    patient.timer.advance(601_000)
     (told,) = await patient.told()
-    assert told.startswith("error steward: entries due 1 min ago are not handled")
+    assert told.startswith("error steward: entries have been due for 10 min")
 
 
 @in_loop
@@ -264,13 +252,13 @@ async def test_jobs_that_hold_all_slots_and_wait_for_others_are_named() -> None:
     patient = await _well()
     jobs = tuple(CurrentJob(f"q:{n}", "parent", 1, 5) for n in range(4))
     await on_the_roll(patient.client, entry("w", "q", jobs=jobs))
-    await ready(patient.store)
+    await ready(patient.store, waited_ms=600_000)
     for number, job in enumerate(jobs):
-        assert not any("held by jobs that wait" in told for told in await patient.told())
+        assert await patient.told() == []
         said = Progress(message=f"waits for job q:{number + 4}")
         await patient.client.put(Places().progress + job.id.encode(), msgspec.json.encode(said))
     (found,) = findings(await patient.facts())
-    assert "all slots that serve it are held by jobs that wait" in found.text
+    assert "4 slots are held by jobs that wait" in found.text
     assert found.detail.splitlines()[3] == "q:3 waits for job q:7"
 
 
@@ -291,9 +279,9 @@ async def test_a_schedule_that_did_not_fire_is_told() -> None:
     schedules = ScheduleStore(patient.client, Places(), patient.timer)
     await schedules.set(Schedule("tick", Job("f"), Every(60_000)))
     assert await patient.told() == []
-    patient.timer.advance(180_000)
+    patient.timer.advance(720_000)
     (told,) = await patient.told()
-    assert told.startswith("error schedule tick: was due")
+    assert told.startswith("error schedule tick: has been due without firing")
 
 
 @in_loop
@@ -301,9 +289,13 @@ async def test_a_limit_with_room_that_lets_nobody_pass_is_told() -> None:
     patient = await _well()
     limits = LimitStore(patient.client, Places(), patient.timer)
     await limits.set("few", Rule(concurrency=2))
-    await patient.store.enqueue("q", Job("f", limits=("few",)))
+    old = patient.timer.now_unix_ms() - 600_000
+    await patient.store.enqueue("q", Job("f", created_unix_ms=old, limits=("few",)))
     assert (await patient.store.counts("q"))[State.PARKED] == 1
-    assert await patient.told() == ["warning limit few: would admit 2 more jobs, and 1 wait for it"]
+    (told,) = await patient.told()
+    assert told.startswith(
+        "error queue q: 1 job has waited for 10 min: limit few (2 at once) has room"
+    )
 
 
 @in_loop
@@ -343,26 +335,11 @@ async def test_slow_reads_are_told() -> None:
 
 
 @in_loop
-async def test_a_dead_job_that_blocks_its_order_key_is_an_error_and_its_limit_is_not() -> None:
-    patient = await _well()
-    store, job = patient.store, Job("f", limits=("disk", "@order.a"))
-    first, *_ = [await store.enqueue("q", job) for _ in range(3)]
-    found = await store.find(first)
-    assert found is not None
-    move = end_waiting(store.places, first, found.kv, job, JobOutcome(State.DEAD, "f"))
-    await patient.client.txn(move.compare, move.ops)
-    blocking, *others = await patient.told()
-    assert blocking.startswith(f"error job {first}: is dead, and 2 jobs are waiting behind it")
-    assert not any("limit" in each for each in others)
-
-
-@in_loop
 async def test_parked_jobs_of_a_queue_that_is_closed_or_has_no_worker_are_told_as_such() -> None:
     patient = await _well()
     for queue in ("q", "unserved"):
         await patient.store.enqueue_many([NewJob(queue, Job("f", limits=("disk",)))])
     await patient.store.pause("q")
-    assert await patient.told() == [
-        "error queue unserved: 1 job is parked, and no living worker runs this queue",
-        "warning queue q: is closed by pause; 0 jobs are ready, 1 parked",
-    ]
+    unserved, paused = await patient.told()  # at once, as these jobs do not tell their age
+    assert unserved.startswith("error queue unserved: 1 job has waited for 0 s: no living worker")
+    assert paused.startswith("warning queue q: 1 job has waited for 0 s: it is closed by pause")

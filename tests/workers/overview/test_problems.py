@@ -117,7 +117,7 @@ async def test_a_missed_due_time_is_a_problem_until_it_is_made_up(shop):
 
 
 @in_shop
-async def test_a_push_that_expired_unsent_is_a_problem_until_the_next_is_sent(shop):
+async def test_a_push_that_expired_unsent_is_a_problem_until_it_is_made_up(shop):
     await shop.plan(expires_ms=60_000)
     for _ in range(2):  # an acknowledgement does not cover the next day
         await shop.store.pause("push")
@@ -132,7 +132,10 @@ async def test_a_push_that_expired_unsent_is_a_problem_until_the_next_is_sent(sh
     await shop.problems.withdraw([known])
     assert await shop.words() == ["expired"]
     await shop.kit.advance(days=1)
-    assert (await shop.words(), len(shop.sent)) == ([], 1)
+    assert (await shop.words(), len(shop.sent)) == (["expired"], 1)
+    await shop.kit.schedules.run("morning", due=shop.offers["Run it late"].body["due"])
+    await shop.kit.run()
+    assert (await shop.words(), len(shop.sent)) == ([], 2)
 
 
 @in_shop
@@ -164,7 +167,7 @@ async def test_a_problem_that_goes_on_is_acknowledged_only_for_a_time(shop):
         await shop.kit.advance(hours=hours - 1)
         assert await shop.words() == []
         await shop.kit.advance(hours=1)
-        assert await shop.words() == ["paused"]
+        assert await shop.words() == ["waiting"]
     for problems, options in (
         ([warning("member n1", "is slow")], {}),
         (await shop.found(), {"duration": 0}),

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from benchmarks.reports import TROUBLES, fill, missed_by_metrics, plant, scrape, subject_of
 from coord.client import ops
+from coord.simulation.jobs.harness.samples import entry, on_the_roll
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import Every, Gate, Limit, Pipeline, Schedule, Signal, Stage
 from coord.workers.flows.records import Kind, Record, Status, encode_record
@@ -64,7 +65,7 @@ async def test_a_late_schedule_behind_many_others():
     for number in range(SCHEDULES_MAX + 10):
         await schedules.set(Schedule(f"push-{number}", Job("f"), Every(timedelta(days=900))))
     await schedules.set(Schedule("weather", Job("f"), Every(timedelta(seconds=1))))
-    timer.advance(60_000)
+    timer.advance(660_000)
     subjects, shown, numbers = await reports(store)
     assert "schedule weather" in subjects
     assert (len(shown["schedules"]), shown["schedules"][-1]["name"]) == (SCHEDULES_MAX, "weather")
@@ -162,13 +163,14 @@ async def test_the_largest_kind_of_error_behind_many_others():
 
 @in_loop
 async def test_a_dead_job_that_blocks_its_order_key_behind_many_others():
-    store = JobStore(LocalCluster().client(), timer=HandTimer())
+    store = JobStore(LocalCluster().client(), timer=(timer := HandTimer()))
+    await on_the_roll(store.client, entry("w", "q"))
     for _ in range(60):
         await die(store, "q", "ValueError")
-    ordered = Job("f", limits=("@order.account",))
+    ordered = Job("f", created_unix_ms=timer.now_unix_ms() - DAY_MS, limits=("@order.account",))
     dead = await die(store, "q", "ValueError", ordered)
     await store.enqueue("q", ordered)
-    assert f"job {dead}" in (await reports(store))[0]
+    assert any(it.text.endswith(f"retry {dead}") for it in findings(await find_facts(store)))
 
 
 @in_loop

@@ -21,14 +21,34 @@ const DURATIONS = [
 ];
 const SUBJECTS_ASKED = 5; // named in a question
 
-/** The needs in their order. Those that differ only in names and numbers are folded into one row. */
+const PROBLEMS_MAX = 1000; // in one request
+
+const counted = (needs) => needs.reduce((all, need) => all + need.count, 0);
+
+/** How many things need attention; effects count with their cause. */
+export const countNeeds = (needs) => counted(causes(needs));
+
+function causes(needs) {
+  const subjects = new Set(needs.filter((need) => !need.cause).map(aboutOf));
+  return needs.filter((need) => !subjects.has(need.cause));
+}
+
+/** The needs of each pattern, in their order. */
+function grouped(needs) {
+  const byPattern = new Map();
+  for (const need of needs) byPattern.set(need.pattern, [...(byPattern.get(need.pattern) ?? []), need]);
+  return [...byPattern.values()];
+}
+
+const rowOf = (group, all, refresh) =>
+  group.length > 1 ? equalRows(group, all, refresh) : row(group[0], all, refresh);
+
+/** The needs in their order. Those of one pattern are folded into one row, and effects into that of their cause. */
 export function needList(needs, refresh) {
   if (!needs.length) return emptyText("Nothing has failed, is stuck or waits for an approval.");
-  const byPattern = new Map();
-  for (const need of needs) byPattern.set(pattern(need), [...(byPattern.get(pattern(need)) ?? []), need]);
-  const groups = [...byPattern.values()];
-  const rows = groups.map((group) => (group.length > 1 ? equalRows(group, refresh) : row(group[0], refresh)));
-  const more = groups.slice(ROWS).flat().length;
+  const groups = grouped(causes(needs));
+  const rows = groups.map((group) => rowOf(group, needs, refresh));
+  const more = counted(groups.slice(ROWS).flat());
   return h(
     "ul",
     { class: "needs card" },
@@ -38,53 +58,47 @@ export function needList(needs, refresh) {
   );
 }
 
-/** What equal needs have in common. The causes keep their numbers, because status 503 is not status 402. */
-const pattern = ({ severity, kind, texts, details }) =>
-  [
-    severity,
-    kind,
-    texts
-      .join()
-      .replace(/(?<=run of ).*?(?= did not)/g, "")
-      .replace(/(\d+ ?(jobs? (is|are)|min|[dhms])?\b ?)+/g, "#"),
-    details.join("\n").replace(/^\d+ x /gm, ""),
-  ].join(" ");
-
+const aboutOf = ({ kind, name }) => `${kind} ${name}`.trim();
+const effectsOf = (need, all) => (need.cause ? [] : all.filter(({ cause }) => cause === aboutOf(need)));
 const folded = (key, summary, rows) => h("li", { "data-key": key }, h("details", null, summary, h("ul", null, rows)));
 const sign = ({ severity }) => h("span", { class: "sign", "data-state": severity }, icon(SEVERITIES[severity][1]));
 const heading = (title, { severity }) => h("h3", null, title, " ", h("small", null, SEVERITIES[severity][0]));
 
-function equalRows(group, refresh) {
+function equalRows(group, all, refresh) {
   const [first] = group;
-  const example = `${first.title || first.name}: ${localTimes(first.texts[0])}; and ${formatNumber(group.length - 1)} more like it`;
+  const example = `${first.title || first.name}: ${localTimes(first.texts[0])}; and ${formatNumber(counted(group) - 1)} more like it`;
   return folded(
-    pattern(first),
+    first.pattern,
     h(
       "summary",
       { class: "need" },
       sign(first),
-      h("div", null, heading(plural(group.length, first.kind), first), h("p", null, example)),
+      h("div", null, heading(plural(counted(group), first.kind), first), h("p", null, example)),
       icon("right"),
     ),
     [
-      h("li", { class: "all", "data-key": "all" }, acknowledgeButton(group, refresh)),
-      group.map((need) => row(need, refresh)),
+      h("li", { class: "all", "data-key": "all" }, acknowledgeButton(group, all, refresh)),
+      group.map((need) => row(need, all, refresh)),
     ],
   );
 }
 
 /** The button that acknowledges the problems of some needs as they are shown, or takes that back. */
-function acknowledgeButton(needs, refresh) {
-  const problems = needs.flatMap((need) => need.problems);
+function acknowledgeButton(needs, all, refresh) {
+  if (!needs.some((need) => need.problems.length)) return null;
+  const withEffects = needs.flatMap((need) => [need, ...effectsOf(need, all)]);
+  const problems = withEffects.flatMap((need) => need.problems);
   const mayWrite = ({ kind, name }) =>
     isAllowed("/api/v1/problems") || (kind === "schedule" && isAllowed(`/api/v1/schedules/${name}/acknowledge`));
-  if (!problems.length || !needs.every(mayWrite)) return null;
+  if (!withEffects.every(mayWrite)) return null;
   const isKnown = needs[0].severity === "acknowledged";
   const label =
-    (isKnown ? "Take back" : "Acknowledge") + (needs.length > 1 ? ` all ${formatNumber(needs.length)}` : "");
-  const about = needs.length > 1 ? plural(needs.length, needs[0].kind) : titleOf(needs[0]);
+    (isKnown ? "Take back" : "Acknowledge") + (needs.length > 1 ? ` all ${formatNumber(counted(needs))}` : "");
+  const about = needs.length > 1 ? plural(counted(needs), needs[0].kind) : titleOf(needs[0]);
   const after = isKnown ? "needs attention" : "acknowledged";
-  const rows = needs.slice(0, SUBJECTS_ASKED).map((need) => [titleOf(need), localTimes(need.texts.join("; ")), after]);
+  const rows = withEffects
+    .slice(0, SUBJECTS_ASKED)
+    .map((need) => [titleOf(need), localTimes(need.texts.join("; ")), after]);
   const ask = () =>
     askToConfirm(
       isKnown ? `Let ${about} need attention again?` : `Acknowledge the problems of ${about}?`,
@@ -114,7 +128,9 @@ function acknowledgeButton(needs, refresh) {
     if (!answers) return;
     const said = isKnown ? {} : { reason: answers.reason, duration_s: Number(answers.duration) || null };
     try {
-      await change(about, `/api/v1/problems/${isKnown ? "withdraw" : "acknowledge"}`, { problems, ...said });
+      const path = `/api/v1/problems/${isKnown ? "withdraw" : "acknowledge"}`;
+      for (let first = 0; first < problems.length; first += PROBLEMS_MAX)
+        await change(about, path, { problems: problems.slice(first, first + PROBLEMS_MAX), ...said });
       notify(`${label}: done for ${about}`);
     } catch (error) {
       notify(errorText(error, about), "bad");
@@ -124,7 +140,8 @@ function acknowledgeButton(needs, refresh) {
   return h("button", { type: "button", onclick }, label);
 }
 
-function row(need, refresh) {
+function row(need, all, refresh) {
+  const effects = effectsOf(need, all);
   const queue = new URLSearchParams({ queue: need.name });
   return h(
     "li",
@@ -136,6 +153,17 @@ function row(need, refresh) {
       heading(subject(need), need),
       need.texts.map((text) => h("p", null, localTimes(text))),
       need.details.map((text) => (need.dead ? text.split("\n").map(detail) : detail(text))),
+      effects.length > 0 &&
+        h(
+          "details",
+          { class: "effects" },
+          h("summary", null, `Follows from it: ${effectsText(effects)}`),
+          h(
+            "ul",
+            null,
+            grouped(effects).map((group) => rowOf(group, all, refresh)),
+          ),
+        ),
     ),
     h(
       "div",
@@ -145,10 +173,15 @@ function row(need, refresh) {
           ? link(`/errors?${queue}`, "Show the errors")
           : link(`/jobs?${queue}`, "Show the jobs")),
       need.offers.map((offer) => offerButton(offer, refresh)),
-      acknowledgeButton([need], refresh),
+      acknowledgeButton([need], all, refresh),
     ),
   );
 }
+
+const effectsText = (effects) =>
+  grouped(effects)
+    .map((group) => (group.length > 1 ? plural(counted(group), group[0].kind) : titleOf(group[0])))
+    .join(", ");
 
 /** Details of a need; if they have several lines, only the first is shown until it is opened. */
 function detail(text) {

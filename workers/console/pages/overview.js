@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 import { outcomeChart, timeChart } from "./charts.js";
 import { badge, emptyText, link, pageHeader, progressText, relativeTime, section, table } from "./components.js";
 import { formatDuration, formatNumber, formatShortDuration, plural } from "./format.js";
-import { needList } from "./needs.js";
+import { countNeeds, needList } from "./needs.js";
 
 const QUEUES_SHOWN = 5;
 const UPCOMING_SHOWN = 2;
@@ -19,7 +19,7 @@ export function view(data, _route, { refresh }) {
   const { needs } = data;
   return [
     pageHeader(
-      needs.length ? `${plural(needs.length, "thing needs", "things need")} attention` : "All is well",
+      needs.length ? `${plural(countNeeds(needs), "thing needs", "things need")} attention` : "All is well",
       health(data),
     ),
     totals(data),
@@ -33,7 +33,7 @@ export function view(data, _route, { refresh }) {
           h(
             "details",
             { class: "known" },
-            h("summary", null, `${formatNumber(data.acknowledged.length)} acknowledged`),
+            h("summary", null, `${formatNumber(countNeeds(data.acknowledged))} acknowledged`),
             needList(data.acknowledged, refresh),
           ),
       ),

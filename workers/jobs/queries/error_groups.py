@@ -151,6 +151,13 @@ async def jobs_of(
     return ids, reply.kvs[-1].key.removeprefix(place).decode() if reply.more else ""
 
 
+async def longest_retrying(site: Site, groups: Sequence[ErrorGroup]) -> list[JobId]:
+    """Return of each group the job that has waited longest for its next attempt, if it has any."""
+    reads = [ops.get(_place(site, it.id, State.LATER), prefix=True, limit=1) for it in groups]
+    replies = zip(groups, await read_each(site.client, reads), strict=True)
+    return [_job_id(group.queue, kv.key) for group, reply in replies for kv in reply.kvs]
+
+
 async def checked_groups(site: Site, queues: Iterable[str]) -> list[ErrorGroup]:
     """Return the groups of some queues, after repairing an index that does not fit their jobs.
 

@@ -89,7 +89,9 @@ async def views(site: Site) -> list[QueueView]:
         for name in names:
             counts |= await count_by_folder(client, places.queue(name).prefix)
     keys = [places.queue(name) for name in names]
-    heads = await _heads(site, {at.ready: counts[at.ready] for at in keys if at.ready in counts})
+    heads = await read_heads(
+        site, {at.ready: counts[at.ready] for at in keys if at.ready in counts}
+    )
     reads = {
         place: ops.get(place, prefix=place is at.shut)
         for at in keys
@@ -105,7 +107,7 @@ async def views(site: Site) -> list[QueueView]:
     ]
 
 
-async def _heads(site: Site, counts: Mapping[bytes, int]) -> dict[bytes, tuple[KeyValue, ...]]:
+async def read_heads(site: Site, counts: Mapping[bytes, int]) -> dict[bytes, tuple[KeyValue, ...]]:
     """Return the first job of each priority in some places, whose numbers of jobs are known."""
     usual = rank(PRIORITY_DEFAULT).encode()  # which most queues have alone, so one read is enough
     reads = [ops.get(place + usual, prefix=True, limit=1) for place in counts]

@@ -24,7 +24,7 @@ from coord.workers.schedules.changes.manual_runs import (
     span,
 )
 from coord.workers.schedules.schedule import encode
-from coord.workers.schedules.starting.firing import ScheduleSnapshot, unchanged
+from coord.workers.schedules.starting.firing import ScheduleSnapshot, making_up, unchanged
 from coord.workers.schedules.starting.intervals import IntervalRecord
 from coord.workers.schedules.starting.stored_form import encode_state
 from coord.workers.timetable.intervals import KEPT_MS, NO_PIPELINE, Cause, Interval
@@ -114,6 +114,7 @@ def _marking(
             ops.put(space.run_outcome(name, number), outcome),
             ops.put(space.run_steps(name, number), "false"),
             ops.delete(PipelinePlaces(space).failed_of(run), prefix=True),
+            *making_up(context.places, name, [record]),
         )
     count = len(holes)
     state = msgspec.structs.replace(

@@ -34,6 +34,7 @@ from coord.workers.schedules.keys import SchedulePlaces, unique_of
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
     Backfill,
+    CatchUp,
     Cause,
     Overlap,
     Schedule,
@@ -208,20 +209,31 @@ def take(
         compare += (each for each in move.compare if each not in compare)
         steps += move.ops
     steps += _trim_history(places, schedule, state) if plan.fires else []
-    steps += _note_miss(places, known, plan)
+    steps += _note_miss(places, known, plan) or making_up(places, schedule.name, plan.fires)
     steps.append(ops.put(places.state(schedule.name), encode_state(state)))
     return Move(tuple(compare), tuple(steps)), state
 
 
 def _note_miss(places: SchedulePlaces, known: ScheduleSnapshot, plan: Plan) -> list[TxnOp]:
-    """Record that a step misses the latest due time. Later, a pause would look the same."""
-    state = plan.state
-    if plan.fires or state.missed == (known.state or state).missed:
+    """Record the last due time that a step misses. Later, a pause would look the same."""
+    state, schedule = plan.state, known.schedule
+    fired = [each.due_unix_ms for each in plan.fires if each.cause is Cause.DUE]
+    is_made_up = fired and schedule.catch_up is CatchUp.LATEST
+    if is_made_up or state.missed == (known.state or state).missed:
         return []
-    due = previous_due(known.schedule.rule, state.settled_unix_ms + 1)
+    due = previous_due(schedule.rule, min(fired, default=state.settled_unix_ms + 1))
     if due is None or due == state.last_skipped_unix_ms or is_owed(state, due):
         return []
     return [ops.put(places.missed_due(known.schedule.name), encode(Interval(due, Cause.DUE)))]
+
+
+def making_up(places: SchedulePlaces, name: str, fires: Iterable[Interval]) -> list[TxnOp]:
+    """Return the operations that forget a lost due time, if one of `fires` is for it."""
+    missed, expired = places.missed_due(name), places.space.expired_dues + name.encode()
+    dues = [each.due_unix_ms for each in fires if each.is_for_the_past and each.is_decisive]
+    marks = [(missed, encode(Interval(due, Cause.DUE))) for due in dues]
+    marks += [(expired, b"%d" % due) for due in dues]
+    return [ops.txn([ops.value(key, "==", value)], [ops.delete(key)]) for key, value in marks]
 
 
 def skip_events(
@@ -310,6 +322,7 @@ def run_now(
         (
             *move.ops,
             *_trim_history(places, known.schedule, state),
+            *making_up(places, known.schedule.name, [fire]),
             ops.put(places.state(known.schedule.name), encode_state(state)),
         ),
     )

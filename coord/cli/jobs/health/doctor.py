@@ -63,8 +63,8 @@ async def doctor(
         facts = attrs.evolve(facts, holds=(*facts.holds, *of_celery))
     found = findings(facts)
     if facts.overview is not None:
-        found += await _unstored(store)
-        found.sort(key=lambda each: list(Severity).index(each.severity))
+        problems = sum(each.severity is not Severity.NOTE for each in found)
+        found[problems:problems] = await _unstored(store)
     endpoints = click.get_current_context().params.get("endpoints")
     report = document(facts, found, endpoints, with_values=with_values)
     if form is Format.JSON:

@@ -1,0 +1,65 @@
+"""Groups effects under their cause: a finding that another one explains follows it. Pure."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+
+from attrs import evolve
+
+from coord.diagnostics.finding import Finding, Severity
+from coord.workers.overview.facts import Facts
+from coord.workers.pipelines.keys import stage_of
+
+_RANKS = {severity: rank for rank, severity in enumerate(Severity)}
+_HELD_UP = ("late", "skipping", "overdue", "expired")  # problems of a schedule that its run has
+
+
+def with_causes(found: Sequence[Finding], facts: Facts) -> list[Finding]:
+    """Return the findings, the most severe first, each cause followed by its effects."""
+    problems = [each for each in found if each.severity is not Severity.NOTE]
+    suspects = _Suspects(facts, problems)
+    direct = {(it.about, it.problem): next(suspects.of(it), "") for it in problems}
+    # A subject is a cause by what it has for no other reason, if it has any such problem.
+    roots = {about for (about, _), cause in direct.items() if not cause}
+    further = {about: cause for (about, _), cause in direct.items() if about not in roots}
+    effects, causes = defaultdict[str, list[Finding]](list), list[Finding]()
+    for each in found:
+        cause = "" if each.severity is Severity.NOTE else direct[each.about, each.problem]
+        for _ in range(3):  # the longest chain: schedule, pipeline, queue, steward
+            cause = further.get(cause, cause)
+        if cause in roots and cause != each.about:
+            effects[cause].append(evolve(each, cause=cause))
+        else:
+            causes.append(each)
+    last = {it.about: it for it in causes if it.severity is not Severity.NOTE}
+    groups = [[it, *(effects[it.about] if last.get(it.about) is it else ())] for it in causes]
+    groups.sort(key=lambda group: min(_RANKS[each.severity] for each in group))
+    return [each for group in groups for each in group]
+
+
+class _Suspects:
+    def __init__(self, facts: Facts, problems: Sequence[Finding]) -> None:
+        self._troubled = {each.about for each in problems if each.problem != "dead"}
+        self._standing = {it.about for it in problems if it.problem in ("waiting", "unrunnable")}
+        self._awaits = {(each.about, each.problem): each.awaits for each in facts.debts}
+        self._dead = {f"queue {each.view.name}": each for each in facts.queues if each.dead}
+        self._runs = defaultdict[str, list[str]](list)
+        for pipeline, run in (*facts.runs.stalled, *facts.runs.failed):
+            self._runs[f"schedule {run.schedule}"].append(f"pipeline {pipeline}")
+        listed = facts.overview.schedules if facts.overview and self._standing else ()
+        self._schedules = {f"schedule {each.schedule.name}": each.schedule for each in listed}
+
+    def of(self, effect: Finding) -> Iterator[str]:
+        """Yield the subjects with a problem that explains a finding."""
+        about, problem = effect.about, effect.problem
+        suspects = [*self._awaits.get((about, problem), ())]
+        if problem == "dead" and (queue := self._dead.get(about)):
+            stages = [stage_of(each.job.group) if each.job else None for each in queue.dead]
+            if all(stages):
+                pipelines = sorted((f"pipeline {it[0]}" for it in stages if it), reverse=True)
+                suspects += pipelines if self._troubled.issuperset(pipelines) else ()
+        elif about.startswith("schedule ") and problem in _HELD_UP:
+            suspects += self._runs.get(about, ())
+            if schedule := self._schedules.get(about):
+                queues = (f"queue {queue}" for queue, _ in schedule.kinds_of_jobs)
+                suspects += filter(self._standing.__contains__, queues)
+        return (each for each in suspects if each in self._troubled)

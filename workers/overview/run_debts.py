@@ -1,0 +1,136 @@
+"""Reads what schedules, pipelines and the steward owe."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+
+import msgspec
+from attrs import evolve
+
+from coord.client import ops
+from coord.errors import Misuse
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.paging import read_each
+from coord.workers.errors import UnknownPipeline
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.job import DAY_MS
+from coord.workers.jobs.lifecycle.events import LifecycleEvent
+from coord.workers.jobs.site import Site
+from coord.workers.overview.debts import HOUR_MS, MEND, PATIENCE_MS, SEE, Debt, waiting_text
+from coord.workers.pipelines.keys import group_of
+from coord.workers.pipelines.plan import next_check_unix_ms
+from coord.workers.pipelines.run import STAGE_ENDED, Run
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.keys import FIRINGS_KEPT
+from coord.workers.schedules.store import Listed
+from coord.workers.timetable.intervals import read_fired
+from coord.workers.timetable.times import count_dues, interval_start
+
+
+async def read_steward_debts(site: Site, due_unix_ms: int | None) -> list[Debt]:
+    """Return the debts in due entries, of which the earliest is given, and in events."""
+    debts = []
+    if due_unix_ms is not None:
+        what, why = "entries have been due", "they are not handled, or clocks differ by that much"
+        debts.append(Debt("steward", "", what, due_unix_ms, why=why))
+    for kv in (await site.client.get(site.places.events, prefix=True, limit=1)).kvs:
+        with suppress(*UNREADABLE):  # the steward deletes it
+            since = msgspec.json.decode(kv.value, type=LifecycleEvent).unix_ms
+            debts.append(Debt("steward", "", "events have waited for their handlers", since))
+    return [each for each in debts if each.since_unix_ms]
+
+
+async def read_schedule_debts(site: Site, schedules: Sequence[Listed], now: int) -> list[Debt]:
+    """Return the debts in due times that have not fired, were skipped, or wait for their turn."""
+    debts, behind = list[Debt](), list[Listed]()
+    for listed in schedules:
+        state = listed.state
+        if listed.next_unix_ms is not None and listed.next_unix_ms < now:
+            about = f"schedule {listed.schedule.name}"
+            what = "has been due without firing"
+            debts.append(Debt(about, "late", what, listed.next_unix_ms, awaits=("steward",)))
+        elif state.owed or state.buffered_unix_ms:
+            behind.append(listed)
+        if state.skipped_in_a_row and not listed.schedule.paused:
+            debts.append(_skipping(listed))
+    return debts + await with_each(behind, lambda each: _behind(site, each, now))
+
+
+def _behind_a_run(listed: Listed, problem: str, what: str, due_unix_ms: int, count: int) -> Debt:
+    """Return a debt of due times; the next one may make up for them, if it comes soon."""
+    schedule = listed.schedule
+    interval_ms = due_unix_ms - interval_start(schedule.rule, due_unix_ms)
+    return Debt(
+        f"schedule {schedule.name}", problem, what, due_unix_ms,
+        PATIENCE_MS + min(interval_ms, HOUR_MS), count, why="the previous run had not ended",
+        advice=f"{SEE}schedule runs {schedule.name}", is_held=True,
+    )  # fmt: skip
+
+
+def _skipping(listed: Listed) -> Debt:
+    count, last = listed.state.skipped_in_a_row, listed.state.last_skipped_unix_ms
+    first = last - (count - 1) * (last - interval_start(listed.schedule.rule, last))
+    what = f"has skipped {count} due time{'s' * (count > 1)} in a row, and has not run"
+    return _behind_a_run(listed, "skipping", what, first, count)
+
+
+async def _behind(site: Site, listed: Listed, now: int) -> Debt:
+    schedule, state = listed.schedule, listed.state
+    first = state.owed[0].first.due_unix_ms if state.owed else state.buffered_unix_ms
+    count = sum(
+        1 + (count_dues(it.rule, it.first.due_unix_ms, it.last_unix_ms) if it.rule else 0)
+        for it in state.owed
+    )
+    debt = _behind_a_run(listed, "late", waiting_text(count or 1, "due time"), first, count or 1)
+    if schedule.paused:
+        return evolve(debt, why="it is paused", advice=f"{MEND}schedule resume {schedule.name}")
+    if not debt.is_overdue(now):
+        return debt
+    fired = await read_fired(site.client, site.places, schedule.name, state.firings - FIRINGS_KEPT)
+    runs = (each.firing for each in fired)
+    late = [it.fired_unix_ms for it in runs if it.fired_unix_ms - it.due_unix_ms > PATIENCE_MS]
+    if not late:
+        return debt
+    window_ms, added = max(1, now - late[0]), count_dues(schedule.rule, late[0], now)
+    return evolve(debt, paid=len(late) / window_ms, added=added / window_ms)
+
+
+def advanced_unix_ms(run: Run) -> int:
+    """Return when a stage of a pipeline last changed its state."""
+    return max([run.started_unix_ms, *(stage.since_unix_ms for stage in run.stages.values())])
+
+
+async def read_stage_debts(
+    site: Site, living: Iterable[tuple[str, Run]], standing: set[str], now: int
+) -> list[Debt]:
+    """Return the debts of pipelines; a stage with jobs moves unless their queue is `standing`."""
+    pipelines = PipelineStore(site.client, site.places, site.timer)
+
+    async def debt_of(idle: tuple[str, Run]) -> Debt | None:
+        pipeline, run = idle
+        try:
+            if next_check_unix_ms(await pipelines.spec(pipeline), run, now) is not None:
+                return None
+        except (UnknownPipeline, Misuse):
+            return None  # deleted meanwhile, or unreadable, so that the steward fails it
+        reads = [ops.get(it, prefix=True, limit=1) for it in _open_groups(site, pipeline, run)]
+        firsts = (kv.key for reply in await read_each(site.client, reads) for kv in reply.kvs)
+        queues = {f"queue {key.rpartition(b'/')[2].decode().partition(':')[0]}" for key in firsts}
+        if queues and not queues & standing:
+            return None
+        advice = f"{SEE}pipeline show {pipeline}"
+        if run.schedule:
+            advice += f"; after a release, coord pipeline retry {pipeline} updates its stages"
+        return Debt(
+            f"pipeline {pipeline}", "stalled", f"no stage of {run.title} has begun or ended",
+            advanced_unix_ms(run), DAY_MS, advice=advice, extent=(advanced_unix_ms(run),),
+            is_held=True, awaits=(*sorted(queues), "steward"),
+        )  # fmt: skip
+
+    idle = [each for each in living if now - advanced_unix_ms(each[1]) >= DAY_MS]
+    return list(filter(None, await with_each(idle, debt_of)))
+
+
+def _open_groups(site: Site, pipeline: str, run: Run) -> Iterator[bytes]:
+    for name, stage in run.stages.items():
+        if stage.opened_unix_ms and stage.state not in STAGE_ENDED:
+            yield site.places.group_open(group_of(pipeline, name))

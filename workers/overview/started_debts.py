@@ -1,0 +1,109 @@
+"""Reads what queues owe in jobs that have started: those that run, and those that keep failing."""
+
+from collections.abc import Iterator
+
+from attrs import evolve
+
+from coord.recipes.parts.paging import read_keys
+from coord.workers.jobs.job import DAY_MS, WAITS_FOR, Job, JobId, decode_job
+from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.error_kinds import is_retrying, kind_of, last_failure
+from coord.workers.jobs.queries.error_groups import longest_retrying
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+from coord.workers.overview.debts import HOUR_MS, MEND, PATIENCE_MS, SEE, Debt
+from coord.workers.overview.successes import Successes
+from coord.workers.overview.values import Overview
+from coord.workers.worker_registry import CurrentJob
+
+
+async def read_started_debts(site: Site, overview: Overview, successes: Successes) -> list[Debt]:
+    """Return the debts of jobs that run long or have failed; of each function, the oldest."""
+    now, at = overview.unix_ms, site.places
+    running = [
+        (worker.name, JobId(*job.id.split(":", 1)), job)
+        for worker in overview.workers
+        for job in worker.jobs
+        if job.started_unix_ms and (job.attempt > 1 or now - job.started_unix_ms >= PATIENCE_MS)
+    ]
+    groups = [each for each in overview.errors if each.retrying]
+    retrying = await longest_retrying(site, groups)
+    keys = [at.queue(it.queue).held_by(worker) + it.item.encode() for worker, it, _ in running]
+    keys += [at.queue(it.queue).later + it.item.encode() for it in retrying]
+    ids = [*(job_id for _, job_id, _ in running), *retrying]
+    read = zip(ids, await read_keys(site.client, keys), strict=True)
+    jobs = {job_id: job for job_id, kv in read if kv and (job := decode_job(kv.value))}
+    failing = {job_id: job for job_id, job in jobs.items() if _failing_ms(job) >= PATIENCE_MS}
+    await successes.read(HOUR_MS if failing else 0)
+    debts = [
+        (job.name, _failing(job_id, job, overview, successes)) for job_id, job in failing.items()
+    ]
+    in_line = {
+        it.name for it in overview.queues if it.counts[State.READY] or it.counts[State.PARKED]
+    }
+    debts += [
+        (listed.name, debt)
+        for worker, job_id, listed in running
+        if job_id in jobs
+        for debt in _running(worker, listed, jobs[job_id], overview, in_line, successes)
+    ]
+    debts.sort(key=lambda each: -each[1].since_unix_ms)
+    return [*{(it.about, name): it for name, it in debts if it.stands_still(now)}.values()]
+
+
+def _first_failure_unix_ms(job: Job) -> int:
+    """Return when the present series of failures began, as far as the job remembers."""
+    if job.failed_step is not None and not attempts.used(job):
+        return job.failed_step.started_unix_ms or job.failed_step.ended_unix_ms
+    if job.retry_until_unix_ms and job.retry_for_ms:
+        return job.retry_until_unix_ms - job.retry_for_ms
+    used = attempts.used(job)
+    if used > len(job.history) and job.started_unix_ms and not (job.snoozes or job.position):
+        return job.started_unix_ms
+    return job.history[-used:][0].ended_unix_ms
+
+
+def _failing_ms(job: Job) -> int:
+    """Return the time between its first and last failure; its next wait is a declared time."""
+    if not is_retrying(job) or (last := last_failure(job)).number < 2:
+        return 0
+    return last.ended_unix_ms - (_first_failure_unix_ms(job) or last.ended_unix_ms)
+
+
+def _failing(job_id: JobId, job: Job, overview: Overview, successes: Successes) -> Debt:
+    queue, since = job_id.queue, _first_failure_unix_ms(job)
+    alike = (it.retrying for it in overview.errors if (it.queue, it.name) == (queue, job.name))
+    count, age_ms = max(1, sum(alike)), max(1, overview.unix_ms - since)
+    which = f"{count} jobs of {job.name} have" if count > 1 else f"1 job of {job.name} has"
+    debt = Debt(
+        f"queue {queue}", "waiting", f"{which} kept failing", since, count=count,
+        advice=f"{SEE}job show {job_id}", detail=kind_of(job).text,
+    )  # fmt: skip
+    if age_ms > max(DAY_MS, job.retry_for_ms + HOUR_MS):  # the success of others is no hope
+        return debt
+    paid = successes.rate(queue, job.name, HOUR_MS, HOUR_MS)
+    return evolve(debt, paid=paid, added=count / age_ms if paid else 0.0)
+
+
+def _running(
+    worker: str,
+    listed: CurrentJob,
+    job: Job,
+    overview: Overview,
+    in_line: set[str],
+    successes: Successes,
+) -> Iterator[Debt]:
+    queue = listed.id.partition(":")[0]
+    report = overview.progress.get(listed.id)
+    if report and not (listed.progressed_unix_ms or report.message.startswith(WAITS_FOR)):
+        return  # a worker of 0.6.0 does not tell when the report was made
+    patience_ms = successes.usual_ms(job.name) if job.name in successes.last else DAY_MS
+    if declared_ms := job.hard_limit_ms or job.soft_limit_ms or job.total_limit_ms:
+        patience_ms = declared_ms + PATIENCE_MS
+    elif queue in in_line:
+        patience_ms = successes.usual_ms(job.name)
+    yield Debt(
+        f"queue {queue}", "waiting", f"job {listed.id} of {job.name} has run without progress",
+        max(listed.started_unix_ms, listed.progressed_unix_ms), patience_ms,
+        why=f"worker {worker} has it", advice=f"{MEND}job cancel {listed.id}",
+    )  # fmt: skip

@@ -1,0 +1,65 @@
+"""The successes by which debts are judged, from the statistics of workers."""
+
+from collections import defaultdict
+from collections.abc import Mapping
+
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.site import Site
+from coord.workers.overview.debts import HOUR_MS
+from coord.workers.statistics.counts import PERIOD_MS, Counts, LastSuccess, bucket_of
+from coord.workers.statistics.reader import read_periods
+from coord.workers.statistics.writer import OTHERS
+
+SLOWER = 4  # a job may take so many times as long as the longest before it
+
+
+class Successes:
+    """The recent successes of a space, as far back as somebody has asked for them.
+
+    Attributes:
+        last: the last success of each function.
+    """
+
+    def __init__(self, site: Site, last: Mapping[str, LastSuccess], now_unix_ms: int) -> None:
+        self.last = last
+        self._site, self._now_unix_ms = site, now_unix_ms
+        self._read_ms = 0
+        self._counts = defaultdict[str, list[tuple[int, Counts]]](list)
+
+    def usual_ms(self, name: str) -> int:
+        """Return for how long a job of a function may run without a sign of progress."""
+        return max(HOUR_MS, SLOWER * self.last[name].longest_ms if name in self.last else 0)
+
+    async def read(self, window_ms: int) -> None:
+        """Read the counts of the last milliseconds, unless they are known."""
+        if window_ms > self._read_ms:
+            self._read_ms = window_ms
+            self._counts.clear()
+            with if_permitted():
+                periods = await read_periods(self._site, self._now_unix_ms - window_ms - PERIOD_MS)
+                for start, period in periods.items():
+                    for (queue, _), counts in period.counts.items():
+                        self._counts[queue].append((start, counts))
+
+    def rate(
+        self, queue: str, name: str, window_ms: int, within_ms: int, owed_unix_ms: int = 0
+    ) -> float:
+        """Return the successes in each millisecond of a window that was read.
+
+        Args:
+            queue, name: whose successes count; "" for any function.
+            window_ms: how far back they count.
+            within_ms: if there was none for so long, the result is 0.
+            owed_unix_ms: since when a job waits. Those that have waited less than half as long
+                have overtaken it, and do not count.
+        """
+        now, done = self._now_unix_ms, dict[int, int]()
+        for start, counts in self._counts.get(queue, ()):
+            if start + PERIOD_MS > now - window_ms and (not name or counts.name in (name, OTHERS)):
+                least = bucket_of((start - owed_unix_ms) // 2) if owed_unix_ms else 0
+                overtaking = sum(count for at, count in counts.waits.items() if at < least)
+                if counts.done > overtaking:
+                    done[start] = done.get(start, 0) + counts.done - overtaking
+        if not done or max(done) + PERIOD_MS <= now - within_ms:
+            return 0.0
+        return sum(done.values()) / max(1, now - min(done))

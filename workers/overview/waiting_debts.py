@@ -1,0 +1,316 @@
+"""Reads what queues owe in jobs that are ready or parked, and what gates hold back of them.
+
+The first job of each priority stands for those behind it. Only an overdue one costs further reads.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from heapq import nsmallest
+from itertools import pairwise
+
+from attrs import evolve, frozen
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import SortOrder
+from coord.recipes.parts.interfaces import only
+from coord.workers.gates.conditions import QueueSize, Time, Waited, leaves, timeout_ms
+from coord.workers.gates.evaluation import GateExplanation
+from coord.workers.gates.released import Release
+from coord.workers.gates.store import GateStore
+from coord.workers.jobs.calls.order import order_limit
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.job import DAY_MS, WAITS_FOR, Job, JobId, decode_job, enqueued_revision
+from coord.workers.jobs.queries.lookup import JobStatus
+from coord.workers.jobs.queries.queues import PAUSE, QueueView, read_heads
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+from coord.workers.limits.store import LimitView
+from coord.workers.overview.debts import HOUR_MS, MEND, PATIENCE_MS, SEE, Debt, waiting_text
+from coord.workers.overview.run_health import RunHealth
+from coord.workers.overview.successes import Successes
+from coord.workers.overview.values import Overview
+from coord.workers.pipelines.job_explanation import GATE, Reason, reasons_of
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.worker_registry import unrun_text
+
+EXPLAINED_MAX = 20  # the oldest; each takes several reads
+BISECTIONS = 24
+WEEKEND_MS = 3 * DAY_MS  # for so long, a batch that fills may get no job
+
+
+@frozen
+class _Head:
+    """The first job of a line, and what its queue owes since then."""
+
+    found: JobStatus
+    job: Job
+    debt: Debt
+    interval_ms: int = 0  # between two starts under its limits
+
+
+async def read_waiting_debts(
+    site: Site,
+    overview: Overview,
+    served_by: Mapping[str, Sequence[str]],
+    runs: RunHealth,
+    limits: Iterable[LimitView],
+    successes: Successes,
+) -> list[Debt]:
+    """Return the overdue debts: of each queue and each gate, that of the oldest job."""
+    reader = _Reader(site, overview, served_by, runs, limits, successes)
+    for view in overview.queues:
+        for kv in view.heads:
+            reader.add(view, State.READY, kv)
+    views = {
+        site.places.queue(it.name).parked: it for it in overview.queues if it.counts[State.PARKED]
+    }
+    counts = {place: view.counts[State.PARKED] for place, view in views.items()}
+    for place, kvs in (await read_heads(site, counts)).items():
+        for kv in kvs:
+            reader.add(views[place], State.PARKED, kv)
+    return await reader.debts()
+
+
+def owed_since(job: Job) -> int:
+    """Return since when a job in line could have run; 0 if it does not tell."""
+    interrupted = job.history[-1].ended_unix_ms if job.history else 0
+    return max(job.created_unix_ms, job.due_unix_ms, interrupted)
+
+
+class _Reader:
+    def __init__(
+        self,
+        site: Site,
+        overview: Overview,
+        served_by: Mapping[str, Sequence[str]],
+        runs: RunHealth,
+        limits: Iterable[LimitView],
+        successes: Successes,
+    ) -> None:
+        self._site, self._overview, self._served_by = site, overview, served_by
+        self._now_unix_ms, self._successes = overview.unix_ms, successes
+        self._rules = {each.name: each.rule for each in limits}
+        self._shut = {each.gate.name: each for each in runs.shut}
+        self._gates = defaultdict(list)
+        for gate, state in (*runs.open, *((each.gate, each.state) for each in runs.shut)):
+            self._gates[gate.queue].append((gate, state))
+        self._unrun = {each.about: each for each in reversed(overview.unrun)}
+        self._running = defaultdict(list)
+        for job in (job for worker in overview.workers for job in worker.jobs):
+            self._running[job.id.partition(":")[0]].append(job)
+        self._heads = list[_Head]()
+        self._gated: dict[str, tuple[int, KeyValue]] = {}
+        self._final = list[Debt]()
+
+    def add(self, view: QueueView, state: State, kv: KeyValue) -> None:
+        """Note the first job of a line, if it is overdue."""
+        job, queue = decode_job(kv.value) or Job(""), view.name
+        since = owed_since(job) or self._now_unix_ms
+        is_new = not self._served_by[queue] and self._was_never_served(view, job)
+        # A job without a time has no claim to patience, where nothing can take it.
+        is_timeless = not owed_since(job) and (view.shut or not self._served_by[queue])
+        if self._now_unix_ms - since < PATIENCE_MS and not (is_new or is_timeless):
+            return
+        count = view.counts[State.READY] + view.counts[State.PARKED]
+        debt = Debt(f"queue {queue}", "waiting", waiting_text(count), since, count=count)
+        if pauses := sorted(why for why in view.shut if not why.startswith(GATE)):
+            advice = f"{MEND}queue resume {queue}" if PAUSE.decode() in pauses else ""
+            why, said = f"it is closed by {', '.join(pauses)}", view.shut[pauses[0]]
+            patience_ms = 0 if is_timeless else HOUR_MS
+            debt = evolve(debt, patience_ms=patience_ms, why=why, advice=advice, detail=said)
+            self._final.append(evolve(debt, is_held=True))
+            return
+        closing = set(view.shut)
+        for gate, at in self._gates.get(queue, ()):
+            if GATE + gate.name not in closing or Release.of(gate, at).covers(kv, job):
+                closing.discard(GATE + gate.name)
+                debt = evolve(debt, since_unix_ms=max(debt.since_unix_ms, at.since_unix_ms))
+            elif not at.is_open and since <= self._gated.get(gate.name, (since,))[0]:
+                self._gated[gate.name] = since, kv
+        if not closing:
+            job_id = JobId(queue, kv.key.rpartition(b"/")[2].decode(errors="replace"))
+            self._add_unheld(JobStatus(job_id, state, kv, job), job, debt, is_new=is_new)
+
+    def _add_unheld(self, found: JobStatus, job: Job, debt: Debt, *, is_new: bool) -> None:
+        queue, interval_ms = found.id.queue, 0
+        if found.state is State.PARKED:
+            debt = evolve(debt, awaits=("steward",))
+        if not self._served_by[queue]:
+            why = f"no living worker runs this queue{', and none has so far' * is_new}"
+            debt = evolve(debt, why=why, advice=f"{MEND}worker start -Q {queue}")
+            debt = evolve(debt, patience_ms=0) if is_new or not owed_since(job) else debt
+        elif found.state is State.PARKED and (unrun := self._unrun.get(debt.about)):
+            why = unrun_text(unrun.name, unrun.why)
+            what, advice = waiting_text(unrun.jobs), f"{SEE}job show {found.id}"
+            debt = evolve(debt, problem="unrunnable", what=what, why=why, advice=advice)
+            self._final.append(debt)
+            return
+        elif found.state is State.PARKED:
+            rules = (rule for name in job.limits if (rule := self._rules.get(name)) and rule.rate)
+            intervals = (it.period_ms // (1 if it.cost else it.rate) for it in rules)
+            interval_ms = max(intervals, default=0)
+            # The job before it in its order key may sleep, or wait for a retry.
+            patience_ms = HOUR_MS if order_limit(job) else PATIENCE_MS
+            debt = evolve(debt, patience_ms=patience_ms + interval_ms)
+        if debt.is_overdue(self._now_unix_ms):
+            self._heads.append(_Head(found, job, debt, interval_ms))
+
+    def _was_never_served(self, view: QueueView, job: Job) -> bool:
+        """Tell whether workers live, and nothing suggests that one will come for a queue."""
+        workers = self._overview.workers
+        has_run = view.counts[State.DONE] or view.counts[State.DEAD] or view.counts[State.HELD]
+        is_known = has_run or job.was_started or job.name in self._successes.last
+        return bool(workers) and not is_known and not any(it.runs(view.name) for it in workers)
+
+    async def debts(self) -> list[Debt]:
+        """Measure what was added, and explain the oldest that stand still."""
+        now = self._now_unix_ms
+        await self._successes.read(max(map(self._window_ms, self._heads), default=0))
+        standing: dict[str, _Head] = {}
+        for head in sorted(await with_each(self._heads, self._measured), key=_since):
+            if head.debt.stands_still(now):
+                standing.setdefault(head.debt.about, head)
+        unexplained = (each for each in standing.values() if not each.debt.why)
+        oldest = nsmallest(EXPLAINED_MAX, unexplained, key=_since)
+        for head in await with_each(oldest, self._explained):
+            standing[head.debt.about] = head
+        final = sorted(self._final, key=lambda each: -each.since_unix_ms)
+        debts = {about: each.debt for about, each in standing.items()}
+        debts |= {each.about: each for each in final if each.is_overdue(now)}
+        return [*debts.values(), *filter(None, await with_each([*self._gated], self._of_gate))]
+
+    def _window_ms(self, head: _Head) -> int:
+        return min(DAY_MS, max(self._successes.usual_ms(head.job.name), 4 * head.interval_ms))
+
+    async def _measured(self, head: _Head) -> _Head:
+        debt, queue, now = head.debt, head.found.id.queue, self._now_unix_ms
+        is_next = self._is_next(head)
+        window_ms = self._window_ms(head)
+        within_ms = window_ms if is_next else debt.patience_ms
+        paid = self._successes.rate(queue, "", window_ms, within_ms, debt.since_unix_ms)
+        if paid:
+            half_ms = max(1, (now - debt.since_unix_ms) // 2)
+            added = await self._arrivals(head.found.kv, now - half_ms) / half_ms
+            debt = evolve(debt, paid=paid, added=added)
+        elif is_next:
+            debt = evolve(debt, since_unix_ms=now, patience_ms=PATIENCE_MS)
+        return evolve(
+            head, debt=evolve(debt, advice=debt.advice or f"{SEE}job show {head.found.id}")
+        )
+
+    def _is_next(self, head: _Head) -> bool:
+        """Tell whether an older job of its queue is at work; that is a debt of its own."""
+        own = enqueued_revision(head.found.id.item.encode())
+        return any(
+            job.attempt == 1 and job.started_unix_ms and not self._awaits(job.id)
+            for job in self._running.get(head.found.id.queue, ())
+            if enqueued_revision(job.id.partition(":")[2].encode()) <= own
+        )
+
+    def _awaits(self, job: str) -> str:
+        """Return the report of a running job if it waits for the result of another."""
+        report = self._overview.progress.get(job)
+        return report.message if report and report.message.startswith(WAITS_FOR) else ""
+
+    async def _newest(self, head: KeyValue) -> tuple[int, int]:
+        """Return the revision and the time at which the last job of a line was enqueued."""
+        read = self._site.client.get(
+            _line(head), prefix=True, limit=1, sort_order=SortOrder.DESCEND
+        )
+        return _arrival(only(await read))
+
+    async def _arrivals(self, head: KeyValue, since_unix_ms: int) -> int:
+        """Count the jobs of a line that were enqueued since a time; keys sort by revision."""
+        get, line = self._site.client.get, _line(head)
+        low, (high, newest_unix_ms) = _arrival(head)[0], await self._newest(head)
+        if newest_unix_ms < since_unix_ms:
+            return 0
+        end = ops.prefix_end(line)
+        for _ in range(min(BISECTIONS, (high - low).bit_length())):
+            middle = (low + high) // 2
+            reply = await get(line + b"%016x" % middle, range_end=end, limit=1)
+            is_earlier = _arrival(only(reply))[1] < since_unix_ms
+            low, high = (middle + 1, high) if is_earlier else (low, middle)
+        return (await get(line + b"%016x" % high, range_end=end, count_only=True)).count
+
+    async def _explained(self, head: _Head) -> _Head:
+        site, queue = self._site, head.found.id.queue
+        pipelines = PipelineStore(site.client, site.places, site.timer)
+        reasons = [each async for each in reasons_of(pipelines, head.found)]
+        told = [each for each in reasons if each.what in ("order", "limit", "worker")]
+        why = "; ".join(each.words for each in told)
+        waits = [
+            f"{job.id} {said}"
+            for worker in self._overview.workers
+            if worker.name in self._served_by[queue]
+            for job in worker.jobs
+            if (said := self._awaits(job.id))
+        ]
+        if waits:
+            why += f"; {len(waits)} slots are held by jobs that wait for others' results"
+        advice = next(_remedies(told, head.found), head.debt.advice)
+        return evolve(head, debt=evolve(head.debt, why=why, advice=advice, detail="\n".join(waits)))
+
+    async def _of_gate(self, name: str) -> Debt | None:
+        shut, (since, head) = self._shut[name], self._gated[name]
+        gate, state, now = shut.gate, shut.state, self._now_unix_ms
+        since = max(since, state.since_unix_ms)
+        debt = Debt(
+            f"gate {name}", "stalled", "has held jobs back", since, _declared_ms(shut, since),
+            advice=f"{MEND}gate open {name}", extent=(state.openings,), is_held=True,
+            awaits=("steward",),
+        )  # fmt: skip
+        if state.has_failed or not debt.is_overdue(now):
+            return None
+        parts = zip(leaves(gate.condition), shut.verdict.leaves(), strict=True)
+        unmet = [(leaf, at) for leaf, at in parts if not at.holds]
+        debt = evolve(debt, why=f"it waits for {' and '.join(at.condition for _, at in unmet)}")
+        if signals := shut.signals:
+            debt = evolve(debt, advice=f"{MEND}gate signal {name} {signals[0]}")
+        filling = next((at for leaf, at in unmet if isinstance(leaf, QueueSize)), None)
+        if filling and now - (await self._newest(head))[1] < WEEKEND_MS:
+            missing, paid = filling.target - filling.value, filling.value / (now - since)
+            if not evolve(debt, count=missing, paid=paid).stands_still(now):
+                return None
+        site = self._site
+        history = await GateStore(site.client, site.places, site.timer).history(name)
+        events = pairwise(each for each in history if each.what in ("set", "opened"))
+        cycles = [end.unix_ms - start.unix_ms for start, end in events if end.what == "opened"][-3:]
+        return evolve(debt, patience_ms=max(debt.patience_ms, max(cycles, default=0) + DAY_MS))
+
+
+def _declared_ms(shut: GateExplanation, since_unix_ms: int) -> int:
+    """Return the patience with a gate: its timeout, or a day beyond the times that it names."""
+    if shut.gate.timeout:
+        return timeout_ms(shut.gate.timeout) + PATIENCE_MS
+    parts = leaves(shut.gate.condition)
+    waits = [each.for_ms for each in parts if isinstance(each, Waited)]
+    waits += [each.at_unix_ms - since_unix_ms for each in parts if isinstance(each, Time)]
+    return DAY_MS + max([0, *waits])
+
+
+def _remedies(reasons: Iterable[Reason], found: JobStatus) -> Iterator[str]:
+    for reason in reasons:
+        if reason.what == "order":
+            is_dead = reason.words.endswith("retry or delete it")
+            yield f"{MEND}job retry {reason.name}" if is_dead else f"{SEE}job show {reason.name}"
+        elif reason.what == "limit" and ") is full" in reason.words:
+            yield f"{MEND}limit set {reason.name}"
+        elif reason.what == "worker" and found.state is State.READY:
+            yield f"{MEND}worker start -Q {found.id.queue}"
+
+
+def _since(head: _Head) -> int:
+    return head.debt.since_unix_ms
+
+
+def _line(head: KeyValue) -> bytes:
+    """Return the prefix of the jobs with the same place and priority."""
+    return head.key[: head.key.rindex(b"/") + 2]
+
+
+def _arrival(kv: KeyValue | None) -> tuple[int, int]:
+    if kv is None or (job := decode_job(kv.value)) is None:
+        return 0, 0
+    return enqueued_revision(kv.key.rpartition(b"/")[2]), owed_since(job)
