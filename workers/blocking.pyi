@@ -241,7 +241,9 @@ class JobStore:
         idempotency_key: str | None = ...,
     ) -> JobId:
         """Signal the durable function with the unique key of `new`; without one, enqueue that too."""
-    def replay(self, job_id: JobId | str, *, by: str = ..., undo: bool = ...) -> None:
+    def replay(
+        self, job_id: JobId | str, *, by: str = ..., undo: bool = ..., force: bool = ...
+    ) -> None:
         """Return a dead job to its old place in the queue, with its attempts counted from 0."""
     def list(self, queue: str, state: State | str, limit: int = ..., after: str = ...) -> Page:
         """Return a page of a queue's jobs of one state, by priority and time of arrival."""

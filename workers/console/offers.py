@@ -58,7 +58,8 @@ def queue_offers(queue: QueueView, revision: int) -> Iterator[Offer]:
             f"Retry {subject}?",
             ((jobs_text(dead), "dead", "ready"),),
             "Each runs again, and repeats what it did before it failed. Finished steps of durable "
-            "functions are not repeated.",
+            "functions are not repeated. A run stays dead if its schedule was stopped or corrected "
+            "since, or if it has expired.",
             subject=subject,
         )
 

@@ -87,6 +87,7 @@ TRANSITIONS: dict[tuple[State, Transition], tuple[State, ...]] = {
     (State.LATER, Transition.CANCEL): (State.CANCELLED,),
     (State.PARKED, Transition.CANCEL): (State.CANCELLED,),
     (State.READY, Transition.CANCEL): (State.CANCELLED,),
+    (State.DEAD, Transition.CANCEL): (State.CANCELLED,),  # its schedule's runs are stopped
     (State.LATER, Transition.EXPIRE): (State.EXPIRED,),
     (State.PARKED, Transition.EXPIRE): (State.EXPIRED,),
     (State.READY, Transition.EXPIRE): (State.EXPIRED,),

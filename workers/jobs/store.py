@@ -298,19 +298,28 @@ class JobStore:
         return await signals.signal_or_start(self.site, new, name, stored, by, idempotency_key)
 
     @recorded("job", "retry")
-    async def replay(self, job_id: JobId | str, *, by: str = "", undo: bool = False) -> None:
+    async def replay(
+        self, job_id: JobId | str, *, by: str = "", undo: bool = False, force: bool = False
+    ) -> None:
         """Return a dead job to its old place in the queue, with its attempts counted from 0.
 
         A durable function continues where it has failed or is suspended. With `undo`, it runs its
         planned undos instead, and ends as cancelled. For `by`, see `cancel`.
 
+        A job of a schedule needs `force` if that is paused or removed, if its arguments were
+        corrected since, or if the job's time to expire has passed.
+
         Raises:
             UnknownJob: the job is unknown, or no longer known.
+            NotReplayable: it needs `force`; the message says why.
             NotReplayable: it is not dead, or its pipeline is stopping, or it is a durable function
                 with a step in doubt or whose unique key another job has now; with `undo`, also if
                 it is no durable function.
         """
-        await (cancellation.undo_dead if undo else enqueue.replay)(self.site, _parsed(job_id), by)
+        if undo:
+            await cancellation.undo_dead(self.site, _parsed(job_id), by)
+        else:
+            await enqueue.replay(self.site, _parsed(job_id), by, force=force)
 
     async def list(
         self, queue: str, state: State | str, limit: int = LIST_JOBS, after: str = ""

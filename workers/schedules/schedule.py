@@ -112,7 +112,8 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
             missed.
         jitter_ms: a due time fires up to so much later: always the same for one due time, and
             always before the next one.
-        expires_ms: a job expires if it has not started so long after enqueuing; 0 for never.
+        expires_ms: a job expires if it has not started so long after its due time and jitter, or
+            after the request for its run; 0 for never.
         paused: whether it is paused and thus never due.
         note: the reason for the last edit.
         edited_by: who made the last edit.
@@ -212,6 +213,11 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
             )
             == self
         ) and same(_args(self), _args(other))
+
+    def starts_the_same(self, other: "Schedule") -> bool:
+        """Tell whether the runs of two schedules get the same calls and parameters."""
+        ours, theirs = ((it.runs, _args(it), it.params) for it in (self, other))
+        return same(ours, theirs)
 
 
 def schedule_for(name: str, rule: Rule, new: NewJob, **settings: Any) -> Schedule:

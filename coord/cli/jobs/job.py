@@ -14,7 +14,7 @@ from coord.cli.jobs.job_move import move
 from coord.cli.jobs.job_run import run
 from coord.cli.jobs.job_submit import submit
 from coord.cli.jobs.job_wait import wait
-from coord.cli.jobs.parts.confirmation import YES, announce, confirm
+from coord.cli.jobs.parts.confirmation import FORCE_RETRY, YES, announce, confirm
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_json, print_table, write_out
@@ -147,9 +147,12 @@ async def cancel(
     is_flag=True,
     help="Only run a durable function's undos, and end it as cancelled.",
 )
+@FORCE_RETRY
 @write_out()
 @with_job_store
-async def retry(store: JobStore, form: Format, job_ids: Sequence[JobId], undo: bool) -> None:
+async def retry(
+    store: JobStore, form: Format, job_ids: Sequence[JobId], undo: bool, force: bool
+) -> None:
     """Run dead jobs again, at their old place in the queue, with the attempts reset to 0.
 
     A durable function continues at the step that failed; its finished steps are not repeated,
@@ -164,7 +167,7 @@ async def retry(store: JobStore, form: Format, job_ids: Sequence[JobId], undo: b
     for job_id in job_ids:
         if not undo and (repair := await plan_job_retry(store.site, job_id)):
             announce(repair.lines)
-        await store.replay(job_id, undo=undo)
+        await store.replay(job_id, undo=undo, force=force)
         found = await store.find(job_id)
         _print_state(job_id, found.state if found else State.READY, form)
 

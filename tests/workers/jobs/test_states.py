@@ -9,9 +9,10 @@ def test_every_state_can_be_reached_and_every_step_is_taken_somewhere() -> None:
     assert {step for _, step in TRANSITIONS} == set(Transition)
 
 
-def test_from_an_ended_state_only_a_replay_leads_on() -> None:
+def test_from_an_ended_state_little_but_a_replay_leads_on() -> None:
     others = {each for each in TRANSITIONS if each[0] in ENDED and each[1] is not Transition.REPLAY}
-    assert others == {(State.CANCELLED, Transition.MOVE_BACK)}  # only its id had ended
+    # Only the id of a moved job had ended, and a dead one still waits for a decision.
+    assert others == {(State.CANCELLED, Transition.MOVE_BACK), (State.DEAD, Transition.CANCEL)}
 
 
 def test_a_job_ends_well_only_in_a_workers_hands() -> None:

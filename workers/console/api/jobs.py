@@ -40,6 +40,7 @@ from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import why_in_short
 from coord.workers.pipelines.job_explanation import explain_job
+from coord.workers.schedules.changes.retries import objection
 from coord.workers.views.job_text import attempts_of, job_json
 from coord.workers.views.pipeline_text import explanation_json
 from coord.workers.views.redaction import redacted, redacted_pipeline
@@ -74,7 +75,7 @@ _DETAILS = {
     **{"id": str, "state": str, "job": JsonObject | None, "ending": JsonObject | None},
     **{"attempts": list[JsonObject], "progress": JsonObject | None, "started_unix_ms": int},
     **{"waits_for": list[JsonObject], "journal": JsonObject | None, "is_cut": bool},
-    **{"stage": str, "pipeline": JsonObject | None, "can": list[Action]},
+    **{"stage": str, "pipeline": JsonObject | None, "can": list[Action], "objection": str},
 }
 
 
@@ -113,6 +114,7 @@ class JobsToChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         after: where to continue; from the previous response.
         reason: why they are cancelled.
         only_dead: refuse to delete a job that is no longer dead.
+        force: also retry jobs whose schedule is paused, removed or corrected, or that are too late.
     """
 
     ids: tuple[str, ...] = ()
@@ -120,6 +122,7 @@ class JobsToChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     after: str = ""
     reason: str = ""
     only_dead: bool = False
+    force: bool = False
 
 
 ActionBody = JobsToChange
@@ -192,6 +195,7 @@ async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, An
         started_unix_ms = await running_since(console, found)
         progress = await AsyncJobHandle[object](console.jobs, job_id).progress()
     waits = await explain_job(console.pipelines, job_id)
+    is_retriable = found.state is State.DEAD and not waits.pipeline
     return {
         **details,
         "attempts": as_json(attempts_of(found)),
@@ -202,6 +206,7 @@ async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, An
         "is_cut": is_cut,
         "stage": waits.stage,
         "pipeline": waits.pipeline and redacted_pipeline(explanation_json(waits.pipeline)),
+        "objection": (await objection(console.jobs.site, found))[0] if is_retriable else "",
         "can": [action for action, states in APPLIES.items() if found.state in states],
     }
 
@@ -247,7 +252,9 @@ def _change(action: Action) -> Operation:
         if body.match is not None:
             page = await _search(console, body.match, APPLIES[action], ACT_JOBS, body.after)
             ids, after = [found.id for found in page.jobs], page.after
-        changed = await change_jobs(console, action, ids, body.reason, only_dead=body.only_dead)
+        changed = await change_jobs(
+            console, action, ids, body.reason, only_dead=body.only_dead, force=body.force
+        )
         return changed | {"after": after}
 
     route, old = f"POST /bulk/jobs/{action}", f"/jobs/{action}"
@@ -264,6 +271,7 @@ async def change_jobs(
     reason: str = "",
     *,
     only_dead: bool = False,
+    force: bool = False,
 ) -> dict[str, Any]:
     """Change jobs; return how many are `done`, the `refused` ones with reasons, and `warnings`.
 
@@ -276,6 +284,8 @@ async def change_jobs(
         try:
             if action == "delete":
                 await console.jobs.delete(job_id, only_dead=only_dead, warn=warnings.append)
+            elif action == "retry":
+                await console.jobs.replay(job_id, by=console.user, force=force)
             else:
                 await _change_job(console, action, job_id, reason)
         except Refused as error:
@@ -291,12 +301,10 @@ async def change_jobs(
 
 
 async def _change_job(
-    console: Console, action: Literal["retry", "cancel", "wake"], job_id: JobId, reason: str
+    console: Console, action: Literal["cancel", "wake"], job_id: JobId, reason: str
 ) -> None:
     jobs = console.jobs
-    if action == "retry":
-        await jobs.replay(job_id, by=console.user)
-    elif action == "wake":
+    if action == "wake":
         state = await jobs.wake(job_id, by=console.user)
         if state not in (State.READY, State.HELD):
             raise Refused(f"the job does not wait for a time: it is {state.label}")

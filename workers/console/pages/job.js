@@ -46,7 +46,7 @@ export function view(job, { query }, { refresh, go, draw }) {
     actionButton(
       LABELS[action],
       `/api/v1/bulk/jobs/${action}`,
-      { ids: [job.id], only_dead: job.state === "dead" },
+      { ids: [job.id], only_dead: job.state === "dead", force: Boolean(job.objection) },
       {
         style: action === "retry" ? "strong" : "",
         queue: job.queue,
@@ -54,6 +54,7 @@ export function view(job, { query }, { refresh, go, draw }) {
         details: jobChange(action, job.name, stateLabel(state), {
           rows: argumentRows(args),
           mayBeDurable: Boolean(job.journal) && job.state !== "done",
+          objection: job.objection,
         }),
         onDone: (response) => (action === "delete" && !response.refused.length ? go("/jobs") : refresh()),
       },

@@ -289,18 +289,20 @@ async function actOnAll(pressed, act, query, tools) {
     if (!(await askToConfirm(`${label}?`, label, jobChange(act, plural(total, "job"), statesText(states)))))
       return undefined;
     let done = 0,
-      refused = 0;
+      refused = 0,
+      why = "";
     do {
       const response = await post(`/api/v1/bulk/jobs/${act}`, { match, after });
       done += response.done;
       refused += response.refused.length;
+      why ||= response.refused[0]?.error ?? "";
       after = response.after;
       pressed.textContent = `${plural(done, "job")}…`;
     } while (after);
     const changed = total - done - refused;
     const parts = [
       plural(done, "job"),
-      refused > 0 && `${formatNumber(refused)} refused`,
+      refused > 0 && `${formatNumber(refused)} refused (${why})`,
       changed > 0 && `${formatNumber(changed)} left out because they changed after the count`,
     ];
     notify(`${verb}: ${parts.filter(Boolean).join(", ")}`, done < total ? "bad" : "good");

@@ -19,6 +19,7 @@ const ACTIONS = {
   ],
   delete: ["deleted", "A job is gone for good, with its arguments, result and logs."],
 };
+const LEFT_DEAD = "A run stays dead if its schedule was stopped or corrected since, or if it has expired.";
 const SKIPPED_UNDOS =
   "A durable function that is deleted never runs its planned undos. To run them, cancel it while it waits, " +
   "or use “coord job retry --undo ID” if it is dead.";
@@ -52,14 +53,18 @@ export const argumentRows = (args) =>
     .filter(([name]) => !name.startsWith("@"))
     .map(([name, value]) => [labelOf(name), valueText(value)]);
 
-/** The details of a question about jobs that are in a state; `rows` say more about a single one. */
-export function jobChange(action, subject, state, { rows = [], mayBeDurable = true } = {}) {
+/** The details of a question about jobs that are in a state; `rows` say more about a single one.
+ * Its `objection` is why its schedule does not want it retried; "" for none. */
+export function jobChange(action, subject, state, { rows = [], mayBeDurable = true, objection = null } = {}) {
   const [after, effect] = ACTIONS[action];
-  return beforeAndAfter(
-    [[subject, state, after], ...rows],
-    effect,
-    action === "delete" && mayBeDurable && SKIPPED_UNDOS,
-  );
+  return [
+    beforeAndAfter(
+      [[subject, state, after], ...rows],
+      effect,
+      action === "retry" ? objection === null && LEFT_DEAD : action === "delete" && mayBeDurable && SKIPPED_UNDOS,
+    ),
+    action === "retry" && objection && h("p", { class: "bad" }, `It is sent although ${objection}.`),
+  ];
 }
 
 export const decisionLabel = (choice) => DECISIONS[choice][0];

@@ -132,7 +132,7 @@ export function stopRunsButton(schedule, refresh) {
   const details = () => [
     beforeAndAfter(
       [["Runs under way", formatNumber(unended.length), "none"]],
-      "What waits is not sent. What is being sent is asked to end, but may go out.",
+      "What waits or is dead is cancelled. What is being sent is asked to end, but may go out.",
     ),
     unendedRuns({ unended: unended.slice(-10), unended_count: unended.length }),
   ];

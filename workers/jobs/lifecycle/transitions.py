@@ -513,6 +513,19 @@ def purge_dead(places: Places, job_id: JobId, kv: KeyValue, job: Job | None) -> 
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), tuple(steps))
 
 
+def cancel_dead_job(
+    places: Places, job_id: JobId, kv: KeyValue, job: Job, ending: JobOutcome, lease: int
+) -> Move:
+    """Return the step that replaces a dead job (`kv`) with a cancelled `ending`."""
+    done = places.queue(job_id.queue).done + job_id.item.encode()
+    purge = purge_dead(places, job_id, kv, job)
+    steps = [*purge.ops, *record_job_outcome(places, job_id, job, ending)]
+    if job.result_ttl_ms:
+        steps.remove(ops.delete(done))
+        steps.append(ops.put(done, encode_record(ending, job), lease=lease))
+    return Move(purge.compare, tuple(steps))
+
+
 def still_unlimited(places: Places, queue: str, *, queue_limited: bool) -> tuple[Compare, ...]:
     """Return the condition that a queue without a limit has not come under one."""
     return () if queue_limited else (ops.missing(places.queue(queue).limit),)

@@ -6,9 +6,10 @@ from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.recipes.errors import Contended
 from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.lifecycle.durable import AT_ONCE, FlowKeys
-from coord.workers.jobs.lifecycle.transitions import Move, ask_to_end, end_waiting
+from coord.workers.jobs.lifecycle.transitions import Move, ask_to_end, cancel_dead_job, end_waiting
 from coord.workers.jobs.operations.wakeup import act, resuming
 from coord.workers.jobs.queries.lookup import JobStatus, find_moved
 from coord.workers.jobs.role_fallback import send
@@ -39,6 +40,25 @@ async def cancel(site: Site, job_id: JobId, reason: str, now: bool = False, by: 
             continue
         move = await cancelled(site, found, reason)
         if await take(site, move):
+            return State.CANCELLED
+    raise Contended
+
+
+async def cancel_dead(site: Site, job_id: JobId, reason: str) -> State:
+    """Cancel a job, even if it is dead, so that no retry finds it; its ending keeps the error."""
+    for _ in range(TRIES_MAX):
+        found = await find_moved(site, job_id)
+        job, failure = found.job, found.ending
+        if found.state is not State.DEAD or job is None or job.is_durable or job.is_staged:
+            return await cancel(site, found.id, reason)
+        ending = replace(
+            failure or JobOutcome(State.DEAD, job.name),
+            state=State.CANCELLED,
+            cause=f"{reason}; it was dead" + (f": {headline(failure.cause)}" if failure else ""),
+            ended_unix_ms=site.timer.now_unix_ms(),
+        )
+        lease = await site.leases.lease_for(job.kept_ms) if job.kept_ms else 0
+        if await take(site, cancel_dead_job(site.places, found.id, found.kv, job, ending, lease)):
             return State.CANCELLED
     raise Contended
 

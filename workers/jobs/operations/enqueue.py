@@ -41,6 +41,7 @@ from coord.workers.jobs.calls.isolation import explain_denial
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.calls.order import check_order, order_limit
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable, QuotaExceeded
+from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId, encode_job, rank
 from coord.workers.jobs.keys import Places, QueueKeys
@@ -640,7 +641,7 @@ class _Batch:
         self.ids[placed.at] = await enqueue(self._site, placed.new)
 
 
-async def replay(site: Site, job_id: JobId, by: str = "") -> None:
+async def replay(site: Site, job_id: JobId, by: str = "", *, force: bool = False) -> None:
     """Put a dead job back into its queue; see `JobStore.replay`."""
     for _ in range(TRIES_MAX):
         found = await find_moved(site, job_id)
@@ -665,9 +666,23 @@ async def replay(site: Site, job_id: JobId, by: str = "") -> None:
             repair = importlib.import_module("coord.workers.pipelines.job_repair")
             is_done = await repair.retry_job(site, found, tuple(noted))
         if is_done is None:
+            guards = [] if force or suspensions else await _still_wanted(site, found)
             move = await resuming(site, found)
-            reply = await send(site.client, site.places, move.compare, (*move.ops, *noted))
+            compare = (*move.compare, *guards)
+            reply = await send(site.client, site.places, compare, (*move.ops, *noted))
             is_done = reply.succeeded
         if is_done:
             return
     raise Contended
+
+
+async def _still_wanted(site: Site, found: JobStatus) -> list[Compare]:
+    """Return the conditions that the schedule of a dead job, if any, has nothing against it."""
+    if found.job is None or RUN not in found.job.headers:
+        return []
+    # Schedules are built on jobs, so their part is loaded by name.
+    retries = importlib.import_module("coord.workers.schedules.changes.retries")
+    why, guards = await retries.objection(site, found)
+    if why:
+        raise NotReplayable(f"job {found.id} is not retried, unless you force it: {why}")
+    return list(guards)

@@ -3,6 +3,7 @@
 edits, history      the transaction of an edit; versions and their undo
 switches            pausing, resuming, skipping and removing as edits (no I/O)
 under_way, removed  stops the runs of a paused or removed schedule; lists removed ones
+retries             whether a dead job may still be retried
 manual_runs         runs on request, and backfills
 days                a signal to a day, and marking one as done
 long_waits          warns of a wait for the coming night, and of a count without an end

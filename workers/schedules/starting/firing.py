@@ -52,7 +52,7 @@ from coord.workers.schedules.starting.stored_form import (
     encode_state,
 )
 from coord.workers.timetable.intervals import KEPT_RUNS_MAX, Interval, started_id
-from coord.workers.timetable.times import interval_start, iso, next_due, previous_due
+from coord.workers.timetable.times import fire_unix_ms, interval_start, iso, next_due, previous_due
 
 SCHEDULES_MAX = 160  # per read; each needs five operations, and a transaction has at most 1024
 
@@ -352,11 +352,12 @@ def job_of(known: ScheduleSnapshot, fire: Interval, now_unix_ms: int, *, overlap
     if known.queue_limited and whole not in limits:
         limits = (*limits, whole)
     jitter = {SCHEDULE_JITTER: str(schedule.jitter_ms)} if schedule.jitter_ms else {}
+    since = now_unix_ms if fire.is_requested else fire_unix_ms(schedule, fire.due_unix_ms)
     return msgspec.structs.replace(
         job,
         tags=(*job.tags, *_tags(schedule, fire)),
         created_unix_ms=now_unix_ms,
-        expires_unix_ms=now_unix_ms + schedule.expires_ms if schedule.expires_ms else 0,
+        expires_unix_ms=since + schedule.expires_ms if schedule.expires_ms else 0,
         unique="" if overlap else unique_of(schedule.name),
         limits=limits,
         needs_hooks=True,

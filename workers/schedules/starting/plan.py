@@ -320,7 +320,10 @@ def _decide(
         if fires and schedule.overlap is Overlap.ALLOW and is_large(schedule):
             break
         state = msgspec.structs.replace(state, settled_unix_ms=due)
-        if fire_unix_ms(schedule, due) < now_unix_ms - schedule.catch_up_ms:
+        late_ms = now_unix_ms - fire_unix_ms(schedule, due)
+        # One that would only expire must not take the place of a later one that is in time.
+        is_in_the_way = 0 < schedule.expires_ms < late_ms and due != times[-1]
+        if late_ms > schedule.catch_up_ms or (is_in_the_way and overlap is not Overlap.ALLOW):
             state = msgspec.structs.replace(state, missed=state.missed + 1)
         elif schedule.overlap is Overlap.ALLOW or not occupied:
             fires.append(interval_of(state, schedule.rule, due, Cause.DUE))

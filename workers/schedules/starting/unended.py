@@ -1,4 +1,4 @@
-"""Finds and cancels what schedules have started and has not ended.
+"""Finds and cancels what schedules have started and could still be sent, also by a retry.
 
 The history tells of the runs. A search of the queues also finds the jobs that these have spawned,
 and runs that are older than the history.
@@ -15,7 +15,7 @@ from coord.workers.errors import PipelineEnded, UnknownJob, UnknownPipeline
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.operations.cancellation import WAITING, cancel
+from coord.workers.jobs.operations.cancellation import WAITING, cancel, cancel_dead
 from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.queries.queues import queues
 from coord.workers.jobs.queries.search import SCANNED_MAX, find_all, search
@@ -37,7 +37,7 @@ class StoppedRuns(msgspec.Struct, frozen=True):
     """What stopping the runs of a schedule has done.
 
     Attributes:
-        cancelled: the number of jobs that were waiting, and will not run.
+        cancelled: the number of jobs that were waiting or dead, and will not run.
         ending: the number of jobs and pipelines that were asked to end. They may have had their
             effect already.
     """
@@ -65,7 +65,7 @@ async def unended_runs(site: Site, name: str, zone: str = "UTC") -> list[RunReco
 
 
 async def find_started(site: Site, wanted: Wanted) -> AsyncIterator[dict[str, list[str]]]:
-    """Yield the ids of the unended jobs and pipelines of some schedules, by name, in two parts.
+    """Yield the ids of some schedules' pipelines and jobs, also dead ones, in two parts.
 
     The runs in the histories come first, so that they can be cancelled before the long search, and
     so that this finds what a run has spawned meanwhile.
@@ -73,7 +73,9 @@ async def find_started(site: Site, wanted: Wanted) -> AsyncIterator[dict[str, li
     runs = zip(wanted, await with_each([*wanted], partial(unended_runs, site)), strict=True)
     first = [(name, run.number, run.id) for name, own in runs for run in own]
     yield _by_name(wanted, first)
-    jobs = await find_all(site, await queues(site), _UNENDED, partial(_is_of, wanted))
+    jobs = await find_all(
+        site, await queues(site), {*_UNENDED, State.DEAD}, partial(_is_of, wanted)
+    )
     seen = {started for _, _, started in first}
     yield _by_name(wanted, (it for job in jobs if (it := _part_of_run(job)) and it[2] not in seen))
 
@@ -90,6 +92,8 @@ def _part_of_run(status: JobStatus) -> tuple[str, int, str] | None:
     # A durable function cancels its own jobs, and a shared job also stands for other calls.
     if job is None or job.group.startswith(FLOW_GROUPS) or is_shared_by_runs(job):
         return None
+    if status.state is State.DEAD and (job.is_staged or job.is_durable):
+        return None  # a repair needs the work that it has finished, or its undos
     run, stage = run_of(job), stage_of(job.group)
     return (run.schedule, run.number, stage[0] if stage else status.id) if run else None
 
@@ -108,7 +112,12 @@ def _by_name(wanted: Wanted, parts: Iterable[tuple[str, int, str]]) -> dict[str,
 
 async def cancel_started(site: Site, started: Sequence[str], reason: str) -> StoppedRuns:
     """Cancel some jobs and pipelines."""
-    states = await with_each(started, lambda each: cancel_run(site, each, reason))
+
+    async def stop(each: str) -> State | None:
+        state = await cancel_run(site, each, reason)
+        return await cancel_dead(site, JobId.parse(each), reason) if state is State.DEAD else state
+
+    states = await with_each(started, stop)
     return StoppedRuns(states.count(State.CANCELLED), len(states) - states.count(State.CANCELLED))
 
 

@@ -6,12 +6,11 @@ from functools import partial
 import click
 import msgspec
 
-from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.confirmation import YES, confirm, for_all_possible
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.errors import NotDone
+from coord.errors import NotDone, Refused
 from coord.workers.flows.suspensions import as_error_group, suspended_groups
-from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.queries.error_groups import checked_groups, jobs_of
 from coord.workers.jobs.states import State
@@ -79,13 +78,15 @@ async def errors(
     else:
         verb, past, change = "retry", "retried", store.wake if wake else store.replay
     confirm(f"{verb} {total} {adjective} jobs of {group.name}", yes)
-    count, after = 0, ""
+    count, left, after = 0, 0, ""
     while after or not count:
         ids, after = await jobs_of(
             store.site, chosen, PAGE_JOBS, after, group.last_unix_ms, state=state
         )
         if not ids:
             break
-        await with_each(ids, change)
+        left += await for_all_possible(ids, change)
         count += len(ids)
-    click.echo(f"{past} {count} jobs")
+    click.echo(f"{past} {count - left} jobs")
+    if left:
+        raise Refused(f"{left} jobs were not {past}; see `coord job retry --help`")

@@ -1,16 +1,24 @@
 """Asks for confirmation before something is deleted or replaced, and says how much."""
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 
 import click
 
 from coord.errors import NotDone
 from coord.workers.errors import Repetition
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.job import JobId
 
 REASON = click.option("--reason", required=True, help="Why; it is recorded with your name.")
 YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+FORCE_RETRY = click.option(
+    "--force",
+    is_flag=True,
+    help="Also runs of paused, removed or corrected schedules, and expired ones.",
+)
 
 
 def confirm(what: str, yes: bool) -> None:
@@ -40,6 +48,22 @@ def announce(lines: Iterable[str], *, yes: bool = False) -> None:
         click.echo(f"warning: {line}" if is_repetition else line, err=True)
         if is_repetition and not yes and sys.stdin.isatty():
             click.confirm("Repeat them?", abort=True, err=True)
+
+
+async def for_all_possible(
+    ids: Sequence[JobId], change: Callable[[JobId], Awaitable[object]]
+) -> int:
+    """Change some jobs; name those that cannot be retried, and return their number."""
+
+    async def is_left(job_id: JobId) -> bool:
+        try:
+            await change(job_id)
+        except NotReplayable as error:
+            click.echo(str(error), err=True)
+            return True
+        return False
+
+    return sum(await with_each(ids, is_left))
 
 
 def write_file(file: str, data: bytes, yes: bool) -> None:

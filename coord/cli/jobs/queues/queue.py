@@ -1,18 +1,19 @@
 """`coord queue`: inspect, pause and clear queues of jobs."""
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import click
 
-from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.confirmation import FORCE_RETRY, YES, confirm, for_all_possible
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.known_names import known_option, known_queues, warn_unknown
 from coord.cli.jobs.parts.redraw import shown, watch_option
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
 from coord.cli.recipes.items import under_former_name
-from coord.workers.jobs.concurrently import with_each
+from coord.errors import Refused
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
@@ -209,10 +210,11 @@ async def dead(store: JobStore, form: Format, name: str, limit: int, watch: bool
 @click.argument("name")
 @click.argument("job_ids", type=JOB_ID, nargs=-1, metavar="[ID]...")
 @click.option("--all", "all_", is_flag=True, help="Replay all dead jobs of the queue.")
+@FORCE_RETRY
 @YES
 @with_job_store
 async def replay(
-    store: JobStore, name: str, job_ids: Sequence[JobId], all_: bool, yes: bool
+    store: JobStore, name: str, job_ids: Sequence[JobId], all_: bool, force: bool, yes: bool
 ) -> None:
     """Run dead jobs again, at their old places in the queue, with the attempts reset to 0.
 
@@ -229,8 +231,10 @@ async def replay(
     if all_:
         wanted = [found.id async for found in store.every(name, State.DEAD)]
         confirm(f"replay {len(wanted)} dead jobs of {name}", yes)
-    await with_each(wanted, store.replay)
-    click.echo(f"replayed {len(wanted)} jobs of {name}")
+    left = await for_all_possible(wanted, partial(store.replay, force=force))
+    click.echo(f"replayed {len(wanted) - left} jobs of {name}")
+    if left:
+        raise Refused(f"{left} jobs were not replayed")
 
 
 async def _count(store: JobStore, name: str, state: State) -> int:

@@ -1,0 +1,102 @@
+"""A run belongs to its schedule until it has been sent: also when it is dead, or late."""
+
+from collections.abc import Iterator
+from datetime import timedelta
+
+import pytest
+
+from coord.workers import App, Cron, Job, Kit, Overlap, Schedule, State
+from coord.workers.jobs.errors import NotReplayable
+from coord.workers.schedules.schedule import Cause, ScheduleState
+from coord.workers.schedules.starting.firing import ScheduleSnapshot, job_of
+from coord.workers.schedules.starting.plan import plan
+from coord.workers.timetable.intervals import Interval
+
+MINUTE_MS = 60_000
+
+
+class Shop:
+    """A push that has died at 09:00, and whose provider is back."""
+
+    def __init__(self):
+        self.app, self.sent, self.is_down = App(), list[str](), True
+        self.kit = Kit(self.app, start="2031-03-03T08:59:00Z")
+
+        @self.app.job(name="push", max_attempts=1, expires_after=timedelta(minutes=30))
+        async def push(text: str) -> None:
+            if self.is_down:
+                raise ConnectionError("503")
+            self.sent.append(text)
+
+        self.push = push
+
+
+@pytest.fixture
+def shop() -> Iterator[Shop]:
+    with (shop := Shop()).kit:
+        shop.app.schedule("offer", "0 9 * * *", shop.push.call("1 euro"))
+        shop.kit.advance(minutes=2)
+        shop.is_down = False
+        yield shop
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        (lambda it: it.app.schedules.pause("offer", why="wrong"), r"is paused \(wrong\)"),
+        (lambda it: it.app.schedules.pause("offer", until="2031-03-05"), "is paused"),
+        (lambda it: it.app.schedules.remove("offer"), "was removed"),
+        (lambda it: it.app.schedules.edit("offer", args={"text": "9 euros"}), "was corrected"),
+        (lambda it: it.kit.advance(minutes=30), "has expired at 2031-03-03T09:30"),
+    ],
+)
+def test_a_retry_says_first_what_the_schedule_has_against_it(shop, change, reason):
+    (run,) = shop.app.schedules.runs("offer")
+    change(shop)
+    with pytest.raises(NotReplayable, match=reason):
+        shop.app.jobs.replay(run.id)
+    shop.app.jobs.replay(run.id, force=True)
+    shop.kit.advance(minutes=1)
+    assert shop.sent == ["1 euro"]
+
+
+def test_other_edits_and_an_ended_pause_leave_a_retry_free(shop):
+    store = shop.app.schedules
+    store.pause("offer")
+    store.edit("offer", cron="0 8 * * *", title="Offer")
+    store.resume("offer")
+    shop.app.jobs.replay(store.runs("offer")[0].id)
+    shop.kit.advance(minutes=1)
+    assert shop.sent == ["1 euro"]
+
+
+def test_stopping_cancels_a_dead_run_and_keeps_its_error(shop):
+    assert shop.app.schedules.stop_runs("offer").cancelled == 1
+    (run,) = shop.app.schedules.runs("offer")
+    found = shop.app.jobs.find(run.id)
+    assert (run.state, found.state, found.args) == (
+        "cancelled",
+        State.CANCELLED,
+        {"text": "1 euro"},
+    )
+    assert "503" in found.ending.cause
+    assert shop.app.jobs.counts("default")[State.DEAD] == 0
+
+
+@pytest.mark.parametrize(
+    ("cause", "since"),
+    [(Cause.DUE, 10), (Cause.BUFFERED, 10), (Cause.RUN, 50), (Cause.BACKFILL, 50)],
+)
+def test_expiry_counts_from_the_due_time_unless_somebody_asks(cause, since):
+    schedule = Schedule("s", Job("push"), Cron("*/10 * * * *"), expires_ms=MINUTE_MS)
+    known, fire = ScheduleSnapshot(schedule, 1, None, None), Interval(10 * MINUTE_MS, cause)
+    job = job_of(known, fire, 50 * MINUTE_MS, overlap=True)
+    assert job.expires_unix_ms == (since + 1) * MINUTE_MS
+
+
+def test_an_expired_due_time_does_not_displace_one_that_is_in_time():
+    rule = Cron("*/10 * * * *")
+    schedule = Schedule("s", Job("push"), rule, overlap=Overlap.SKIP, expires_ms=5 * MINUTE_MS)
+    step = plan(schedule, ScheduleState(1), None, None, 42 * MINUTE_MS)
+    assert step is not None
+    assert ([it.due_unix_ms for it in step.fires], step.state.missed) == ([40 * MINUTE_MS], 3)
