@@ -103,8 +103,7 @@ def operator(
         return (permission("readwrite", space, prefix=True),)
     at = Places(space)
     editing = (each for name in dict.fromkeys(schedules) for each in _editing(at, name))
-    actions = permission("write", SchedulePlaces(at).all_of_actions, prefix=True)
-    return (*viewer(space), _matching(at.activity, b""), actions, *editing)
+    return (*viewer(space), _matching(at.activity, b""), *editing)
 
 
 def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
@@ -174,6 +173,9 @@ def _editing(at: Places, pattern: str) -> Iterator[Permission]:
         yield permission(
             "write", folder + name.encode() + (b"" if is_prefix else b"/"), prefix=True
         )
+    scope = f"@{name}{'' if is_prefix else ':'}".encode()
+    for folder in (keys.actions, keys.action_marks, keys.living_actions, keys.names_of_actions):
+        yield permission("write", folder + scope, prefix=True)
     history = keys.histories + name.encode() if is_prefix else keys.history(name)
     yield _matching(history, b"*/" if is_prefix else b"")  # it appends edits, and changes none
 

@@ -87,3 +87,9 @@ def needs_repairs(self: Any) -> bool:
         or any(isinstance(leaf, newer) for leaf in gates.leaves(at.gate))
         for at in self.stages
     )
+
+
+async def undo_edit(self: Any, name: str, to: int | None, by: str, why: str) -> Any:
+    """Restore a version of a schedule through an EditContext."""
+    store = import_module("coord.workers.schedules.store").ScheduleStore
+    return await store(self.client, self.places.space, self.timer).undo(name, to=to, by=by, why=why)

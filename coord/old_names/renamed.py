@@ -174,7 +174,9 @@ RENAMED: dict[str, str] = {
     "coord.workers.retired.offers": (
         "Offers.let_go=@let_go note_of=assignment_key Offers.standing=is_published"
     ),
-    "coord.workers.schedules.changes.edits": "Signed=EditAuthor Desk=EditContext",
+    "coord.workers.schedules.changes.edits": (
+        "Signed=EditAuthor Desk=EditContext EditContext.undo=@undo_edit"
+    ),
     "coord.workers.schedules.changes.manual_runs": (
         "backfill(desk)=context known_schedule(desk)=context run(desk)=context"
     ),

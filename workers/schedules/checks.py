@@ -8,13 +8,14 @@ already stored are not affected.
 import logging
 import re
 from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import datetime
 from functools import lru_cache
 from pathlib import Path
 
 import msgspec
 
-from coord.errors import CoordError, ErrorCode, Misuse, error_from
+from coord.errors import CoordError, ErrorCode, Misuse, Refused, error_from
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX, YEAR_MS, check_job, check_types
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import encode_job, rank
@@ -263,3 +264,19 @@ def _named(zone: str) -> str:
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     find_zone(name)
     return name
+
+
+@contextmanager
+def as_editor(name: str) -> Iterator[None]:
+    """Let a missing permission name the schedule instead of one of its keys."""
+    try:
+        yield
+    except Refused as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:
+            raise
+        raise not_permitted(name) from error
+
+
+def not_permitted(name: str) -> CoordError:
+    """Return the error for a user who may not edit a schedule."""
+    return error_from(ErrorCode.PERMISSION_DENIED, f"your role may not change schedule {name}")

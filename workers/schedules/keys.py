@@ -115,6 +115,11 @@ class SchedulePlaces:
         """The prefix of the keys that their processes keep alive."""
         return self.open_actions + b"alive/"
 
+    @property
+    def names_of_actions(self) -> bytes:
+        """The prefix of the names of their schedules."""
+        return self.all_of_actions + b"names/"
+
     def action_mark(self, action: str) -> bytes:
         """Return the key that an action has until it has ended."""
         return self.action_marks + action.encode()
@@ -125,7 +130,7 @@ class SchedulePlaces:
 
     def action_names(self, action: str) -> bytes:
         """Return the prefix of the names of its schedules."""
-        return self.all_of_actions + b"names/" + action.encode() + b"/"
+        return self.names_of_actions + action.encode() + b"/"
 
     def receipts_of(self, name: str) -> bytes:
         """Return the prefix of the idempotency keys of one schedule."""

@@ -9,7 +9,7 @@ if arguments contain bytes. The first byte distinguishes the two, as for jobs.
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias, TypeVar
 
 import msgspec
 
@@ -17,6 +17,7 @@ from coord.aliases import ALIAS, AliasedMeta, Aliases, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, is_json
 from coord.workers.jobs.run_info import RunOutcome
@@ -36,6 +37,7 @@ from coord.workers.timetable.rules import ScheduleRule as ScheduleRule
 CATCH_UP_MS = 3_600_000
 BACKFILL_MAX = 10_000  # due times per request
 KEEP_RUNS = 100
+FOR_GOOD = 2**53 - 1  # the end of a pause that has none, in Unix milliseconds
 DeadlineKind: TypeAlias = Literal["start_by", "finish_by"]
 NO_JOB = Job("")  # of a schedule for a pipeline; older versions take it for invalid and ignore it
 
@@ -380,6 +382,9 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
             schedule.
         user: the logged-in user; "" if unknown.
         action: the id of the action on many schedules that it is part of; "" for none.
+        until_unix_ms: for a pause, the end that its author has asked for, or FOR_GOOD; 0 if the
+            schedule has to tell, as for one of 0.6.0.
+        withdraws: the numbers of the edits whose pauses it ends.
     """
 
     what: str
@@ -390,6 +395,8 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     restores: int | None = None
     user: str = ""
     action: str = ""
+    until_unix_ms: Annotated[int, Since(3, is_optional=True)] = 0
+    withdraws: Annotated[tuple[int, ...], Since(3, is_optional=True)] = ()
 
 
 # --- encoding -------------------------------------------------------------------------------------

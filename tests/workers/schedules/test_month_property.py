@@ -2,8 +2,11 @@
 
 Nothing is sent that was shown as stopped or skipped, nothing else is missing, and the list of each
 day equals what was sent. A model of who has asked for which stop says when one may end.
+
+A second month adds incidents: outages, retries of dead jobs, old exports and killed imports.
 """
 
+import asyncio
 import logging
 import random
 from collections import Counter, defaultdict
@@ -13,9 +16,11 @@ from typing import Any
 
 import pytest
 
-from coord.workers import App, Backoff, Context, Kit
+from coord.workers import App, Backoff, Context, Kit, State
 from coord.workers.errors import NothingToUndo
+from coord.workers.jobs.errors import NotReplayable
 from coord.workers.schedules.changes.history import version_before
+from tests.tiers import sampled
 
 START = datetime(2027, 3, 1, 7, 30, tzinfo=UTC)
 DAYS = 30
@@ -29,6 +34,8 @@ OWN = "a pause of its own"
 class Month:
     """The people, the provider, and the model."""
 
+    attempts = 1_000
+
     def __init__(self, seed):
         self.random, self.now, self.app = random.Random(seed), START, App()
         self.is_down, self.by, self.texts = False, "", map("price {}".format, range(10**6))
@@ -39,7 +46,7 @@ class Month:
         self.actions = []  # each as (id, what, the texts before, those after)
         self.seen = Counter[str]()
 
-        @self.app.job(name="push", max_attempts=1_000, backoff=RETRIES)
+        @self.app.job(name="push", max_attempts=self.attempts, backoff=RETRIES)
         async def push(ctx: Context, text: str) -> None:
             if self.is_down:
                 raise ConnectionError
@@ -181,12 +188,18 @@ class Month:
         names = self.some()
         done = self.on_many("resume", names)
         for name in names:
-            if len(names) > 1 and len({each[1] for each in self.holders(name)}) > 1:
-                assert name in done.left
-                self.seen["left paused"] += 1
-            elif name not in done.left:
-                assert not self.is_paused(name)
+            if not self.is_paused(name):  # a campaign and a pause of its own never end together
+                assert len(names) == 1 or len({it[0] == OWN for it in self.holders(name)}) < 2
+                assert name not in done.left
                 self.pauses[name].clear()
+            else:
+                self.seen["left paused"] += 1
+                history = self.store.history(name)
+                if done.id and history[-1].edit.action == done.id:
+                    ended = {
+                        history[it - 1].edit.action or OWN for it in history[-1].edit.withdraws
+                    }
+                    self.pauses[name] = [it for it in self.pauses[name] if it[0] not in ended]
 
     def skip_many(self, _):
         coming = {name: self.store.next(name, 1)[0] for name in self.some()}
@@ -275,6 +288,141 @@ def play(seed):
     return month.seen
 
 
+class Incidents(Month):
+    """Pushes die at once, and those of "a" and "b" expire after 20 minutes."""
+
+    attempts = 1
+
+    def __init__(self, seed):
+        super().__init__(seed)
+        self.kit, self.exports, self.stopped = Kit(self.app, start=START.isoformat()), [], set()
+
+    def dead(self):
+        return [each.id for each in self.kit.jobs(state=State.DEAD)]
+
+    def stopping(self, names):
+        if is_agreed := self.random.random() < 0.5:
+            runs = ((name, it) for name in names for it in self.store.runs(name))
+            self.stopped |= {(name, it.due_unix_ms) for name, it in runs if it.state == "failed"}
+        return is_agreed
+
+    def running(self, work):
+        """Check what is sent meanwhile against what the page shows now."""
+        shown, before = self.listed(), len(self.sent)
+        work()
+        for name, due_unix_ms, text in self.sent[before:]:
+            schedule, until = shown[name].schedule, shown[name].paused_until_unix_ms or 0
+            assert not schedule.paused
+            assert until <= self.kit.now_unix_ms
+            assert text == schedule.job.args["text"]
+            assert (name, due_unix_ms) not in self.stopped
+        return [(*each[:2], shown[each[0]].schedule.expires_ms) for each in self.sent[before:]]
+
+    def retry_all(self):
+        for job in self.dead():
+            try:
+                self.app.jobs.replay(job)
+            except NotReplayable as error:
+                for reason in ("paused", "removed", "corrected", "expired"):
+                    self.seen[f"not retried: {reason}"] += reason in str(error)
+                if self.random.random() < 0.3:
+                    self.app.jobs.delete(job)
+        self.is_down = False
+        for _, _, expires_ms in self.running(self.kit.run):
+            assert not expires_ms
+            self.seen["retried"] += 1
+
+    def export(self):
+        self.exports.append((self.store.export_csv(), self.texts_now()))
+
+    def import_old(self):
+        """Change one text in an old export, as a third person."""
+        file, exported = self.random.choice(self.exports)
+        if not exported:
+            return
+        name, text, present = self.random.choice([*exported]), next(self.texts), self.texts_now()
+        file = file.replace(f"{exported[name]},".encode(), f"{text},".encode())
+        plan = self.store.plan_import(file, by=(by := f"guest {text}"))
+        self.keeping_stops(
+            lambda: self.recording("import", lambda: self.store.apply_plan(plan, by=by))
+        )
+        if present.get(name) == exported[name]:
+            assert self.texts_now() == present | {name: text}
+        else:
+            assert self.texts_now() == present
+            assert any(f"({name})" in each for each in plan.warnings)
+            self.seen["conflict"] += 1
+
+    def kill_import(self):
+        def die(done, total):
+            raise asyncio.CancelledError
+
+        def shown():
+            return self.texts_now(), self.stops(), self.store.removed().count
+
+        rows = [f"{name},push,daily,9:00,{next(self.texts)}" for name in (*NAMES, "new")]
+        before = shown()
+        plan = self.store.plan_import("\n".join(["name,job,days,time,args.text", *rows]).encode())
+        with suppress(asyncio.CancelledError):
+            self.store.apply_plan(plan, progress=die)
+        assert shown() != before
+        self.kit.advance(minutes=2)
+        assert (shown(), self.store.history("new")) == (before, ())
+        self.seen["killed"] += 1
+
+    def overlap_pauses(self):
+        """Pause a campaign and then everything, or the reverse, and resume them in any order."""
+        everything = [*self.listed()]
+        if len(everything) < 3:
+            return
+        for name in everything:
+            self.resume(name)
+        groups = [everything, self.random.sample(everything, 2)]
+        for names in self.random.sample(groups, 2):
+            self.store.act_on_many("pause", names, by=self.by)
+        first, second = self.random.sample(groups, 2)
+        self.store.act_on_many("resume", first, by=self.by)
+        assert {*filter(self.is_paused, everything)} == {*second}
+        self.store.act_on_many("resume", second, by=self.by)
+        assert not any(map(self.is_paused, everything))
+        self.seen["overlap"] += 1
+
+    def pass_time(self, kit, hours):
+        self.now += timedelta(hours=hours)
+        left_ms, planned = int(self.now.timestamp() * 1000) - kit.now_unix_ms, set()
+        for each in self.store.day(self.now.date(), outcomes=["planned"]).due_times:
+            if each.due_unix_ms <= kit.now_unix_ms + left_ms:
+                planned.add((each.name, each.due_unix_ms))
+        if self.random.random() < 0.25:  # no worker is there until half an hour after a due time
+            kit._world.timer.advance(left_ms)
+            expiring = {name for name, it in self.listed().items() if it.schedule.expires_ms}
+            self.seen["too late"] += sum(name in expiring for name, _ in planned)
+            planned, left_ms = {each for each in planned if each[0] not in expiring}, 1_000
+        sent = self.running(lambda: kit.advance(ms=left_ms))
+        assert sorted(each[:2] for each in sent) == ([] if self.is_down else sorted(planned))
+
+
+def play_incidents(seed):
+    month = Incidents(seed)
+    with month.kit as kit:
+        month.load("")
+        month.export()
+        incidents = [month.retry_all, month.retry_all, month.export, month.import_old]
+        incidents += [month.import_old, month.kill_import, month.overlap_pauses]
+        for hours in HOURS_BETWEEN * DAYS:
+            for name, each in month.listed().items():
+                if name in "ab" and not each.schedule.expires_ms:
+                    month.store.edit(name, expires_after=timedelta(minutes=20))
+            for _ in range(month.random.randint(0, 2)):
+                month.act()
+            if month.random.random() < 0.6:
+                month.random.choice(incidents)()
+            month.is_down = month.random.random() < 0.4
+            month.pass_time(kit, hours)
+        assert len({each[:2] for each in month.sent}) == len(month.sent)
+    return month.seen + Counter({"stopped dead": len(month.stopped)})
+
+
 def _day(unix_ms):
     return datetime.fromtimestamp(unix_ms / 1000, UTC).date()
 
@@ -286,3 +434,13 @@ def test_what_is_sent_in_a_month_is_what_was_shown(caplog):
     undone = [f"undo of {each}" for each in ("import", "pause", "resume", "skip", "remove")]
     wanted = ("planned", "paused", "skipped", "stopped run", "left paused", *undone)
     assert [each for each in wanted if not seen[each]] == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first", sampled(range(0, 20, 2)))
+def test_nothing_goes_out_after_an_incident_that_was_stopped_corrected_or_expired(caplog, first):
+    caplog.set_level(logging.CRITICAL)
+    seen = sum(map(play_incidents, (first, first + 1)), Counter[str]())
+    refused = [f"not retried: {each}" for each in ("paused", "removed", "corrected", "expired")]
+    wanted = ("retried", "stopped dead", "too late", "conflict", "killed", "overlap", *refused)
+    assert first or [each for each in wanted if not seen[each]] == []

@@ -114,7 +114,7 @@ class JobsToChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         after: where to continue; from the previous response.
         reason: why they are cancelled.
         only_dead: refuse to delete a job that is no longer dead.
-        force: also retry jobs whose schedule is paused, removed or corrected, or that are too late.
+        force: also retry jobs whose schedule is paused, removed or corrected, and expired ones.
     """
 
     ids: tuple[str, ...] = ()

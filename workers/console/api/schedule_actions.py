@@ -22,6 +22,7 @@ from coord.workers.console.responses import Failure
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.schedules.lists.listing import PAGE_SCHEDULES
 from coord.workers.schedules.many.action_plans import ManyAction, Planned
+from coord.workers.schedules.many.action_records import position_of
 from coord.workers.schedules.many.actions import SCHEDULES_MAX, ActionResult
 from coord.workers.schedules.message import details_of, text_of
 from coord.workers.schedules.pauses.gaps import paused_until, skipped_dues
@@ -105,7 +106,7 @@ async def change_schedules(
 ) -> ManyOutcomes:
     """Pause, resume, skip, remove or run many schedules; one that fails does not stop the others.
 
-    Resuming leaves alone a schedule that two different pauses hold. A repetition with the same
+    Resuming several withdraws one pause, and leaves the others. A repetition with the same
     Idempotency-Key acts only on those that were not changed yet.
     """
     done = await schedules_with_app(request).act_on_many(
@@ -134,7 +135,7 @@ async def list_actions(request: Request, after: After = "") -> JsonObject:
     async for each in console_of(request).schedules.actions():
         if len(found) == PAGE_ACTIONS:
             return {"actions": found, "after": found[-1]["id"]}
-        if not after or each.id < after:
+        if not after or position_of(each.id) < position_of(after):
             found.append({name: getattr(each, name) for name in _ACTION})
     return {"actions": found, "after": ""}
 

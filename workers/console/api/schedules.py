@@ -479,8 +479,10 @@ async def resume_schedule(
     request: Request, name: Name, body: Resume, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
     """Resume a schedule. Due times during the pause are skipped, except with queue_all."""
-    signed = _signed(request, body, revision=body.revision, at=body.at)
-    return await _edit(request, name, body, idempotency_key, lambda it: it.resume(name, **signed))
+    warnings: list[str] = []
+    signed = _signed(request, body, revision=body.revision, at=body.at, warn=warnings.append)
+    edited = await _edit(request, name, body, idempotency_key, lambda it: it.resume(name, **signed))
+    return replace(edited, warnings=warnings)
 
 
 @operation("POST /schedules/{name}/remove", released=True)

@@ -24,12 +24,14 @@ class Checked(Body, frozen=True, kw_only=True):
 
     With the `fingerprint` of a preview, the request is refused unless it still does just that.
     `next_period` is as for the edit of one schedule. `progress` is any unique text, under which
-    /schedule-changes/progress tells how far the request is.
+    /schedule-changes/progress tells how far the request is. `stop_runs` stops the runs of the
+    schedules that get other arguments or are paused.
     """
 
     why: str = ""
     fingerprint: str = ""
     next_period: bool = False
+    stop_runs: bool = False
     progress: Annotated[str, msgspec.Meta(max_length=100)] = ""
 
 
@@ -141,6 +143,7 @@ async def _plan(request: Request, body: Import | EditOfMany) -> ChangePlan:
             zone=body.zone,
             encoding=body.encoding,
             dates=body.dates,
+            by=console_of(request).user,
             next_period=next_period,
             progress=progress,
         )
@@ -158,7 +161,11 @@ async def _apply(request: Request, body: Import | EditOfMany) -> AppliedChanges:
         raise Refused("the schedules have changed since the preview; look at a new one")
     with _reporting(request, body, "saving") as progress:
         result = await schedules_with_app(request).apply_plan(
-            plan, by=console_of(request).user, why=body.why, progress=progress
+            plan,
+            by=console_of(request).user,
+            why=body.why,
+            progress=progress,
+            stop_runs=body.stop_runs,
         )
     created, warnings = sum(it.is_new for it in plan.changes), (*plan.warnings, *result.warnings)
     return AppliedChanges(result.id, created, len(plan.changes) - created, plan.unchanged, warnings)

@@ -208,7 +208,7 @@ function effectOfMany({ schedules: [{ what }], count }, isUntil) {
       ? `Nothing of ${these} is sent until then. A longer pause stays as it is.`
       : `Nothing of ${these} is sent until you resume or undo this.`,
     remove: `Nothing of ${these} is sent any more. One undo brings all back.`,
-    resume: `From its next due time on, each of ${these} is sent again.`,
+    resume: `One pause ends. From its next due time on, each of ${these} is sent again, unless another pause holds it.`,
     skip: `Each of ${these} leaves out one due time.`,
     run: `Each of ${these} is sent now.`,
     "stop runs": "The runs that the action has started are stopped, unless they have ended.",

@@ -61,7 +61,7 @@ export function importForm({ draw, go }) {
       "p",
       { class: "description" },
       "Each row of a CSV file creates or changes one schedule. You see all changes before any is made. ",
-      "An import removes nothing and ends no pause. New rows without a zone get ",
+      "An import removes nothing and ends no pause, and an export keeps what others have changed since. New rows without a zone get ",
       `${zone}. For the columns, begin with `,
       h("button", { type: "button", class: "small", onclick: () => exportSchedules({}).catch(report) }, "an export"),
     ),
@@ -139,9 +139,9 @@ async function preview(kind, bodyOf, draw) {
   draw();
 }
 
-async function apply(work, why, draw) {
+async function apply(work, answers, draw) {
   try {
-    const body = { ...work.body, why, fingerprint: work.preview.fingerprint };
+    const body = { ...work.body, ...answers, fingerprint: work.preview.fingerprint };
     work.result = await send(work, `${PATH}/${work.kind}`, body, draw);
   } catch (error) {
     work.error = errorText(error);
@@ -268,7 +268,8 @@ function applyForm(work, draw) {
   const { changes } = work.preview;
   const onsubmit = (event) => {
     event.preventDefault();
-    if (!work.progress) apply(work, formValues(event.currentTarget).why, draw);
+    const { why, stop_runs: stop } = event.currentTarget.elements;
+    if (!work.progress) apply(work, { why: why.value, stop_runs: Boolean(stop?.checked) }, draw);
   };
   const onchange = ({ target }) =>
     preview(work.kind, async () => ({ ...work.body, next_period: target.checked }), draw);
@@ -278,7 +279,7 @@ function applyForm(work, draw) {
       "p",
       null,
       first < Infinity ? `The first of them is next due at ${formatTime(first)} in ${zone}. ` : "None of them is due. ",
-      "Paused schedules stay paused, and runs that have started keep their old text.",
+      "Paused schedules stay paused.",
     ),
     "next_period" in work.body &&
       h(
@@ -291,6 +292,13 @@ function applyForm(work, draw) {
       "form",
       { class: "filters", onsubmit },
       h("label", { class: "wide" }, "Reason, for the history", h("input", { name: "why", "data-own": true })),
+      changes.some((each) => !each.is_new) &&
+        h(
+          "label",
+          { class: "choice" },
+          h("input", { type: "checkbox", name: "stop_runs", "data-own": true }),
+          "Stop the runs that still have an old text",
+        ),
       h("button", { class: "strong" }, `Apply to ${plural(changes.length, "schedule")}`),
     ),
   ];

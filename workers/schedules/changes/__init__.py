@@ -1,7 +1,6 @@
 """What people do to one schedule.
 
 edits, history      the transaction of an edit; versions and their undo
-switches            pausing, resuming, skipping and removing as edits (no I/O)
 under_way, removed  stops the runs of a paused or removed schedule; lists removed ones
 retries             whether a dead job may still be retried
 manual_runs         runs on request, and backfills

@@ -1,31 +1,29 @@
-"""What people do to schedules: edits with their history, and undoing them.
+"""What people do to schedules: the transaction of an edit, with its checks and warnings.
 
 An edit writes the schedule, its state and an entry in the history in one transaction.
 """
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 import msgspec
 from attrs import evolve, frozen
 
 from coord.client import ops
-from coord.errors import ErrorCode, Refused, Unavailable, error_from
+from coord.errors import ERROR_TEXT, ErrorCode, Misuse, Refused, Unavailable, error_from
 from coord.process.user import this_person
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import SortOrder, TxnOp
 from coord.recipes.errors import Contended
+from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
-from coord.workers.errors import (
-    NothingToUndo,
-    ScheduleChanged,
-    UnknownSchedule,
-)
+from coord.workers.errors import ScheduleChanged, UnknownSchedule
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.calls.options import JobOptions
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.unknown_fields import check_known
 from coord.workers.jobs.fleet.format_level import FormatLevel
@@ -33,16 +31,12 @@ from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.jobs.lifecycle.events import LifecycleEvent, emit
 from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.jobs.site import TRIES_MAX
+from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.run_gates import counting_for
 from coord.workers.pipelines.start import check_gates, fitted
-from coord.workers.schedules.changes.history import (
-    read_history,
-    restored,
-    rests_on_an_action,
-)
+from coord.workers.schedules.changes.history import read_history
 from coord.workers.schedules.changes.long_waits import long_waits, open_counts
-from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
+from coord.workers.schedules.checks import as_editor, as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.gaps import adding, gaps_of, with_gaps
 from coord.workers.schedules.pauses.repeats import RUNS_COMPARED, Repeat, lost_skips, repeat_of
@@ -56,6 +50,7 @@ from coord.workers.schedules.starting.firing import edit_skip_event
 from coord.workers.schedules.starting.plan import after_edit, is_settled_ahead
 from coord.workers.schedules.starting.runs import read_firings
 from coord.workers.schedules.starting.stored_form import decode_state, encode_state
+from coord.workers.schedules.starting.unended import unended_runs
 from coord.workers.timetable.times import next_due
 
 Change = Callable[[Schedule | None], Schedule | None]
@@ -66,12 +61,18 @@ _COUNTED_LATE = (
     "those that end while the first worker starts count only if their results are kept"
 )
 
+OLD_RUNS = "a run has not ended, and keeps its old arguments unless you stop its runs"
+
 log = logging.getLogger("coord.workers")
+
+
+class NeverDue(Misuse):
+    """The new times of a schedule are over."""
 
 
 @frozen
 class EditAuthor:
-    """The kind, author and reason of an edit; `user` is the logged-in user.
+    """The kind, author and reason of an edit, and its other fields as in `Edit`.
 
     If there is neither author nor user, the edit is signed with the process's user and machine.
     """
@@ -81,6 +82,8 @@ class EditAuthor:
     why: str = ""
     restores: int | None = None
     user: str = ""
+    until_unix_ms: int = 0
+    withdraws: tuple[int, ...] = ()
 
 
 @frozen
@@ -125,12 +128,13 @@ class EditContext:
             old = decode_schedule(spec.value) if spec else None
             new = change(old)
             is_same = new is old or bool(new and old and new.says_the_same(old))
-            if is_same and not (old and await self._must_note(name, signed.what)):
+            if is_same and not (old and await self._must_note(name, signed)):
                 return stands_at
             move = await self._edited(name, signed, (spec, state), old, old if is_same else new)
             if self.action:
                 move = await self._in_action(move, spec, old)
-            done = await self.client.txn(move.compare, move.ops)
+            with as_editor(name):
+                done = await self.client.txn(move.compare, move.ops)
             if done.succeeded:
                 return done.revision
         raise Contended
@@ -194,6 +198,11 @@ class EditContext:
             late += await long_waits(self.client, self.places.space, new, self.timer.now_unix_ms())
         if old is None:
             return late
+        site = Site(
+            self.client, self.places.space, self.timer, ExpiryLeases(self.client, self.timer)
+        )
+        if not old.starts_the_same(new) and await unended_runs(site, old.name):
+            late.append(OLD_RUNS)
         repeat = await self.repeat(old, new)
         lost = lost_skips(old.rule, new.rule, self.timer.now_unix_ms())
         return [repeat.warning, *lost, *late] if repeat else [*lost, *late]
@@ -214,38 +223,21 @@ class EditContext:
     ) -> Schedule:
         """Return a valid schedule as an edit would store it."""
         new = as_meant(new)
-        return await self.without_repeat(old, new) if next_period else new
-
-    async def without_repeat(self, old: Schedule | None, new: Schedule) -> Schedule:
-        """Return a schedule that skips the runs of the present period that it would repeat."""
-        repeat = await self.repeat(old, new)
+        repeat = await self.repeat(old, new) if next_period else None
         return adding(new, repeat.gap, self.timer.now_unix_ms()) if repeat else new
 
-    async def undo(
-        self,
-        name: str,
-        to: int | None,
-        by: str,
-        why: str,
-        revision: int | None = None,
-        *,
-        warn: Callable[[str], object] | None = None,
-        next_period: bool = False,
-    ) -> int:
-        """Restore a version; see `ScheduleStore.undo`."""
-        # First, and required below, so that an edit made since then is not overwritten.
-        old, stands_at = await self.read(name)
-        if not (history := await read_history(self.client, self.places, name)):
-            raise NothingToUndo(f"schedule {name!r} was never edited")
-        number, new = restored(history, to, old)
-        if revision not in (None, stands_at):
-            raise ScheduleChanged(name, stands_at)
-        if new is not None:
-            new = await self.without_repeat(old, new) if next_period else new
-            tell(name, await self.warnings(old, new), warn)
-        if to is None and (last := history[-1].edit.what) in ("pause", "skip"):
-            tell(name, [f"this restores the settings of version {number}; the {last} stays"], warn)
-        return await self.put(name, EditAuthor("undo", by, why, number), new, stands_at)
+    async def denied(self, names: Sequence[str]) -> set[str]:
+        """Return the schedules that a role for some may not edit. One that only reads gets none."""
+
+        async def is_allowed(name: str) -> bool:
+            return await self._is_permitted(name, [ops.delete(self.places.spec(name))])
+
+        if not names or await is_allowed(""):
+            return set()
+        if not await self._is_permitted("", [ops.put(self.places.space.activity, sequence=True)]):
+            return set()
+        allowed = await with_each(names, is_allowed)
+        return {name for name, is_own in zip(names, allowed, strict=True) if not is_own}
 
     def check_ever_due(self, schedule: Schedule) -> None:
         """Check that a rule has a due time in the future.
@@ -260,16 +252,15 @@ class EditContext:
         user = await user_of(self.client)
         return evolve(signed, user=user, by=signed.by or ("" if user else this_person()))
 
-    async def _must_note(self, name: str, what: str) -> bool:
-        """Tell whether a pause or skip that is in force must be stored again as this author's.
+    async def _must_note(self, name: str, signed: EditAuthor) -> bool:
+        """Tell whether an edit that changes nothing is still a record of who wants a stop.
 
         Otherwise the undo of an action on many would end what two people have asked for.
         """
-        if what not in ("pause", "skip"):
-            return False
-        return bool(self.action) or rests_on_an_action(
-            await read_history(self.client, self.places, name), what
-        )
+        if signed.what not in ("pause", "skip"):
+            return bool(signed.withdraws)
+        history = await read_history(self.client, self.places, name)
+        return bool(self.action) or any(each.edit.action for each in history)
 
     async def _in_action(self, move: Move, spec: KeyValue | None, old: Schedule | None) -> Move:
         """Return an edit that takes effect only while its action lives, and that can be undone."""
@@ -320,6 +311,8 @@ class EditContext:
             restores=signed.restores,
             user=signed.user,
             action=self.action,
+            until_unix_ms=signed.until_unix_ms,
+            withdraws=signed.withdraws,
         )
         steps: list[TxnOp] = [
             ops.put(places.history(name), encode(edit), sequence=True),
@@ -411,7 +404,9 @@ def _check_still_due(
 def _check_due_after(schedule: Schedule, unix_ms: int) -> None:
     if next_due(schedule.rule, unix_ms) is None:
         detail = f"schedule {schedule.name!r}: its rule is never due any more"
-        raise error_from(ErrorCode.INVALID_OPTION, detail)
+        raise NeverDue(
+            f"{ERROR_TEXT[ErrorCode.INVALID_OPTION]}: {detail}", ErrorCode.INVALID_OPTION
+        )
 
 
 def _check_in_time(old: Schedule, new: Schedule, state: ScheduleState) -> None:

@@ -7,13 +7,13 @@ of its settings.
 from collections.abc import Sequence
 from itertools import pairwise
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.errors import NothingToUndo
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.pauses.stops import has_same_settings, is_paused, with_stops_of
+from coord.workers.schedules.pauses.stops import has_same_settings, pause_end, with_stops_of
 from coord.workers.schedules.schedule import Edit, Schedule, decode
 
 
@@ -24,6 +24,13 @@ class Version:
     number: int
     revision: int
     edit: Edit
+
+
+@frozen
+class Pause(Version):
+    """The edit that has asked for a pause, and the end of that pause."""
+
+    end_unix_ms: int
 
 
 async def read_history(client: KeyStore, places: SchedulePlaces, name: str) -> tuple[Version, ...]:
@@ -103,34 +110,18 @@ def restored(
     return number, was and with_stops_of(was, present or last_schedule(history) or was)
 
 
-def pauses_in_force(history: Sequence[Version], now_unix_ms: int) -> list[Version]:
-    """Return the edits that have asked for the present pause, oldest first."""
-    found: list[Version] = []
-    before: Schedule | None = None
+def pauses_in_force(history: Sequence[Version], now_unix_ms: int) -> list[Pause]:
+    """Return the pauses that have neither ended nor been withdrawn, oldest first.
+
+    Any edit that lengthens the pause of the schedule is one, and none outlasts that pause.
+    """
+    found: list[Pause] = []
     for each in history:
-        if (schedule := each.edit.schedule) is None:
+        if (edit := each.edit).schedule is None:
             continue
-        if before is None or not is_paused(before, each.edit.at_unix_ms):
-            found = [each]
-        elif each.edit.what == "pause" or schedule.paused > before.paused:
-            found.append(each)
-        before = schedule
-    if before is None or not is_paused(before, now_unix_ms):
-        return []
-    return [it for it in found if it.edit.schedule and is_paused(it.edit.schedule, now_unix_ms)]
-
-
-def is_repetition(before: Version, version: Version) -> bool:
-    """Tell whether an edit has only asked again for a pause or skip that was in force."""
-    old, new = before.edit.schedule, version.edit.schedule
-    return old is not None and new is not None and new.says_the_same(old)
-
-
-def rests_on_an_action(history: Sequence[Version], what: str) -> bool:
-    """Tell whether the undo of an action on many could end the "pause" or "skip" in force."""
-    for before, each in reversed([*zip([None, *history], history, strict=False)]):
-        if each.edit.what == what and each.edit.action:
-            return True
-        if each.edit.what == what and before and is_repetition(before, each):
-            break
-    return False
+        end = pause_end(edit.schedule, edit.at_unix_ms)
+        found = [it for it in found if end and it.number not in edit.withdraws]
+        if edit.what == "pause" or end > max((it.end_unix_ms for it in found), default=0):
+            found.append(Pause(each.number, each.revision, edit, edit.until_unix_ms or end))
+        found = [evolve(it, end_unix_ms=min(it.end_unix_ms, end)) for it in found]
+    return [each for each in found if each.end_unix_ms > now_unix_ms + 1]

@@ -11,7 +11,7 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.schedules.changes.edits import EditAuthor, EditContext
 from coord.workers.schedules.changes.manual_runs import set_backfill_paused, site_of
-from coord.workers.schedules.starting.requested_stops import request_stop
+from coord.workers.schedules.starting.requested_runs import request_stop
 from coord.workers.schedules.starting.stored_form import decode_backfill
 from coord.workers.schedules.starting.unended import (
     ALL_RUNS,

@@ -1,16 +1,20 @@
 """Settles an action on many schedules that has failed, or whose process has died."""
 
+from collections.abc import Mapping
 from functools import partial
 
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.errors import Misuse, Refused
+from coord.errors import ErrorCode, Misuse, Refused
 from coord.process.lazy_log import LazyLog
+from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
-from coord.recipes.mirror import Mirror
+from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.timer import Timer
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.schedules.changes.edits import EditAuthor, EditContext
+from coord.workers.schedules.changes.history import read_history
 from coord.workers.schedules.changes.kind import ScheduleKind
 from coord.workers.schedules.changes.manual_runs import site_of
 from coord.workers.schedules.keys import SchedulePlaces
@@ -19,6 +23,7 @@ from coord.workers.schedules.many.action_plans import (
 )
 from coord.workers.schedules.many.action_records import (
     ALL_OR_NOTHING,
+    ActionState,
     find_action,
     read_names,
     storing,
@@ -33,29 +38,70 @@ async def settle(context: EditContext, planner: Planner, action: str, since: int
     """Close the record of an action that was given up; return whether it is rolled back.
 
     Args:
-        desk, planner: the space.
+        context, planner: the space.
         action: its id.
         since: the revision after which its edits are rolled back; None if they stay.
     """
-    at, cause = context.places, "it was not meant to take place as a whole"
+    at = context.places
+    state: ActionState = "interrupted"
+    steps: list[TxnOp] = [ops.delete(at.action_mark(action))]
     if since is not None:
         work = ActionWork(context, EditAuthor("undo", why=f"action {action} has failed"), None)
         decide = partial(planner.roll_back, action=action, since_revision=since)
+
+        async def set_back(name: str) -> None:
+            await work.carry_out(context, name, decide)
+            await _erase(context, name, action)
+
         try:
-            names = [*await read_names(context.client, at, action)]
-            await work.each(names, lambda name: work.carry_out(context, name, decide))
-            cause = ""
+            await work.each([*await read_names(context.client, at, action)], set_back)
+            state = "rolled back"
         except (Misuse, Refused) as error:  # such as for a role that may not edit schedules
-            cause = str(error)
-    steps: list[TxnOp] = [ops.delete(at.action_mark(action))]
+            log.error(
+                "an action on many schedules is done only in part", id=action, cause=str(error)
+            )
+            if error.code is ErrorCode.PERMISSION_DENIED:
+                steps = []  # its mark stays, for the doctor and for the next editor
     if record := await find_action(context.client, at, action):
-        ended = replace(record, state="interrupted" if cause else "rolled back")
-        steps.append(await storing(site_of(context), ended))
+        steps.append(await storing(site_of(context), replace(record, state=state)))
     # Its process may be rolling it back at the same time, and then has the last word.
-    unsettled = [ops.exists(at.action_mark(action))] if cause else []
-    if (await context.client.txn(unsettled, steps)).succeeded and cause:
-        log.error("an action on many schedules is done only in part", id=action, cause=cause)
-    return not cause
+    unsettled = [ops.exists(at.action_mark(action))] if state == "interrupted" else []
+    with if_permitted():
+        await context.client.txn(unsettled, steps)
+    return state == "rolled back"
+
+
+async def _erase(context: EditContext, name: str, action: str) -> None:
+    """Delete what is left of a schedule that only a failed action has made, unless it has run."""
+    client, at = context.client, context.places
+    history = await read_history(client, at, name)
+    if len(history) == 2 and history[0].edit.action == action and not history[1].edit.schedule:
+        untouched = [ops.missing(at.spec(name)), ops.missing(at.firings(name), prefix=True)]
+        await client.txn(untouched, [ops.delete(at.state(name))])  # by which it counts as removed
+        with if_permitted():
+            await client.txn(untouched, [ops.delete(at.history(name), prefix=True)])
+
+
+def abandoned(at: SchedulePlaces, keys: Mapping[bytes, KeyValue]) -> dict[str, int | None]:
+    """Return the actions among the open ones whose processes have died, each with `since`."""
+    marks = {
+        key.removeprefix(at.action_marks).decode(errors="replace"): mark
+        for key, mark in keys.items()
+        if key.startswith(at.action_marks)
+    }
+    # A mark that is written later, by anybody, takes back no earlier edit.
+    return {
+        action: mark.mod_revision if mark.value == ALL_OR_NOTHING else None
+        for action, mark in marks.items()
+        if at.living_action(action) not in keys
+    }
+
+
+async def settle_abandoned(context: EditContext, planner: Planner) -> None:
+    """Settle the actions whose processes have died, as far as the role allows."""
+    keys, _ = await read_all(context.client, context.places.open_actions, prefix=True)
+    for action, since in abandoned(context.places, keys).items():
+        await settle(context, planner, action, since)
 
 
 class AbandonedActionChore:
@@ -72,15 +118,14 @@ class AbandonedActionChore:
         It needs no guard: a second steward that settles the same action changes nothing.
         """
         context = EditContext(tenure.client, at := SchedulePlaces(tenure.places), self._timer)
+        tried: set[str] = set()
         async with Mirror(tenure.client, at.open_actions) as mirror:
             while True:
-                for key, mark in dict(mirror.keys).items():
-                    action = key.removeprefix(at.action_marks).decode(errors="replace")
-                    is_alive = at.living_action(action) in mirror.keys
-                    if key.startswith(at.action_marks) and not is_alive:
-                        # A mark that is written later, by anybody, takes back no earlier edit.
-                        since = mark.mod_revision if mark.value == ALL_OR_NOTHING else None
+                for action, since in abandoned(at, mirror.keys).items():
+                    if action not in tried:
+                        tried.add(action)
                         await settle(
                             context, Planner(context, ScheduleKind(context)), action, since
                         )
+                tried &= abandoned(at, mirror.keys).keys()
                 await mirror.change()

@@ -1,7 +1,7 @@
-"""What an action on many, or its undo, would do to each schedule. Nothing here writes."""
+"""What an action on one or many schedules, or its undo, would do to each. Nothing here writes."""
 
-from collections.abc import Awaitable, Callable, Sequence
-from itertools import pairwise
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from itertools import islice, pairwise
 from typing import Literal, TypeAlias
 
 from attrs import Factory, evolve, frozen
@@ -10,26 +10,26 @@ from msgspec.structs import replace
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NothingToUndo, ScheduleChanged
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.reconcile.merge import merge
-from coord.workers.schedules.changes import switches
 from coord.workers.schedules.changes.edits import Change, EditContext, there
 from coord.workers.schedules.changes.history import (
+    Pause,
     Version,
-    is_repetition,
     last_schedule,
     pauses_in_force,
     read_history,
     restored,
 )
 from coord.workers.schedules.changes.kind import ScheduleKind
-from coord.workers.schedules.changes.manual_runs import Day
+from coord.workers.schedules.changes.manual_runs import Day, span
 from coord.workers.schedules.checks import check_schedule
 from coord.workers.schedules.many.action_records import ScheduleAction, find_action
 from coord.workers.schedules.pauses import gaps, stops
-from coord.workers.schedules.schedule import Overlap, Schedule
+from coord.workers.schedules.schedule import FOR_GOOD, Overlap, Schedule
 from coord.workers.schedules.starting.owed import count_owed
 from coord.workers.schedules.starting.stored_form import decode_state
-from coord.workers.timetable.times import count_dues
+from coord.workers.timetable.times import count_dues, dues, iso, next_due, parse_time
 
 ManyAction: TypeAlias = Literal["pause", "resume", "remove", "run", "skip"]
 LOG_IN_ERRORS = (ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED)
@@ -48,6 +48,7 @@ class Planned:
         repeats: whether it would run again in a period that has had its run; see `next_period`.
         left: why it is left alone; "" if it is not.
         error: why it cannot be done; None if it can.
+        restores, until_unix_ms, withdraws: as in the `Edit` that it would store.
     """
 
     name: str
@@ -59,6 +60,9 @@ class Planned:
     left: str = ""
     error: CoordError | None = None
     repeats: bool = False
+    restores: int | None = None
+    until_unix_ms: int = 0
+    withdraws: tuple[int, ...] = ()
 
     @property
     def is_change(self) -> bool:
@@ -76,6 +80,17 @@ class Planned:
 
 Decision: TypeAlias = Callable[[Planned], Awaitable[Planned]]
 """Returns the plan for a schedule, given the one that leaves it as it is."""
+
+
+def expecting(revisions: Mapping[str, int | None], decide: Decision) -> Decision:
+    """Return a decision that refuses a schedule whose revision is not the given one, if any."""
+
+    async def checked(plan: Planned) -> Planned:
+        if revisions.get(plan.name) not in (None, plan.revision):
+            raise ScheduleChanged(plan.name, plan.revision)
+        return await decide(plan)
+
+    return checked
 
 
 async def planned(context: EditContext, name: str, decide: Decision) -> Planned:
@@ -99,90 +114,153 @@ class Planner:
     _actions: dict[str, ScheduleAction | None] = Factory(dict)
 
     async def update(
-        self, plan: Planned, change: Change, revision: int | None, *, next_period: bool
+        self, plan: Planned, change: Change, *, next_period: bool, keeps_stops: bool = True
     ) -> Planned:
-        """Decide a creation, edit or removal; it may pause a schedule, but ends no stop."""
-        if revision not in (None, plan.revision):
-            raise ScheduleChanged(plan.name, plan.revision)
+        """Decide a creation, edit or removal; with `keeps_stops`, it ends no pause or skip."""
         old, warnings = plan.before, list[str]()
         if (new := change(old)) is None:
             return evolve(plan, after=None, what="remove")
         check_schedule(new)
         if new.name != plan.name:
             raise Misuse(f"schedule {plan.name!r} cannot be renamed", ErrorCode.INVALID_OPTION)
-        last, history = old, () if old else await self._history(plan)
+        last, history = old, await self._history(plan.name) if keeps_stops and not old else ()
         if history and history[-1].edit.what == "remove":  # and not the undo of its creation
-            warnings.append(f"{_did(history[-1], 'removed')}; this brings it back")
+            warnings.append(f"{did(history[-1], 'removed')}; this brings it back")
             last = last_schedule(history)
-        if last is not None:
+        if last is not None and keeps_stops:
             if last.paused and not new.paused:
                 warnings.append("it stays paused until it is resumed")
             new = replace(stops.with_stops_of(new, last), paused=last.paused or new.paused)
+        new = new if keeps_stops and old and new.job == old.job else await self.context.fitted(new)
         new = await self.context.as_stored(old, new, next_period=next_period)
         await self.context.check_storable(old, new, warnings.append)
         repeats = bool(warnings and await self.context.repeat(old, new))
         return evolve(plan, after=new, warnings=tuple(warnings), repeats=repeats)
 
-    async def act(
-        self, plan: Planned, action: ManyAction, until: Day | None, *, is_alone: bool
-    ) -> Planned:
-        """Decide a pause, resumption, skip, removal or run."""
-        old, now = there(plan.before, plan.name), self.context.timer.now_unix_ms()
-        plan = evolve(plan, what=action)
+    async def act(self, plan: Planned, action: str, time: Day | None = None) -> Planned:
+        """Decide a pause until a time, a skip of one, an "unskip", a removal or a run."""
+        old, now, plan = there(plan.before, plan.name), self._now, evolve(plan, what=action)
         match action:
             case "pause":
-                warnings = switches.longer_pause(old, until, now)
-                return evolve(plan, after=switches.pausing(old, until, now), warnings=warnings)
-            case "resume":
-                pauses = [] if is_alone else await self._pauses(await self._history(plan))
-                if len({await self._selection(each) for each in pauses}) > 1:
-                    alone = next((each for each in pauses if not each.edit.action), pauses[0])
-                    return evolve(plan, left=f"{_did(alone, 'paused')}; resume it by itself")
-                return await self._waking(plan, old)
+                end = FOR_GOOD if time is None else parse_time(str(time), old.rule.zone)
+                wanted, present = stops.with_pause(old, end, now), stops.pause_end(old, now)
+                if present <= end:
+                    return evolve(plan, after=wanted, until_unix_ms=end)
+                until = "it is resumed" if old.paused else iso(present, old.rule.zone)
+                return evolve(plan, until_unix_ms=end, warnings=(f"it stays paused until {until}",))
             case "skip":
-                due = switches.due_to_skip(old, None, now)
-                return evolve(plan, after=gaps.skipping(old, due, now))
-            case "remove":
-                return evolve(plan, after=None)
-        return plan
+                return evolve(plan, after=gaps.skipping(old, _due_to_skip(old, time, now), now))
+            case "unskip":
+                return evolve(plan, after=gaps.ending(old, "skip", now))
+        return evolve(plan, after=None) if action == "remove" else plan
+
+    async def resume(
+        self, plan: Planned, actions: Collection[str] | None = None, at: Day | None = None
+    ) -> Planned:
+        """Decide to withdraw the pauses of some actions, or all, or to end them `at` a time."""
+        old, now = there(plan.before, plan.name), self._now
+        if not stops.is_paused(old, now):
+            return evolve(plan, what="resume")
+        if at is not None:
+            after = gaps.pausing_until(old, parse_time(str(at), old.rule.zone), now)
+            return evolve(plan, after=after, what="resume")
+        pauses = await self._pauses(await self._history(plan.name))
+        ended = [it for it in pauses if actions is None or it.edit.action in actions]
+        others = [each for each in pauses if each not in ended]
+        after = stops.with_pause(old, max((it.end_unix_ms for it in others), default=0), now)
+        plan = evolve(plan, after=after, what="resume", withdraws=tuple(it.number for it in ended))
+        if others:
+            left = f"{did(others[0], 'paused')}; that pause stays until it is resumed too"
+            return plan if plan.is_change else evolve(plan, left=left)
+        is_shared = actions is None and len({each.edit.action for each in ended}) > 1
+        warnings = [f"{did(it, 'paused')}; that pause ends too" for it in ended if is_shared]
+        kv = only(await self.context.client.get(self.context.places.state(plan.name)))
+        if kv and (state := decode_state(kv.value, old.rule)):
+            count = count_owed(state)
+            if old.overlap is Overlap.QUEUE_ALL:
+                count += count_dues(old.rule, state.settled_unix_ms, now)
+            warnings += [f"the due times that have waited run now: {count}"] if count else []
+        return evolve(plan, warnings=tuple(warnings))
+
+    async def pause_of(self, names: Sequence[str], before_revision: int) -> set[str]:
+        """Return the one pause that a resume of several schedules withdraws, as ids of actions.
+
+        Of the pauses that hold all the paused ones, it is the one whose size is nearest; otherwise
+        the newest. Pauses of single schedules count as one, "", and come last. One that its author
+        has repeated has several ids.
+        """
+
+        async def pauses(name: str) -> list[Pause]:
+            history = await self._history(name)
+            return await self._pauses([it for it in history if it.revision < before_revision])
+
+        held, last = dict[str, set[str]](), dict[str, Pause]()
+        for name, own in zip(names, await with_each(names, pauses), strict=True):
+            for each in own:
+                held.setdefault(each.edit.action, set()).add(name)
+                last[each.edit.action] = each
+        paused = set[str]().union(*held.values())
+
+        def fit(action: str) -> tuple[bool, int, bool]:
+            record, holds_all = self._actions.get(action), held[action] == paused
+            distance = abs(record.count - len(names)) if record and holds_all else 0
+            return not holds_all, distance, not action
+
+        def traits(action: str) -> object:
+            return fit(action), held[action], last[action].edit.by, last[action].edit.user
+
+        best = min(held, key=lambda it: (fit(it), -last[it].revision), default="")
+        return {action for action in held if traits(action) == traits(best)}
 
     async def restore(self, plan: Planned, to: int | None, *, next_period: bool) -> Planned:
         """Decide the undo of one schedule's last edit, or its return to a version."""
-        if not (history := await self._history(plan)):
+        if not (history := await self._history(plan.name)):
             raise NothingToUndo(f"schedule {plan.name!r} was never edited")
-        _, after = restored(history, to, plan.before)
-        return await self._with_settings(plan, after, next_period=next_period)
+        number, after = restored(history, to, plan.before)
+        plan = await self._with_settings(plan, after, next_period=next_period)
+        if to is None and (last := history[-1].edit.what) in ("pause", "skip"):
+            stays = f"this restores the settings of version {number}; the {last} stays"
+            plan = evolve(plan, warnings=(*plan.warnings, stays))
+        return evolve(plan, restores=number)
 
     async def undo(self, plan: Planned, action: str, *, next_period: bool = False) -> Planned:
         """Decide how to take back what an action did to a schedule, but nothing done since."""
-        history = await self._history(plan)
+        history = await self._history(plan.name)
         if (at := _position(history, action)) is None:
             return plan
         made, was, present = history[at], history[at - 1].edit.schedule if at else None, plan.before
         if present is None and made.edit.schedule is not None:
-            return evolve(plan, left=_did(history[-1], "removed")) if was else plan
+            return evolve(plan, left=did(history[-1], "removed")) if was else plan
         if made.edit.what not in ("pause", "resume", "skip", "unskip"):
             return await self._undo_edit(plan, history, at, next_period=next_period)
         if present is None or was is None:
             return plan
         if made.edit.what == "pause":
-            return await self._undo_pause(plan, history, at, present, was)
+            is_held = made.number in {it.number for it in pauses_in_force(history, self._now)}
+            return await self.resume(plan, [action]) if is_held else plan
         if made.edit.what == "resume":
             if later := [it for it in history[at + 1 :] if it.edit.what in ("pause", "resume")]:
-                return evolve(plan, left=_did(later[-1], f"{later[-1].edit.what}d"))
-            after = stops.with_pause_of(present, was, self.context.timer.now_unix_ms())
-            return evolve(plan, after=after, what="pause") if after != present else plan
+                return evolve(plan, left=did(later[-1], f"{later[-1].edit.what}d"))
+            earlier, kept = (pauses_in_force(history[:n], self._now) for n in (at, at + 1))
+            if not (end := max((it.end_unix_ms for it in earlier if it not in kept), default=0)):
+                return plan
+            after = stops.with_pause(
+                present, max(end, stops.pause_end(present, self._now)), self._now
+            )
+            return evolve(plan, after=after, what="pause", until_unix_ms=end)
         return self._undo_skips(plan, history, at, present, was)
 
     async def roll_back(self, plan: Planned, action: str, since_revision: int) -> Planned:
         """Like `undo`, but also end the stops of an action that has not taken place as a whole."""
-        history = await self._history(plan)
+        history = await self._history(plan.name)
         at = _position(history, action)
         if at is None or history[at].revision <= since_revision:
             return plan
         if at < len(history) - 1:
             return await self.undo(plan, action)
-        return evolve(plan, after=history[at - 1].edit.schedule if at else None, what="undo")
+        if at and (was := history[at - 1]).edit.schedule:
+            return evolve(plan, after=was.edit.schedule, what="undo", restores=was.number)
+        return evolve(plan, after=None, what=history[at - 1].edit.what if at else "undo")
 
     async def _undo_edit(
         self, plan: Planned, history: Sequence[Version], at: int, *, next_period: bool
@@ -199,7 +277,7 @@ class Planner:
         if stops.has_same_settings(made, present) and (present or not edited):
             after = was and stops.with_stops_of(was, present or last_schedule(history) or was)
         elif not (was and made and present and (after := self._merged(made, present, was))):
-            return evolve(plan, left=_did((edited or history)[-1], "edited"))
+            return evolve(plan, left=did((edited or history)[-1], "edited"))
         return await self._with_settings(plan, after, next_period=next_period)
 
     def _merged(self, made: Schedule, present: Schedule, was: Schedule) -> Schedule | None:
@@ -218,44 +296,19 @@ class Planner:
     ) -> Planned:
         if after is None:
             return evolve(plan, after=None, what="undo")
-        after = await self.context.without_repeat(plan.before, after) if next_period else after
+        after = await self.context.as_stored(plan.before, after, next_period=next_period)
         warnings = await self.context.warnings(plan.before, after)
         repeats = bool(warnings and await self.context.repeat(plan.before, after))
         return evolve(plan, after=after, what="undo", warnings=tuple(warnings), repeats=repeats)
 
-    async def _waking(self, plan: Planned, old: Schedule) -> Planned:
-        """Return the plan to resume a schedule, with a warning of what that starts at once."""
-        now, count = self.context.timer.now_unix_ms(), 0
-        kv = only(await self.context.client.get(self.context.places.state(plan.name)))
-        if stops.is_paused(old, now) and kv and (state := decode_state(kv.value, old.rule)):
-            count = count_owed(state)
-            if old.overlap is Overlap.QUEUE_ALL:
-                count += count_dues(old.rule, state.settled_unix_ms, now)
-        warnings = (f"the due times that have waited run now: {count}",) if count else ()
-        return evolve(plan, after=stops.resumed(old, now), what="resume", warnings=warnings)
-
-    async def _undo_pause(
-        self, plan: Planned, history: Sequence[Version], at: int, present: Schedule, was: Schedule
-    ) -> Planned:
-        made, now = history[at], self.context.timer.now_unix_ms()
-        if made not in pauses_in_force(history, now):
-            return plan
-        others = [each for each in await self._pauses(history) if each != made]
-        if not others:
-            return await self._waking(plan, present)
-        after = stops.with_pause_of(present, was, now)
-        if others[-1].number > made.number or after == present:
-            return evolve(plan, left=_did(others[-1], "paused"))
-        return evolve(plan, after=after, what="resume")  # the earlier pause had been shorter
-
     def _undo_skips(
         self, plan: Planned, history: Sequence[Version], at: int, present: Schedule, was: Schedule
     ) -> Planned:
-        made, now = history[at].edit, self.context.timer.now_unix_ms()
+        made, now = history[at].edit, self._now
         for before, each in pairwise(history[at:]):
-            what = each.edit.what
-            if what == "unskip" or (what == "skip" and is_repetition(before, each)):
-                return evolve(plan, left=_did(each, "changed the skips of"))
+            what, is_repeated = each.edit.what, each.edit.schedule == before.edit.schedule
+            if what == "unskip" or (what == "skip" and is_repeated):
+                return evolve(plan, left=did(each, "changed the skips of"))
         old, new = gaps.gaps_of(was.rule), gaps.gaps_of(there(made.schedule, plan.name).rule)
         if made.what == "skip":
             after = gaps.ending(present, "skip", now, only={*new} - {*old})
@@ -267,35 +320,47 @@ class Planner:
         what = "unskip" if made.what == "skip" else "skip"
         return evolve(plan, after=after, what=what) if after != present else plan
 
-    async def _history(self, plan: Planned) -> tuple[Version, ...]:
-        return await read_history(self.context.client, self.context.places, plan.name)
+    @property
+    def _now(self) -> int:
+        return self.context.timer.now_unix_ms()
 
-    async def _pauses(self, history: Sequence[Version]) -> list[Version]:
-        """Return the pauses that hold a schedule, without those of actions that were undone."""
+    async def _history(self, name: str) -> tuple[Version, ...]:
+        return await read_history(self.context.client, self.context.places, name)
+
+    async def _pauses(self, history: Sequence[Version]) -> list[Pause]:
+        """Return the pauses that hold a schedule; 0.6.0 noted an undo only in the record."""
         found = []
-        for each in pauses_in_force(history, self.context.timer.now_unix_ms()):
-            action = await self._action(each)
-            if not (action and action.what == "pause" and action.undone_by):
+        for each in pauses_in_force(history, self._now):
+            if (wanted := each.edit.action) and wanted not in self._actions:
+                client, at = self.context.client, self.context.places
+                self._actions[wanted] = await find_action(client, at, wanted)
+            if not (
+                (action := self._actions.get(wanted))
+                and action.what == "pause"
+                and action.undone_by
+            ):
                 found.append(each)
         return found
 
-    async def _selection(self, pause: Version) -> str:
-        """Return what is the same for the pauses of one campaign, also if it was paused twice."""
-        action = await self._action(pause)
-        return action.selection if action else pause.edit.action
 
-    async def _action(self, version: Version) -> ScheduleAction | None:
-        if (wanted := version.edit.action) and wanted not in self._actions:
-            self._actions[wanted] = await find_action(
-                self.context.client, self.context.places, wanted
-            )
-        return self._actions.get(wanted)
+def _due_to_skip(schedule: Schedule, due: Day | None, now_unix_ms: int) -> int:
+    """Return the next due time, or the one given as a time or as the day that has only it."""
+    if due is None:
+        if (wanted := next_due(schedule.rule, now_unix_ms)) is None:
+            raise Refused(f"schedule {schedule.name} is never due again")
+        return wanted
+    first, last = span(due, schedule.rule.zone)
+    found = list(islice(dues(gaps.with_gaps(schedule.rule, ()), first - 1, last), 2))
+    if len(found) != 1:
+        raise Refused(f"{due} has {'several due times' if found else 'no due time'}")
+    return found[0]
 
 
 def _position(history: Sequence[Version], action: str) -> int | None:
     return next((at for at, each in enumerate(history) if each.edit.action == action), None)
 
 
-def _did(version: Version, verb: str) -> str:
+def did(version: Version, verb: str) -> str:
+    """Return who has made an edit, and why: "ann has paused it (sold out)"."""
     edit = version.edit
     return f"{edit.by or edit.user or 'somebody'} has {verb} it" + (edit.why and f" ({edit.why})")

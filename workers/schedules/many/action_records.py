@@ -5,10 +5,12 @@ the edit has the id of the action; so a record cannot claim an edit that was not
 
 While an action runs, it has a mark and a leased key. Each of its edits requires that key, so a
 process that was given up for dead changes nothing more. The steward settles a mark without it.
+
+A role for some schedules writes only the keys of ids that begin with "@NAME:", for one of its own.
 """
 
 import hashlib
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import ClassVar, Literal, Self
 
 import msgspec
@@ -18,10 +20,9 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.errors import Unavailable
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import PutReply, SortOrder, TxnOp
+from coord.protocol.requests import PutReply, TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.recipes.parts.paging import Pages
 from coord.workers.errors import NothingToUndo
 from coord.workers.jobs.activity import KEPT_MS, NAMES_MAX
 from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
@@ -45,7 +46,7 @@ class ScheduleAction(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True)
         count: the number of all.
         selection: a hash of the names that it was given.
         by, user, why, at_unix_ms: as for an edit.
-        id: the id for `undo_action`; later actions have higher ones.
+        id: the id for `undo_action`; see `position_of` for their order.
         undoes, undone_by: the ids of the action that it takes back, and of the one that took it
             back; "" for none.
     """
@@ -90,12 +91,16 @@ async def read_names(client: KeyStore, at: SchedulePlaces, action: str) -> dict[
     return {name: started for part in parts for name, started in part.items()}
 
 
-async def newest_actions(client: KeyStore, at: SchedulePlaces) -> AsyncIterator[ScheduleAction]:
-    """Yield all records, newest first."""
-    async for page in Pages(client, at.actions, limit=64, sort_order=SortOrder.DESCEND):
-        for kv in page.kvs:
-            if found := _decoded(at, kv):
-                yield found
+async def newest_actions(client: KeyStore, at: SchedulePlaces) -> list[ScheduleAction]:
+    """Return all records, newest first."""
+    kvs, _ = await read_all(client, at.actions, prefix=True)
+    found = filter(None, (_decoded(at, kv) for kv in kvs.values()))
+    return sorted(found, key=lambda each: position_of(each.id), reverse=True)
+
+
+def position_of(action: str) -> str:
+    """Return the part of an id that is higher for later actions."""
+    return action.rpartition(":")[2]
 
 
 @frozen
@@ -108,16 +113,16 @@ class OpenAction:
 
     @classmethod
     async def begin(
-        cls, site: Site, record: ScheduleAction, names: Sequence[str], *, is_whole: bool
+        cls, site: Site, record: ScheduleAction, names: Sequence[str], scope: str, *, is_whole: bool
     ) -> Self:
         """Store a new record with its names; with `is_whole`, it is rolled back after a crash."""
-        at = SchedulePlaces(site.places)
+        at, stem = SchedulePlaces(site.places), scope.encode()
         kept, alive = [await site.leases.lease_for(each) for each in (KEPT_MS, ALIVE_MS)]
         reply = await site.client.txn(
             success=[
-                ops.put(at.actions, msgspec.json.encode(record), lease=kept, sequence=True),
-                ops.put(at.action_marks, ALL_OR_NOTHING * is_whole, same_sequence=True),
-                ops.put(at.living_actions, lease=alive, same_sequence=True),
+                ops.put(at.actions + stem, msgspec.json.encode(record), lease=kept, sequence=True),
+                ops.put(at.action_marks + stem, ALL_OR_NOTHING * is_whole, same_sequence=True),
+                ops.put(at.living_actions + stem, lease=alive, same_sequence=True),
             ]
         )
         put = reply.replies[0]

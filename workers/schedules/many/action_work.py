@@ -38,23 +38,27 @@ class ActionWork:
 
     async def carry_out(
         self, context: EditContext, name: str, decide: Decision, plan: Planned | None = None
-    ) -> None:
-        """Make the edit of one schedule; after a concurrent one, decide again."""
+    ) -> int:
+        """Make the edit of one schedule, and return its revision; after a race, decide again."""
         for _ in range(TRIES_MAX):
             self.plans[name] = plan = plan or await planned(context, name, decide)
             if plan.error is not None:
                 raise plan.error
-            if plan.left:
-                return
+            if plan.left and not plan.withdraws:
+                return plan.revision
             if plan.what == "run":
                 self.started[name] = str(await manual_runs.run(context, name, overlap=False))
                 self.changed.add(name)
-                return
+                return plan.revision
+            signed = evolve(
+                self.signed, what=plan.what, restores=plan.restores,
+                until_unix_ms=plan.until_unix_ms, withdraws=plan.withdraws,
+            )  # fmt: skip
             with suppress(ScheduleChanged):
-                signed = evolve(self.signed, what=plan.what)
-                if await context.put(name, signed, plan.after, plan.revision) != plan.revision:
+                revision = await context.put(name, signed, plan.after, plan.revision)
+                if revision != plan.revision:
                     self.changed.add(name)
-                return
+                return revision
             plan = None
         raise Contended
 

@@ -1,19 +1,22 @@
-"""Actions on many schedules: each has one record, and one undo.
+"""Actions on schedules. One on many has a record and one undo; one on a single one needs neither.
 
 No transaction holds thousands of schedules, so each is edited by its own. An action that must take
 place as a whole is checked first, and rolled back if it fails all the same: by its process, or by
 the steward if that has died.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
+from sys import maxsize
 from typing import get_args
 
 from attrs import Factory, evolve, frozen
 from msgspec.structs import replace
 
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Refused
+from coord.recipes.mirror import read_all
+from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NothingToUndo
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.activity import NAMES_MAX, ActivityLog
@@ -22,16 +25,18 @@ from coord.workers.jobs.operations.receipts import Receipts
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.reconcile.reconciler import Reconciler
-from coord.workers.schedules.changes.edits import Change, EditAuthor, EditContext
+from coord.workers.schedules.changes.edits import OLD_RUNS, Change, EditAuthor, EditContext, tell
 from coord.workers.schedules.changes.manual_runs import Day, site_of
 from coord.workers.schedules.changes.under_way import after_stopping, stop_runs
-from coord.workers.schedules.many.abandoned_actions import settle
+from coord.workers.schedules.checks import as_editor, not_permitted
+from coord.workers.schedules.many.abandoned_actions import settle, settle_abandoned
 from coord.workers.schedules.many.action_plans import (
     LOG_IN_ERRORS,
     Decision,
     ManyAction,
     Planned,
     Planner,
+    expecting,
     planned,
 )
 from coord.workers.schedules.many.action_records import (
@@ -80,29 +85,67 @@ class Actions:
     async def plan(self, names: Sequence[str], decide: Decision) -> list[Planned]:
         """Return what would happen to each schedule."""
         _check_count(names)
-        return await with_each(names, lambda name: planned(self.context, name, decide))
-
-    def updating(
-        self, changes: Mapping[str, Change], revisions: Mapping[str, int], *, next_period: bool
-    ) -> Decision:
-        """Return the decision of `update_many`."""
-        return lambda it: self.planner.update(
-            it, changes[it.name], revisions.get(it.name), next_period=next_period
+        plans = await with_each(names, lambda name: planned(self.context, name, decide))
+        denied = await self.context.denied(
+            [it.name for it in plans if it.is_change or it.what != "set"]
         )
+        return [
+            evolve(it, error=not_permitted(it.name)) if it.name in denied else it for it in plans
+        ]
 
-    def acting(self, action: ManyAction, names: Sequence[str], until: Day | None) -> Decision:
-        """Return the decision of `act_on_many`."""
+    def updating(self, changes: Mapping[str, Change], *, next_period: bool) -> Decision:
+        """Return the decision of `update_many`."""
+        return lambda it: self.planner.update(it, changes[it.name], next_period=next_period)
+
+    async def acting(
+        self, action: ManyAction, names: Sequence[str], until: Day | None, key: str | None = None
+    ) -> Decision:
+        """Return the decision of `act_on_many`, which a repetition with a `key` must share."""
         if action not in get_args(ManyAction):
             detail = f"action {action!r:.100}: one of {', '.join(get_args(ManyAction))}"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         if until is not None and action != "pause":
             raise Misuse("until needs the action pause", ErrorCode.INVALID_OPTION)
-        return partial(self.planner.act, action=action, until=until, is_alone=len(names) == 1)
+        if action != "resume":
+            return partial(self.planner.act, action=action, time=until)
+        if len(names) == 1:
+            return self.planner.resume
+        _check_count(names)
+
+        async def first_done(name: str) -> int:
+            with suppress(Misuse):  # the plan tells of an invalid name
+                scope = (await self._receipts(name, key or "", None)).scope
+                if found := only(await self.context.client.get(scope, prefix=True, limit=1)):
+                    return found.create_revision
+            return maxsize
+
+        began = min(await with_each(names if key else (), first_done), default=maxsize)
+        return partial(self.planner.resume, actions=await self.planner.pause_of(names, began))
+
+    async def on_one(
+        self,
+        name: str,
+        decide: Decision,
+        revision: int | None = None,
+        warn: Callable[[str], object] | None = None,
+        *,
+        stop: bool = False,
+    ) -> int:
+        """Change one schedule, and return its revision."""
+        work = self._work(None)
+        revision = await work.carry_out(self.context, name, expecting({name: revision}, decide))
+        tell(name, work.plans[name].warnings, warn)
+        await self._note_removals(work)
+        stopped = self._stopped(work, [name], stop=stop)
+        told = await after_stopping(self.context, stopped, self.signed.by, stop=stop)
+        tell(name, told.get(name, ()), warn)
+        return revision
 
     async def update(
         self, names: Sequence[str], decide: Decision, progress: Progress | None, *, stop: bool
     ) -> ActionResult:
         """Change all of some schedules, or none."""
+        await settle_abandoned(self.context, self.planner)
         plans = {each.name: each for each in await self.plan(names, decide)}
         for name, plan in plans.items():
             if plan.error is not None:
@@ -135,17 +178,35 @@ class Actions:
         work = await self._work_if_possible(names)
         return await self._try_each(work, names, decide, stop=stop, key=key, request=request)
 
+    async def unsettled(self) -> dict[str, str]:
+        """Settle what has died; return the schedules that may yet be set back, with the action."""
+        await settle_abandoned(self.context, self.planner)
+        client, at = self.context.client, self.context.places
+        marks, _ = await read_all(client, at.action_marks, prefix=True)
+        whole = [key.removeprefix(at.action_marks).decode() for key in marks if marks[key].value]
+        return {name: each for each in whole for name in await read_names(client, at, each)}
+
     async def plan_undo(self, action: str, *, next_period: bool) -> list[Planned]:
         """Return what an undo would do to each schedule that it changes or leaves alone."""
         record, names = await self._undoable(action)
         if record.what == "run":
             return await self.plan([name for name in names if names[name]], _stopping)
         decide = partial(self.planner.undo, action=action, next_period=next_period)
-        return [it for it in await self.plan([*names], decide) if it.is_change or it.left]
+        return [
+            it
+            for it in await self.plan([*names], decide)
+            if it.is_change or it.left or it.until_unix_ms
+        ]
 
     async def undo(self, action: str, *, next_period: bool, stop: bool) -> ActionResult:
         """Take an action back."""
         record, names = await self._undoable(action)
+        if (await self.context.client.get(self.context.places.action_mark(action))).kvs:
+            await settle_abandoned(self.context, self.planner)
+            if (
+                await read_action(self.context.client, self.context.places, action)
+            ).state == "rolled back":
+                return ActionResult(done=(*names,))
         if record.what == "run":
             return await self._undo_runs(record, {name: it for name, it in names.items() if it})
         work = self._work(opened := await self._begin([*names], undoes=action))
@@ -173,7 +234,12 @@ class Actions:
             signed.what, "running", tuple(names[:NAMES_MAX]), len(names), selection_of(names),
             signed.by, signed.user, signed.why, self.context.timer.now_unix_ms(), undoes=undoes,
         )  # fmt: skip
-        return await OpenAction.begin(self._site, record, names, is_whole=is_whole)
+        with if_permitted():
+            return await OpenAction.begin(self._site, record, names, "", is_whole=is_whole)
+        denied = await self.context.denied(names)
+        own = next((name for name in names if name not in denied), "".join(names[:1]))
+        with as_editor(own):
+            return await OpenAction.begin(self._site, record, names, f"@{own}:", is_whole=is_whole)
 
     async def _work_if_possible(self, names: Sequence[str]) -> ActionWork:
         """Begin with a record; an older role must not prevent a pause."""
@@ -181,6 +247,10 @@ class Actions:
         with if_permitted():
             return self._work(await self._begin(names))
         return self._work(None)
+
+    async def _receipts(self, name: str, key: str, request: object) -> Receipts:
+        owner = await user_of(self.context.client), f"{self.signed.what} many", key
+        return Receipts.of(self._site, self.context.places.receipts_of(name), owner, request)
 
     async def _try_each(
         self,
@@ -192,16 +262,15 @@ class Actions:
         key: str | None = None,
         request: object = None,
     ) -> ActionResult:
-        at, site, what = self.context.places, self._site, self.signed.what
-        owner = None if key is None else (await user_of(site.client), f"{what} many", key)
+        at, what = self.context.places, self.signed.what
         failed: dict[str, CoordError] = {}
 
         async def step(name: str) -> None:
             try:
-                if not owner:
+                if key is None:
                     await work.carry_out(work.context, name, decide)
                     return
-                await Receipts.of(site, at.receipts_of(name), owner, request).once(
+                await (await self._receipts(name, key, request)).once(
                     at.firings(name) if what == "run" else at.history(name),
                     lambda client: work.carry_out(
                         evolve(work.context, client=client), name, decide
@@ -236,19 +305,11 @@ class Actions:
             await self.activity.record_many(
                 signed.what, "schedule", changed, signed.why, signed.by, action
             )
-        gone = [name for name in changed if name in plans and plans[name].after is None]
-        reconciler = Reconciler(self.context.client, self.context.places.space, self.activity)
-        await with_each(gone, lambda name: reconciler.replaced("schedule", name, signed.by))
+        await self._note_removals(work)
         left = {name: plans[name].left for name in names if name in plans and plans[name].left}
         done = tuple(name for name in names if name not in failed and name not in left)
-        now_unix_ms, warnings = self.context.timer.now_unix_ms(), [*_warnings(plans)]
-        stopped = [
-            name
-            for name in done
-            if signed.what in ("pause", "remove")
-            or (name in work.changed and plans[name].stops_it(now_unix_ms))
-            or (name in work.changed and plans[name].what == "undo" and plans[name].before)
-        ]
+        stopped = self._stopped(work, done, stop=stop)
+        warnings = [it for it in _warnings(plans) if not (stop and it.endswith(OLD_RUNS))]
         try:
             told = await after_stopping(self.context, stopped, signed.by, stop=stop)
             warnings += [f"{name}: {text}" for name in told for text in told[name]]
@@ -257,6 +318,29 @@ class Actions:
         if changed and not action:
             warnings.append(NO_RECORD)
         return ActionResult(action, done, left, failed, tuple(warnings))
+
+    async def _note_removals(self, work: ActionWork) -> None:
+        """Tell the declarations of the schedules that an action has removed."""
+        gone = [name for name, it in work.plans.items() if name in work.changed and not it.after]
+        reconciler = Reconciler(self.context.client, self.context.places.space, self.activity)
+        await with_each(gone, lambda name: reconciler.replaced("schedule", name, self.signed.by))
+
+    def _stopped(self, work: ActionWork, done: Sequence[str], *, stop: bool) -> Sequence[str]:
+        """Return the schedules whose runs are unwanted; a correction has warned of its own."""
+        if self.signed.what in ("pause", "remove"):
+            return done
+        now_unix_ms = self.context.timer.now_unix_ms()
+        return [
+            it.name
+            for it in (work.plans[name] for name in done if name in work.changed)
+            if it.stops_it(now_unix_ms)
+            or (
+                stop
+                and it.before
+                and it.after
+                and (it.what == "undo" or not it.before.starts_the_same(it.after))
+            )
+        ]
 
     async def _roll_back(self, opened: OpenAction, cause: Exception) -> None:
         partly = f"{cause}; some schedules were changed"
@@ -296,7 +380,8 @@ class Actions:
 
     async def _note_undone(self, record: ScheduleAction, by_action: str) -> None:
         put = await storing(self._site, replace(record, undone_by=by_action))
-        await self.context.client.txn(success=[put])
+        with if_permitted():  # a role for some schedules leaves the records of others alone
+            await self.context.client.txn(success=[put])
 
 
 @contextmanager

@@ -2,19 +2,18 @@
 
 from collections.abc import AsyncGenerator, Collection, Iterable, Mapping, Sequence
 
-from coord.workers.app.catalog import Catalog
 from coord.workers.jobs.operations.receipts import check_key
 from coord.workers.schedules.changes import manual_runs
-from coord.workers.schedules.changes.edits import Change, EditAuthor
+from coord.workers.schedules.changes.edits import Change
 from coord.workers.schedules.changes.manual_runs import Day
 from coord.workers.schedules.lists.listing import (
     Search,
     find_all,
 )
-from coord.workers.schedules.many.action_plans import ManyAction, Planned
+from coord.workers.schedules.many.action_plans import ManyAction, Planned, expecting
 from coord.workers.schedules.many.action_records import ScheduleAction, newest_actions
 from coord.workers.schedules.many.action_work import Progress
-from coord.workers.schedules.many.actions import ActionResult, Actions
+from coord.workers.schedules.many.actions import ActionResult
 from coord.workers.schedules.operations.reads import ScheduleReads
 from coord.workers.schedules.schedule import (
     Schedule,
@@ -41,8 +40,8 @@ class BulkActions(ScheduleReads):
     ) -> ActionResult:
         """Pause, resume, skip, remove or run many schedules, as one action with one undo.
 
-        One that fails does not stop the others. Resuming leaves alone a schedule that two different
-        pauses hold, such as its own and that of its campaign.
+        One that fails does not stop the others. Resuming several withdraws one pause: the one that
+        fits the names best, else the newest. What another pause holds stays paused, and is `left`.
 
         Args:
             action: "pause", "resume", "skip", "remove" or "run".
@@ -55,7 +54,7 @@ class BulkActions(ScheduleReads):
         """
         actions, given = self._actions(action, by, why), _names(names)
         key = None if idempotency_key is None else check_key(idempotency_key)
-        decide, request = actions.acting(action, given, until), (str(until), why)
+        decide, request = await actions.acting(action, given, until, key), (str(until), why)
         return await actions.act(given, decide, stop=stop_runs, key=key, request=request)
 
     async def plan_action(
@@ -63,7 +62,7 @@ class BulkActions(ScheduleReads):
     ) -> tuple[Planned, ...]:
         """Return what `act_on_many` would do to each schedule; nothing is changed."""
         actions, given = self._actions(action), _names(names)
-        return tuple(await actions.plan(given, actions.acting(action, given, until)))
+        return tuple(await actions.plan(given, await actions.acting(action, given, until)))
 
     async def update_many(
         self,
@@ -88,7 +87,7 @@ class BulkActions(ScheduleReads):
             what: the name of the action in its record, such as "import".
             by, why, next_period: as for `edit`.
             revisions: the expected revisions of some schedules, as from `plan_many`.
-            stop_runs: stop the runs of those that it pauses or removes.
+            stop_runs: stop the runs of those that it pauses, removes or gives other arguments.
             progress: gets the number of schedules that are changed, and that of all.
 
         Raises:
@@ -97,7 +96,7 @@ class BulkActions(ScheduleReads):
             MaybeDone: the cluster was lost on the way; `actions` tells what has become of it.
         """
         actions = self._actions(what, by, why)
-        decide = actions.updating(changes, revisions or {}, next_period=next_period)
+        decide = expecting(revisions or {}, actions.updating(changes, next_period=next_period))
         return await actions.update([*changes], decide, progress, stop=stop_runs)
 
     async def plan_many(
@@ -105,12 +104,12 @@ class BulkActions(ScheduleReads):
     ) -> tuple[Planned, ...]:
         """Return what `update_many` would do to each schedule, or why it would fail."""
         actions = self._actions("edit")
-        decide = actions.updating(changes, {}, next_period=next_period)
+        decide = actions.updating(changes, next_period=next_period)
         return tuple(await actions.plan([*changes], decide))
 
     async def actions(self) -> AsyncGenerator[ScheduleAction, None]:
         """Yield the actions on many schedules of the last 30 days, newest first."""
-        async for each in newest_actions(self.client, self.places):
+        for each in await newest_actions(self.client, self.places):
             yield each
 
     async def undo_action(
@@ -155,7 +154,7 @@ class BulkActions(ScheduleReads):
         ";", numbers have a decimal comma.
         """
         found = await find_all(manual_runs.site_of(self._context), Search(text, paused, failed))
-        return await exported([each for each, _ in found], await self._catalog(), separator)
+        return await exported(found, await self._catalog(), separator, self.timer.now_unix_ms())
 
     async def plan_import(
         self,
@@ -164,23 +163,28 @@ class BulkActions(ScheduleReads):
         zone: str = "UTC",
         encoding: str = "",
         dates: DateOrder = "",
+        by: str = "",
         next_period: bool = False,
         progress: Progress | None = None,
     ) -> ChangePlan:
         """Return what a CSV file would create and change, and its bad rows; nothing is changed.
+
+        A row with a `revision`, as in an export, changes only what differs from that version. If
+        somebody else has changed the same setting since, theirs stays, with a warning. First, an
+        import whose process has died is set back.
 
         Args:
             data: the file, with up to 50,000 rows.
             zone: for new schedules whose rows name none.
             encoding: needed unless it is UTF-8, UTF-16, or clearly Windows-1252 or GB 18030.
             dates: "dmy" or "mdy"; needed if dates such as 01/02/2027 do not show their order.
-            next_period: as for `edit`.
+            by, next_period: as for `edit`.
             progress: gets the number of checked rows, and that of all.
 
         Raises:
             Misuse: the file as a whole cannot be read; the message names the cause.
         """
-        planner = await self._sheet_planner(next_period, progress)
+        planner = await self._sheet_planner(next_period, progress, by)
         return await planner.of_file(data, zone, encoding, dates)
 
     async def plan_edit(
@@ -209,7 +213,13 @@ class BulkActions(ScheduleReads):
         )
 
     async def apply_plan(
-        self, plan: ChangePlan, *, by: str = "", why: str = "", progress: Progress | None = None
+        self,
+        plan: ChangePlan,
+        *,
+        by: str = "",
+        why: str = "",
+        progress: Progress | None = None,
+        stop_runs: bool = False,
     ) -> ActionResult:
         """Make all changes of a plan or none, as one action with an undo; see `update_many`.
 
@@ -225,22 +235,20 @@ class BulkActions(ScheduleReads):
             why=why,
             revisions={each.name: each.revision for each in plan.planned},
             next_period=plan.next_period,
+            stop_runs=stop_runs,
             progress=progress,
         )
 
-    async def _sheet_planner(self, next_period: bool, progress: Progress | None) -> SheetPlanner:
+    async def _sheet_planner(
+        self, next_period: bool, progress: Progress | None, by: str = ""
+    ) -> SheetPlanner:
         async def stored() -> Sequence[Schedule]:
             return [each.schedule for each in await self.list()]
 
         catalog, now_unix_ms = await self._catalog(), self.timer.now_unix_ms()
-        return SheetPlanner(self.plan_many, stored, catalog, now_unix_ms, next_period, progress)
-
-    def _actions(
-        self, what: str, by: str = "", why: str = "", catalog: Catalog | None = None
-    ) -> Actions:
-        return Actions(
-            self._context, self._planner(catalog), self.activity, EditAuthor(what, by, why)
-        )
+        actions = self._actions("edit", by, catalog=catalog)
+        unsettled = await actions.unsettled()
+        return SheetPlanner(actions, stored, unsettled, catalog, now_unix_ms, next_period, progress)
 
 
 def _names(given: Iterable[str]) -> Sequence[str]:

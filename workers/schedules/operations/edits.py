@@ -1,7 +1,6 @@
 """Creating, changing, pausing and removing one schedule."""
 
 from collections.abc import Callable, Collection
-from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -9,17 +8,14 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.protocol.requests import RangeReply
-from coord.recipes.errors import Contended
-from coord.workers.errors import ScheduleChanged
 from coord.workers.jobs.activity import recorded
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.site import TRIES_MAX
-from coord.workers.schedules.changes import manual_runs, switches, under_way
+from coord.workers.schedules.changes import manual_runs
 from coord.workers.schedules.changes.edits import EditAuthor, tell, there
 from coord.workers.schedules.changes.manual_runs import Day
-from coord.workers.schedules.checks import as_meant, check_schedule
+from coord.workers.schedules.checks import as_meant, check_schedule, not_permitted
 from coord.workers.schedules.job_settings import as_declared
-from coord.workers.schedules.many.action_plans import Planned, planned
+from coord.workers.schedules.many.action_plans import Planned
 from coord.workers.schedules.operations.reads import ScheduleReads
 from coord.workers.schedules.pauses import gaps, stops
 from coord.workers.schedules.schedule import (
@@ -147,17 +143,11 @@ class ScheduleEdits(ScheduleReads):
         Without `revision`, it is called again after a concurrent edit, so that both take effect.
         `warn` gets the warnings of `preview`, which are otherwise logged.
         """
-        for _ in range(TRIES_MAX):
-            old, read_at = await self._context.read(name)
-            if revision not in (None, read_at):
-                raise ScheduleChanged(name, read_at)
-            check_schedule(new := change(old))
-            new = await self._context.fitted(new)
-            new = await self._context.as_stored(old, new, next_period=next_period)
-            await self._context.check_storable(old, new, warn)
-            with suppress(ScheduleChanged):
-                return await self._context.put(name, EditAuthor("set", by, why), new, read_at)
-        raise Contended
+        actions = self._actions("set", by, why)
+        decide = partial(
+            actions.planner.update, change=change, next_period=next_period, keeps_stops=False
+        )
+        return await actions.on_one(name, decide, revision, warn)
 
     async def duplicate(
         self, name: str, new_name: str, *, by: str = "", why: str = "", **settings: Any
@@ -180,10 +170,9 @@ class ScheduleEdits(ScheduleReads):
     ) -> Preview:
         """Return what `update` would make of a change to a valid schedule; nothing is changed."""
         new = await self._context.as_stored(old, new, next_period=next_period)
-        repeat, warnings = (
-            await self._context.repeat(old, new),
-            await self._context.warnings(old, new),
-        )
+        repeat = await self._context.repeat(old, new)
+        warnings = [str(not_permitted(name)) for name in await self._context.denied([new.name])]
+        warnings += await self._context.warnings(old, new)
         return Preview(new, tuple(warnings), repeat.unit if repeat else "")
 
     @recorded("schedule", is_rare=True)
@@ -216,12 +205,7 @@ class ScheduleEdits(ScheduleReads):
             Misuse: `until` has passed.
             MaybeDone: it is paused, but its runs could not be stopped; the message says why.
         """
-        signed = EditAuthor("pause", by, why)
-        revision = await self._switch(name, signed, partial(switches.pausing, until=until))
-        if until is not None and (paused := (await self._context.read(name))[0]):
-            tell(name, switches.longer_pause(paused, until, self.timer.now_unix_ms()), warn)
-        await self._after_stopping(name, by, warn, stop=stop_runs)
-        return revision
+        return await self._act("pause", name, by, why, until, warn=warn, stop=stop_runs)
 
     @recorded("schedule", is_rare=True)
     async def resume(
@@ -232,10 +216,12 @@ class ScheduleEdits(ScheduleReads):
         why: str = "",
         revision: int | None = None,
         at: Day | None = None,
+        warn: Callable[[str], object] | None = None,
     ) -> int:
-        """Resume a schedule. Due times during the pause are skipped, except with queue_all.
+        """End all pauses of a schedule. Their due times are skipped, except with queue_all.
 
-        With `at`, a time or the beginning of a day, its pause ends then instead of now.
+        With `at`, a time or the beginning of a day, they end then instead of now. It warns of due
+        times that run at once, and if it ends more than one pause; `warn` is as for `pause`.
 
         Returns:
             The current revision of the schedule.
@@ -245,8 +231,8 @@ class ScheduleEdits(ScheduleReads):
             ScheduleChanged: `revision` is given, and the schedule has another.
             Misuse: `at` has passed.
         """
-        signed = EditAuthor("resume", by, why)
-        return await self._switch(name, signed, partial(switches.resuming, at=at), revision)
+        actions = self._actions("resume", by, why)
+        return await actions.on_one(name, partial(actions.planner.resume, at=at), revision, warn)
 
     @recorded("schedule", is_rare=True)
     async def skip(self, name: str, *, due: Day | None = None, by: str = "", why: str = "") -> int:
@@ -261,10 +247,7 @@ class ScheduleEdits(ScheduleReads):
             UnknownSchedule: there is no schedule of this name.
             Refused: there is no such due time to come.
         """
-        schedule = (await self.find(name)).schedule
-        wanted = switches.due_to_skip(schedule, due, self.timer.now_unix_ms())  # or it moves on
-        signed = EditAuthor("skip", by, why)
-        return await self._switch(name, signed, partial(gaps.skipping, due=wanted))
+        return await self._act("skip", name, by, why, due)
 
     @recorded("schedule", is_rare=True)
     async def unskip(self, name: str, *, by: str = "", why: str = "") -> int:
@@ -273,11 +256,7 @@ class ScheduleEdits(ScheduleReads):
         Raises:
             UnknownSchedule: there is no schedule of this name.
         """
-
-        def change(old: Schedule | None) -> Schedule:
-            return gaps.ending(there(old, name), "skip", self.timer.now_unix_ms())
-
-        return await self._context.edit(name, EditAuthor("unskip", by, why), change)
+        return await self._act("unskip", name, by, why)
 
     @recorded("schedule")
     async def remove(
@@ -303,14 +282,9 @@ class ScheduleEdits(ScheduleReads):
             ScheduleChanged: `revision` is given, and the schedule has another.
             MaybeDone: it is removed, but its runs could not be stopped; the message says why.
         """
-
-        def change(old: Schedule | None) -> None:
-            there(old, name)
-
-        revision = await self._context.edit(name, EditAuthor("remove", by, why), change, revision)
-        await self._reconciler.replaced("schedule", name, by)
-        await self._after_stopping(name, by, warn, stop=stop_runs)
-        return revision
+        return await self._act(
+            "remove", name, by, why, revision=revision, warn=warn, stop=stop_runs
+        )
 
     @recorded("schedule", is_rare=True)
     async def undo(
@@ -337,16 +311,19 @@ class ScheduleEdits(ScheduleReads):
             NothingToUndo: there is no such version.
             ScheduleChanged: there was a concurrent edit, or one since `revision`.
         """
-        return await self._context.undo(
-            name, to, by, why, revision, warn=warn, next_period=next_period
-        )
+        actions = self._actions("undo", by, why)
+        decide = partial(actions.planner.restore, to=to, next_period=next_period)
+        if revision is None:  # or after a race, it would take back the other edit
+            _, revision = await self._context.read(name)
+        return await actions.on_one(name, decide, revision, warn)
 
     async def plan_restore(
         self, name: str, *, to: int | None = None, next_period: bool = False
     ) -> Planned:
         """Return what `undo` would do; nothing is changed."""
-        decide = partial(self._planner().restore, to=to, next_period=next_period)
-        return await planned(self._context, name, decide)
+        actions = self._actions("undo")
+        decide = partial(actions.planner.restore, to=to, next_period=next_period)
+        return (await actions.plan([name], decide))[0]
 
     @recorded("schedule")
     async def forget(self, name: str) -> int:
@@ -386,20 +363,9 @@ class ScheduleEdits(ScheduleReads):
                     names.append(name)
         return tuple(names)
 
-    async def _switch(
-        self,
-        name: str,
-        signed: EditAuthor,
-        change: Callable[..., Schedule],
-        revision: int | None = None,
+    async def _act(
+        self, action: str, name: str, by: str, why: str, time: Day | None = None, **how: Any
     ) -> int:
-        now = self.timer.now_unix_ms
-        return await self._context.edit(
-            name, signed, lambda old: change(there(old, name), now_unix_ms=now()), revision
-        )
-
-    async def _after_stopping(
-        self, name: str, by: str, warn: Callable[[str], object] | None, *, stop: bool
-    ) -> None:
-        told = await under_way.after_stopping(self._context, [name], by, stop=stop)
-        tell(name, told.get(name, ()), warn)
+        actions = self._actions(action, by, why)
+        decide = partial(actions.planner.act, action=action, time=time)
+        return await actions.on_one(name, decide, **how)

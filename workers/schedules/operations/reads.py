@@ -23,7 +23,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.reconcile.plan import Drift
 from coord.workers.reconcile.reconciler import Reconciler, drift
 from coord.workers.schedules.changes import manual_runs
-from coord.workers.schedules.changes.edits import EditContext
+from coord.workers.schedules.changes.edits import EditAuthor, EditContext
 from coord.workers.schedules.changes.history import Version, read_history
 from coord.workers.schedules.changes.kind import ScheduleKind
 from coord.workers.schedules.changes.manual_runs import known_schedule
@@ -41,6 +41,7 @@ from coord.workers.schedules.lists.listing import (
     missed_since,
 )
 from coord.workers.schedules.many.action_plans import Planner
+from coord.workers.schedules.many.actions import Actions
 from coord.workers.schedules.pauses import gaps
 from coord.workers.schedules.schedule import (
     Schedule,
@@ -313,8 +314,11 @@ class ScheduleReads:
     async def _catalog(self) -> Catalog:
         return await read_catalog(self.client, self.places.space, self._app)
 
-    def _planner(self, catalog: Catalog | None = None) -> Planner:
-        return Planner(self._context, ScheduleKind(self._context, catalog or Catalog(self._app)))
+    def _actions(
+        self, what: str, by: str = "", why: str = "", catalog: Catalog | None = None
+    ) -> Actions:
+        planner = Planner(self._context, ScheduleKind(self._context, catalog or Catalog(self._app)))
+        return Actions(self._context, planner, self.activity, EditAuthor(what, by, why))
 
     def _listed(self, schedule: Schedule, revision: int, state: ScheduleState | None) -> Listed:
         state = state or ScheduleState(settled_unix_ms=self._context.timer.now_unix_ms())

@@ -17,6 +17,7 @@ from coord.workers.timetable.times import COUNT_MAX, dues, iso, next_due
 
 PAST_GAPS_KEPT = 20  # so that recent days do not look like holes
 SKIPPED_MAX = 100  # due times that are listed
+LEFT_OUT = "x-left-out"  # the remark in which an export names the gaps that it lacks
 
 
 def gaps_of(rule: Rule) -> tuple[Gap, ...]:
@@ -48,6 +49,13 @@ def skipped_dues(rule: Rule, now_unix_ms: int) -> list[int]:
         for due in dues(whole, max(now_unix_ms, gap.first_unix_ms - 1), gap.last_unix_ms)
     )
     return sorted(set(islice(found, SKIPPED_MAX)))
+
+
+def coming_stops(rule: Rule, now_unix_ms: int) -> str:
+    """Return the gaps that are not over, for people; "" if there are none."""
+    until, skipped = paused_until(rule, now_unix_ms), skipped_dues(rule, now_unix_ms)
+    pause = [f"its pause until {iso(until, rule.zone)}"] if until else []
+    return ", ".join([*pause, *(f"its skip of {iso(due, rule.zone)}" for due in skipped)])
 
 
 def skipping(schedule: Schedule, due: int, now_unix_ms: int) -> Schedule:

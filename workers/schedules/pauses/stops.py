@@ -7,12 +7,17 @@ imports settings takes the stops from the present, and so never starts a schedul
 from msgspec.structs import replace
 
 from coord.workers.schedules.pauses import gaps
-from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.schedule import FOR_GOOD, Schedule
 
 
 def is_paused(schedule: Schedule, now_unix_ms: int) -> bool:
     """Tell whether a schedule is paused, for good or until a time."""
-    return schedule.paused or gaps.paused_until(schedule.rule, now_unix_ms) is not None
+    return pause_end(schedule, now_unix_ms) > 0
+
+
+def pause_end(schedule: Schedule, now_unix_ms: int) -> int:
+    """Return when the pause of a schedule ends, or FOR_GOOD; 0 if it is not paused."""
+    return FOR_GOOD if schedule.paused else gaps.paused_until(schedule.rule, now_unix_ms) or 0
 
 
 def with_stops_of(settings: Schedule, present: Schedule) -> Schedule:
@@ -34,28 +39,12 @@ def ends_a_stop(old: Schedule, new: Schedule, now_unix_ms: int) -> bool:
     return not new.paused and (old.paused or not coming <= {*gaps.gaps_of(new.rule)})
 
 
-def paused(schedule: Schedule, until_unix_ms: int | None, now_unix_ms: int) -> Schedule:
-    """Return a schedule that is paused at least until a time, or with None for good.
+def with_pause(schedule: Schedule, end_unix_ms: int, now_unix_ms: int) -> Schedule:
+    """Return a schedule whose pause has another `pause_end`; its skips stay.
 
     Raises:
         Misuse: that time has passed.
     """
-    if until_unix_ms is None:
-        return replace(resumed(schedule, now_unix_ms), paused=True)
-    wanted = gaps.pausing_until(schedule, until_unix_ms, now_unix_ms)
-    is_longer = (gaps.paused_until(schedule.rule, now_unix_ms) or 0) > until_unix_ms
-    return schedule if schedule.paused or is_longer else wanted
-
-
-def resumed(schedule: Schedule, now_unix_ms: int) -> Schedule:
-    """Return a schedule without its pause; its skips stay."""
-    return replace(gaps.ending(schedule, "pause", now_unix_ms), paused=False)
-
-
-def with_pause_of(schedule: Schedule, earlier: Schedule, now_unix_ms: int) -> Schedule:
-    """Return a schedule with what is left of the pause of an earlier version, if anything."""
-    if earlier.paused:
-        return paused(schedule, None, now_unix_ms)
-    if until_unix_ms := gaps.paused_until(earlier.rule, now_unix_ms):
-        return gaps.pausing_until(schedule, until_unix_ms, now_unix_ms)
-    return resumed(schedule, now_unix_ms)
+    if end_unix_ms not in (0, FOR_GOOD):
+        return gaps.pausing_until(schedule, end_unix_ms, now_unix_ms)
+    return replace(gaps.ending(schedule, "pause", now_unix_ms), paused=end_unix_ms == FOR_GOOD)

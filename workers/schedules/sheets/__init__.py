@@ -6,5 +6,6 @@ cells       dates, times, days, numbers and truth values as spreadsheets write t
 times       the columns for the due times of a schedule (no I/O)
 rows        a schedule as a row, and what a row makes of a schedule (no I/O)
 export      writes schedules as a file
+exported_rows  merges a row with what has changed since its export (no I/O)
 changes     what a file or an edit would change, for people to check before it is applied
 """

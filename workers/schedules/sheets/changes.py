@@ -11,14 +11,18 @@ from attrs import Factory, evolve, field, frozen
 
 from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
-from coord.workers.jobs.concurrently import AT_ONCE
+from coord.workers.jobs.concurrently import AT_ONCE, with_each
 from coord.workers.jobs.fields.encoded import split_encoded
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.secret_patterns import HIDDEN
-from coord.workers.schedules.changes.edits import Change, there
+from coord.workers.schedules.changes.edits import Change, EditAuthor, NeverDue, there
+from coord.workers.schedules.changes.history import Version, read_history
 from coord.workers.schedules.many.action_plans import Planned
 from coord.workers.schedules.many.action_work import Progress
+from coord.workers.schedules.many.actions import Actions
 from coord.workers.schedules.message import has_secret
+from coord.workers.schedules.pauses.gaps import with_gaps
+from coord.workers.schedules.pauses.stops import has_same_settings
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.sheets.cells import DateOrder, date_order
 from coord.workers.schedules.sheets.csv_file import (
@@ -29,9 +33,11 @@ from coord.workers.schedules.sheets.csv_file import (
     text_cell,
 )
 from coord.workers.schedules.sheets.encodings import decoded
+from coord.workers.schedules.sheets.exported_rows import merged_row
 from coord.workers.schedules.sheets.rows import (
     ARGS,
     DATE_COLUMNS,
+    REVISION,
     Style,
     cells_of,
     column_of,
@@ -41,6 +47,8 @@ from coord.workers.schedules.sheets.rows import (
 from coord.workers.timetable.times import find_zone, next_due, zone_name
 
 FILE_BYTES_MAX = 32 * 1024 * 1024
+NAMES_TOLD = 5
+_UNKNOWN = "the schedule never had this revision, so the row replaces any later edit"
 _LOST = "?? may stand for characters that were lost in saving; save the file as CSV UTF-8"
 
 
@@ -98,7 +106,7 @@ class ChangePlan:
         changes: the schedules that it creates or changes.
         bad_rows: if there are any, it cannot be applied.
         unchanged: the number of schedules that are as it asks already.
-        warnings: for people, apart from those of the changes.
+        warnings: for people, apart from those of the changes; conflicts with later edits first.
         next_period: whether new times leave out a run that they would repeat.
         planned: the changed schedules, whole.
     """
@@ -134,14 +142,17 @@ class _Request:
     bad_rows: list[BadRow] = Factory(list)
     warnings: list[str] = Factory(list)
     is_lossy: bool = False
+    conflicts: dict[str, str] = Factory(dict)
+    kept: set[str] = Factory(set)
 
 
 @frozen
 class SheetPlanner:
     """Plans one import or edit; see the methods of `ScheduleStore` for the contracts."""
 
-    plan_many: Callable[..., Awaitable[Sequence[Planned]]]
+    actions: Actions
     stored: Callable[[], Awaitable[Sequence[Schedule]]]
+    unsettled: Mapping[str, str]
     catalog: Catalog
     now_unix_ms: int
     next_period: bool
@@ -159,11 +170,39 @@ class SheetPlanner:
         rows = _rows(table, request)
         days = (row.get(each, "") for row in rows.values() for each in DATE_COLUMNS)
         style = Style(zone, dates or date_order(days), decimal_mark_of(table.separator))
-        for name, row in rows.items():
-            request.changes[name] = partial(
-                with_cells, name, row=row, catalog=self.catalog, style=style
-            )
+        signed = await self.actions.context.with_user(self.actions.signed)
+        changes = await with_each(
+            [*rows], lambda it: self._of_row(it, rows[it], style, signed, request)
+        )
+        request.changes.update(zip(rows, changes, strict=True))
         return await self._with_twins(await self._plan(request), rows)
+
+    async def _of_row(
+        self, name: str, row: dict[str, str], style: Style, signed: EditAuthor, request: _Request
+    ) -> Change:
+        """Return the change that a row asks for. One of an export keeps what has changed since."""
+        context, revision = self.actions.context, cell_text(row.pop(REVISION, ""))
+        apply = partial(with_cells, name, row=row, catalog=self.catalog, style=style)
+        history = await read_history(context.client, context.places, name) if revision else ()
+        at = next((at for at, it in enumerate(history) if str(it.revision) == revision), None)
+        since: Sequence[Version] = () if at is None else history[at:]
+
+        def change(old: Schedule | None) -> Schedule | None:
+            base = since[0].edit.schedule if since else None
+            if base is None or base == old:
+                new = apply(old)
+                if base is None and history and new != old:
+                    request.conflicts[name] = _UNKNOWN
+                return new
+            kind, author = self.actions.planner.kind, (signed.by, signed.user)
+            merged, conflict = merged_row(kind, since, old, wanted := apply(base), author)
+            if conflict:
+                request.conflicts[name] = conflict
+            elif not has_same_settings(merged, wanted):
+                request.kept.add(name)
+            return merged
+
+        return change
 
     async def of_edit(
         self, names: Collection[str], cells: Mapping[str, str], replace: tuple[str, str] | None
@@ -172,6 +211,8 @@ class SheetPlanner:
         given = {column_of(heading): cell for heading, cell in cells.items()}
         if "name" in given:
             raise _invalid("a schedule cannot be renamed; duplicate it instead")
+        if REVISION in given:
+            raise _invalid("the column revision is only for files")
         if not (replace[0] if replace else given):
             raise _invalid("give a column with its new value, or a text to replace")
 
@@ -185,11 +226,19 @@ class SheetPlanner:
     async def _plan(self, request: _Request) -> ChangePlan:
         names, changed, shown = [*request.changes], list[Planned](), list[RowChange]()
         bad_rows, warnings, unchanged = request.bad_rows, request.warnings, 0
+        decide = self.actions.updating(request.changes, next_period=self.next_period)
         for first in range(0, len(names), AT_ONCE):
-            some = {name: request.changes[name] for name in names[first : first + AT_ONCE]}
-            for plan in await self.plan_many(some, next_period=self.next_period):
-                row = request.rows.get(plan.name, 0)
-                if plan.error is not None:
+            for plan in await self.actions.plan(some := names[first : first + AT_ONCE], decide):
+                row, old = request.rows.get(plan.name, 0), plan.before
+                if action := self.unsettled.get(plan.name):
+                    cause = f"action {action} is changing it, and may be set back; try again later"
+                    bad_rows.append(BadRow(row, plan.name, cause))
+                elif isinstance(plan.error, NeverDue) and not (
+                    old and next_due(with_gaps(old.rule, ()), self.now_unix_ms)
+                ):
+                    unchanged += 1
+                    warnings.append(f"{_place(row, plan.name)}: it is over, and is left out")
+                elif plan.error is not None:
                     bad_rows.append(BadRow(row, plan.name, _cause(plan.error)))
                 elif plan.is_change:
                     changed.append(plan)
@@ -199,12 +248,16 @@ class SheetPlanner:
                     warnings += (f"{_place(row, plan.name)}: {each}" for each in plan.warnings)
             if self.progress:
                 self.progress(first + len(some), len(names))
+        told = [f"{_place(request.rows[it], it)}: {why}" for it, why in request.conflicts.items()]
+        if kept := sorted(request.kept):
+            more = f" and {len(kept) - NAMES_TOLD} more" if kept[NAMES_TOLD:] else ""
+            told.append(f"edits made since the export stay: {', '.join(kept[:NAMES_TOLD])}{more}")
         return ChangePlan(
             request.what,
             tuple(shown),
             tuple(sorted(bad_rows, key=lambda each: each.row)),
             unchanged,
-            (*sorted(self.catalog.warnings), *warnings),
+            (*told, *sorted(self.catalog.warnings), *warnings),
             self.next_period,
             tuple(changed),
         )

@@ -46,11 +46,12 @@ from coord.workers.schedules.sheets.csv_file import cell_text, guarded, is_marke
 from coord.workers.schedules.sheets.times import WHEN_COLUMNS, when_cells, when_settings
 
 ARGS = "args."
+REVISION = "revision"  # the column that tells which version a row was exported from
 DATE_COLUMNS = ("date", "first_day", "last_day")
 FIRST_COLUMNS = ("name", "title", "job", "date", "days", "time", "zone", "paused")
 _NO_CELLS = ("args", "pipeline", "days_off", "gaps")
 _SETTINGS = {alias_of(each) or each: each for each in SETTING_TYPES if each not in _NO_CELLS}
-_COLUMNS = (*FIRST_COLUMNS, *(each for each in _SETTINGS if each not in FIRST_COLUMNS))
+_COLUMNS = (*FIRST_COLUMNS, *(each for each in _SETTINGS if each not in FIRST_COLUMNS), REVISION)
 _FAILED_FORMULA = re.compile(r"#(NAME\?|(VALUE|WERT|REF|BEZUG|NUM|ZAHL|DIV/0)!|N/A|NV)|Err:\d{3}")
 _ROUNDED = re.compile(r"\d([.,]\d+)?E\+\d\d")
 

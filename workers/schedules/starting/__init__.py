@@ -7,5 +7,5 @@ runs, intervals                  the history of runs, and the record of each int
 repairs, outdated                how an interval runs again; the runs that a repair has outdated
 deadlines, expiry                reports late runs; deletes a schedule after its last run
 unended                          finds and cancels the runs that are under way
-requested_runs, requested_stops  what the steward does for a role that may not write to queues
+requested_runs                   what the steward does for a role that may not write to queues
 """

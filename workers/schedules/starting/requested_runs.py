@@ -1,31 +1,35 @@
-"""Runs that the steward starts for a user who may edit a schedule, but not write to queues.
+"""What the steward does for a user who may edit a schedule, but not write to queues.
 
-The user writes a request, and in the same transaction the unchanged state of the schedule. The
-steward acts only while both have that revision. So the request is known to come from an editor of
-this schedule, and what it starts is what that editor has seen. It always deletes the request. A run
-leaves a receipt, from which the user learns its id.
+The user writes a request, and in the same transaction the unchanged state of the schedule, which
+shows that it comes from an editor. The steward replaces the request with its answer, or deletes it
+if there is none. A run starts only while the state still has that revision, so it is what the
+editor has seen; it leaves a receipt, from which the user learns its id.
 """
 
 import asyncio
 import secrets
+from collections.abc import Sequence
+from contextlib import suppress
 
 import msgspec
 
 from coord.client import ops
-from coord.errors import MaybeDone, Misuse, NotDone, Refused, Unavailable
+from coord.errors import HistoryCompacted, MaybeDone, Misuse, NotDone, Refused, Unavailable
 from coord.process.lazy_log import LazyLog
 from coord.protocol.model import EventKind, KeyValue
-from coord.protocol.requests import TxnOp
-from coord.recipes.errors import NotLeader
+from coord.protocol.requests import Compare, TxnOp
+from coord.recipes.errors import Contended, NotLeader
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import next_batch, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.operations.receipts import Receipts, created_id
-from coord.workers.jobs.site import Site
+from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.retries import PreparedRetry
+from coord.workers.schedules.checks import as_editor
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.starting.firing import (
     ScheduleSnapshot,
@@ -35,8 +39,8 @@ from coord.workers.schedules.starting.firing import (
     unchanged,
 )
 from coord.workers.schedules.starting.repairs import continuing, superseding
-from coord.workers.schedules.starting.requested_stops import answer_stops
 from coord.workers.schedules.starting.stored_form import encode_state
+from coord.workers.schedules.starting.unended import StoppedRuns, cancel_started, find_started
 from coord.workers.steward.chore import Tenure
 from coord.workers.timetable.intervals import (
     NO_PIPELINE,
@@ -50,7 +54,7 @@ from coord.workers.timetable.intervals import (
 
 ANSWER_S = 10.0
 KEPT_MS = 30_000  # then the request of a program that has crashed is gone
-_MARK = b"request."
+_RUN, _STOP = b"request.", b"stop."
 
 log = LazyLog("schedules")
 
@@ -62,6 +66,14 @@ class RunRequest(msgspec.Struct, frozen=True):
     overlap: bool
     scope: str
     prefix: str
+
+
+class StopRequest(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The run to stop, by its number or as ALL_RUNS; and later what the steward has done."""
+
+    number: int
+    reason: str
+    answer: StoppedRuns | None = None
 
 
 async def request_run(
@@ -79,16 +91,16 @@ async def request_run(
     place, token = at.receipts_of(name), secrets.token_hex(16)
     receipts = Receipts.written_by(client) or Receipts.of(site, place, ("", "run", token), None)
     scope, prefix = (it.removeprefix(place).decode() for it in (receipts.scope, receipts.prefix))
-    key, value = place + _MARK + token.encode(), RunRequest(interval, overlap, scope, prefix)
-    steps = [
-        ops.put(key, msgspec.json.encode(value), lease=await site.leases.lease_for(KEPT_MS)),
-        ops.put(at.state(name), known.state_value or encode_state(known.state)),
-    ]
+    key, request = place + _RUN + token.encode(), RunRequest(interval, overlap, scope, prefix)
     guards = [*unchanged(at, known), no_new_backfill(at, known)]
-    if not (sent := await client.txn(guards, steps)).succeeded:
+    state = known.state_value or encode_state(known.state)
+    if not (revision := await _send(site, name, key, request, state, guards)):
         return None
     try:
-        is_answered = await _await_deletion(client, key, sent.revision)
+        is_answered = await _answer_to(client, key, revision) is not None
+        is_answered = (
+            is_answered or not (await client.txn([ops.exists(key)], [ops.delete(key)])).succeeded
+        )
         receipt = only(await client.get(receipts.at(0), prefix=True, limit=1))
     except NotDone as error:
         raise MaybeDone(f"the run was requested, and then: {error}") from error
@@ -97,15 +109,48 @@ async def request_run(
     return None if receipt is None else started_id(created_id(receipt))
 
 
-async def _await_deletion(client: JobClient, key: bytes, revision: int) -> bool:
-    """Return whether the steward has deleted a request; if not, it is withdrawn."""
-    try:
+async def request_stop(site: Site, name: str, number: int, reason: str) -> StoppedRuns:
+    """Let the steward stop the runs of a schedule.
+
+    Raises:
+        Refused: the user may not edit the schedule.
+        Unavailable: no steward has answered; one that starts within 30 s still stops them.
+    """
+    at, request = SchedulePlaces(site.places), StopRequest(number, reason)
+    key = at.receipts_of(name) + _STOP + secrets.token_hex(16).encode()
+    for _ in range(TRIES_MAX):
+        if (state := only(await site.client.get(at.state(name)))) is None:
+            break
+        guard = ops.modified(state.key, "==", state.mod_revision)
+        if revision := await _send(site, name, key, request, state.value, [guard]):
+            answered = decode_as(await _answer_to(site.client, key, revision) or b"", StopRequest)
+            if answered and answered.answer:
+                return answered.answer
+            raise Unavailable(
+                "no worker has stopped the runs for this role; start one, and stop them again"
+            )
+    raise Contended
+
+
+async def _send(
+    site: Site, name: str, key: bytes, request: object, state: bytes, guards: Sequence[Compare]
+) -> int:
+    """Write a request with the proof that it is an editor's; return its revision, or 0."""
+    put = ops.put(key, msgspec.json.encode(request), lease=await site.leases.lease_for(KEPT_MS))
+    proof = ops.put(SchedulePlaces(site.places).state(name), state)
+    with as_editor(name):
+        sent = await site.client.txn(guards, [put, proof])
+    return sent.revision if sent.succeeded else 0
+
+
+async def _answer_to(client: JobClient, key: bytes, revision: int) -> bytes | None:
+    """Return what the steward has made of a request; None if it has not in time."""
+    with suppress(TimeoutError):
         async with asyncio.timeout(ANSWER_S), client.watch(key, start_revision=revision + 1) as it:
-            while not (await next_batch(it)).events:
+            while not (events := (await next_batch(it)).events):
                 pass
-    except TimeoutError:
-        return not (await client.txn([ops.exists(key)], [ops.delete(key)])).succeeded
-    return True
+            return events[0].kv.value
+    return None
 
 
 class RunRequestChore:
@@ -124,22 +169,54 @@ class RunRequestChore:
         async with Mirror(tenure.client, SchedulePlaces(tenure.places).receipts) as mirror:
             written = list(mirror.keys.values())
             while True:
-                await answer_stops(tenure, site, written)
-                for kv in written:
-                    await _answer(tenure, site, kv)
+                await _answer_all(tenure, site, written)
                 written = [it.kv for it in await mirror.change() if it.kind is EventKind.PUT]
 
 
-async def _answer(tenure: Tenure, site: Site, kv: KeyValue) -> None:
-    name, _, rest = kv.key.removeprefix(SchedulePlaces(site.places).receipts).partition(b"/")
-    if not rest.startswith(_MARK):
-        return
-    try:
-        await _start(tenure, site, name.decode(), kv)
-    except (*UNREADABLE, Misuse, Refused) as error:
-        log.error("a requested run cannot be started", key=kv.key, error=str(error))
-    if not (await tenure.client.txn([tenure.guard()], [ops.delete(kv.key)])).succeeded:
+async def _answer_all(tenure: Tenure, site: Site, written: Sequence[KeyValue]) -> None:
+    """Answer the requests among some keys under `receipts`; most stops share one search."""
+    runs, stops = list[tuple[str, KeyValue]](), list[tuple[str, KeyValue, StopRequest]]()
+    for kv in written:
+        owner, _, rest = kv.key.removeprefix(SchedulePlaces(site.places).receipts).partition(b"/")
+        name = owner.decode(errors="replace")
+        stop = decode_as(kv.value, StopRequest) if rest.startswith(_STOP) else None
+        if rest.startswith(_RUN):
+            runs.append((name, kv))
+        elif stop and stop.answer is None and await _is_an_editors(site, name, kv):
+            stops.append((name, kv, stop))
+    while stops:
+        turn = {each[0]: each for each in stops}  # one for each schedule
+        stops = [each for each in stops if turn[each[0]] is not each]
+        stopped = dict.fromkeys(turn, StoppedRuns())
+        async for found in find_started(site, {name: it.number for name, _, it in turn.values()}):
+            for name, started in found.items():
+                stopped[name] += await cancel_started(site, started, turn[name][2].reason)
+        for name, kv, stop in turn.values():
+            await _reply(tenure, kv, msgspec.structs.replace(stop, answer=stopped[name]))
+    for name, kv in runs:
+        try:
+            await _start(tenure, site, name, kv)
+        except (*UNREADABLE, Misuse, Refused) as error:
+            log.error("a requested run cannot be started", key=kv.key, error=str(error))
+        await _reply(tenure, kv, None)
+
+
+async def _reply(tenure: Tenure, request: KeyValue, answer: StopRequest | None) -> None:
+    step: TxnOp = ops.delete(request.key)
+    if answer is not None:
+        step = ops.put(request.key, msgspec.json.encode(answer), lease=request.lease)
+    reply = ops.txn([ops.exists(request.key)], [step])
+    if not (await tenure.client.txn([tenure.guard()], [reply])).succeeded:
         raise NotLeader
+
+
+async def _is_an_editors(site: Site, name: str, request: KeyValue) -> bool:
+    key = SchedulePlaces(site.places).state(name)
+    try:
+        state = only(await site.client.get(key, revision=request.mod_revision))
+    except HistoryCompacted:
+        state = only(await site.client.get(key))
+    return state is not None and state.mod_revision == request.mod_revision
 
 
 async def _start(tenure: Tenure, site: Site, name: str, kv: KeyValue) -> None:

@@ -20,6 +20,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.document import manifest_as_data
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.reconcile.plan import Change
+from coord.workers.schedules.pauses.gaps import LEFT_OUT
 from coord.workers.views.change_text import change_json, change_lines
 
 NAMES_SHOWN = 10
@@ -128,6 +129,7 @@ async def export(
     """Print or save the stored schedules, gates, limits and quotas as a file for `coord apply`.
 
     The file has the edits of people, and all arguments as they are stored, including secret ones.
+    It lacks skips and pauses until a time, and warns of each.
 
     \b
     Example:
@@ -142,6 +144,10 @@ async def export(
         raise NotDone(f"nothing belongs to the source {source!r}")
     text = data_text({"source": source, **data} if source else data, form or form_of(file, ""))
     write_file(file, text.encode(), yes)
+    for name, entry in data["schedules"].items():
+        if LEFT_OUT in entry:
+            lacks = f"the file lacks {entry[LEFT_OUT]}, so a copy in another space would run then"
+            click.echo(f"warning: schedule {name}: {lacks}", err=True)
 
 
 def _print(changes: Sequence[Change], form: Format, summary: str) -> None:

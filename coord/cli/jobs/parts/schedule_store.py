@@ -17,7 +17,7 @@ from coord.workers.schedules.store import ScheduleStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]
 STOP_RUNS = click.option(
-    "--stop-runs", is_flag=True, help="Also cancel the unended runs of these schedules."
+    "--stop-runs", is_flag=True, help="Also cancel the unended and dead runs of these schedules."
 )
 
 

@@ -63,7 +63,7 @@ async def pause(
 @write_out()
 @with_schedules
 async def stop_runs_(store: ScheduleStore, form: Format, name: str) -> None:
-    """Cancel the unended runs of a schedule and the jobs that they spawned; pause its backfill.
+    """Cancel a schedule's unended and dead runs, and the jobs they spawned; pause its backfill.
 
     A job that is running is asked to end. The schedule may have been removed.
 
@@ -151,9 +151,10 @@ async def expire(store: ScheduleStore, form: Format) -> None:
 async def resume(
     store: ScheduleStore, form: Format, names: tuple[str, ...], at: str | None, by: str, why: str
 ) -> None:
-    """Resume paused schedules. Due times during the pause are skipped.
+    """Resume paused schedules. Due times during the pause are skipped, except with queue_all.
 
-    Of several, one stays paused if two different pauses hold it, such as its own and a campaign's.
+    One name ends all its pauses. Several names withdraw one pause, such as that of a campaign or of
+    an incident; what another pause holds stays paused.
 
     \b
     Example:
@@ -161,7 +162,7 @@ async def resume(
         coord schedule backfill report --from 2026-11-20 --to 2026-11-22
     """
     if len(names) == 1:
-        revision = await store.resume(names[0], by=by, why=why, at=at)
+        revision = await store.resume(names[0], by=by, why=why, at=at, warn=warn)
         print_edit(form, names[0], revision, f"runs from {at} on" if at else "resumed")
     elif at:
         raise click.UsageError("--at takes one schedule")

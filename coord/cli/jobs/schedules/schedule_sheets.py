@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from coord.cli.jobs.parts.confirmation import YES, confirm, write_file
-from coord.cli.jobs.parts.schedule_store import search_options, signed, with_schedules
+from coord.cli.jobs.parts.schedule_store import STOP_RUNS, search_options, signed, with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.schedules.lists.listing import Search
 from coord.workers.schedules.many.action_work import Progress
@@ -24,6 +24,7 @@ def _plan_options(command: Callable[..., Any]) -> Callable[..., Any]:
     for option in (
         write_out(),
         signed,
+        STOP_RUNS,
         YES,
         click.option(
             "--next-period",
@@ -90,7 +91,8 @@ async def import_(
     """Create and change schedules from the rows of a CSV file, all or none.
 
     It shows the changes and asks first. If a row is bad, it names each such row, changes nothing,
-    and the exit code is 2. An import removes no schedule and ends no pause.
+    and the exit code is 2. An import removes no schedule and ends no pause. An exported row keeps
+    what others have changed since, unless you empty its cell `revision`.
 
     \b
     Example:
@@ -102,6 +104,7 @@ async def import_(
         zone=zone,
         encoding=encoding,
         dates=dates or "",
+        by=given["by"],
         next_period=next_period,
         progress=_reporter("checked"),
     )
@@ -148,7 +151,7 @@ async def edit(
 
 
 async def _show_and_apply(
-    store: ScheduleStore, plan: ChangePlan, *, form: Format, dry_run: bool, yes: bool, **signed: str
+    store: ScheduleStore, plan: ChangePlan, *, form: Format, dry_run: bool, yes: bool, **how: Any
 ) -> None:
     created, action = sum(each.is_new for each in plan.changes), ""
     changed = len(plan.changes) - created
@@ -159,9 +162,8 @@ async def _show_and_apply(
         plan.check()
         if plan.changes and not dry_run:
             confirm(f"create {created} and change {changed} schedules", yes)
-            by, why, progress = signed["by"], signed["why"], _reporter("saved")
-            result = await store.apply_plan(plan, by=by, why=why, progress=progress)
-            action, known = result.id, _warnings(plan)
+            result = await store.apply_plan(plan, **how, progress=_reporter("saved"))
+            action, known = result.id, [*plan.warnings, *_warnings(plan)]
             for warning in sorted({*result.warnings} - {*known}):  # a run may have come in between
                 click.echo(f"warning: {warning}", err=True)
     finally:
@@ -175,6 +177,8 @@ async def _show_and_apply(
 
 
 def _print(plan: ChangePlan, form: Format) -> None:
+    for warning in plan.warnings:
+        click.echo(f"warning: {warning}", err=True)
     if form is Format.TABLE:
         rows = [
             (each.name, cell.column, cell.before, cell.after)
@@ -194,7 +198,7 @@ def _print(plan: ChangePlan, form: Format) -> None:
 
 
 def _warnings(plan: ChangePlan) -> list[str]:
-    return [*plan.warnings, *(f"{it.name}: {text}" for it in plan.changes for text in it.warnings)]
+    return [f"{it.name}: {text}" for it in plan.changes for text in it.warnings]
 
 
 def _reporter(verb: str) -> Progress:

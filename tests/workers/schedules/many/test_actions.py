@@ -19,7 +19,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.schedules.many.abandoned_actions import AbandonedActionChore
 from coord.workers.schedules.many.action_records import ALIVE_MS, ALL_OR_NOTHING
 from coord.workers.schedules.schedule import Cron, Schedule, encode
-from coord.workers.schedules.starting.requested_stops import StopRequest
+from coord.workers.schedules.starting.requested_runs import StopRequest
 from coord.workers.schedules.starting.unended import StoppedRuns
 from coord.workers.timetable.times import parse_time
 

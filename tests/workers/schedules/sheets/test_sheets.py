@@ -143,14 +143,15 @@ def test_each_bad_row_is_named_and_nothing_is_changed(kit):
     )
     causes = {
         3: "row 2 has the same name", 4: "column time", 6: "no days", 7: "day from the month",
-        8: "never due", 9: "text", 10: "failed formula", 11: "two ways", 12: "without a heading",
+        9: "text", 10: "failed formula", 11: "two ways", 12: "without a heading",
         13: "letters", 14: "pusch", 15: "no number",
     }  # fmt: skip
     assert [each.row for each in plan.bad_rows] == [*causes]
     assert [each for each in plan.bad_rows if causes[each.row] not in each.error] == []
-    with pytest.raises(Misuse, match=r"row 3 \(good\).*11 more"):
+    with pytest.raises(Misuse, match=r"row 3 \(good\).*10 more"):
         kit.schedules.apply_plan(plan)
     assert kit.schedules.list() == ()
+    assert plan.warnings == ("row 8 (d): it is over, and is left out",)
 
 
 @pytest.mark.parametrize("separator", [",", ";"])

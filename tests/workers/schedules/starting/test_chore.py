@@ -57,7 +57,7 @@ async def test_a_job_is_what_the_schedule_says_with_its_due_time_as_a_tag(
     assert enqueued.args == job.args
     assert enqueued.tags == ("t", "schedule:s", "due:2026-11-22T10:01:00Z")
     assert (enqueued.attempts_max, enqueued.limits, found.id.priority) == (2, ("mail",), 9)
-    assert (enqueued.created_unix_ms, enqueued.expires_unix_ms) == (now, now + 5_000)
+    assert (enqueued.created_unix_ms, enqueued.expires_unix_ms) == (now, now - 30_000 + 5_000)
     (fired,) = await world.schedules.firings("s")
     assert (fired.job_id, fired.number, fired.firing.cause) == (found.id, 1, Cause.DUE)
 

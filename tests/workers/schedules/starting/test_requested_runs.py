@@ -23,10 +23,10 @@ from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.changes.manual_runs import site_of
+from coord.workers.schedules.many.abandoned_actions import settle_abandoned
 from coord.workers.schedules.starting import requested_runs
 from coord.workers.schedules.starting.firing import read_schedule
-from coord.workers.schedules.starting.requested_runs import RunRequest, RunRequestChore
-from coord.workers.schedules.starting.requested_stops import StopRequest
+from coord.workers.schedules.starting.requested_runs import RunRequest, RunRequestChore, StopRequest
 from coord.workers.schedules.starting.unended import ALL_RUNS
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.intervals import Cause, Interval
@@ -232,5 +232,57 @@ def test_a_request_to_stop_counts_only_from_an_editor(endpoints: str) -> None:
             await signaller.client.put(signaller.places.receipts_of("payroll") + b"stop.x", request)
             assert (await mia.stop_runs("push-later")).cancelled == 1  # answered after that one
             assert len(await operator.unended("payroll")) == 1
+
+    asyncio.run(work())
+
+
+def test_the_role_has_only_its_own_records_and_previews(endpoints: str) -> None:
+    async def work() -> None:
+        async with (
+            acting(endpoints, "operator", "push-x", "push-y", "ledger") as operator,
+            acting(endpoints, "mia") as mia,
+        ):
+            theirs = await operator.act_on_many("skip", ["push-x", "push-y"])
+            with pytest.raises(Refused):
+                await mia.client.delete(mia.places.actions + theirs.id.encode())
+            plans = await mia.plan_action("pause", ["ledger", "push-x"])
+            own = await mia.act_on_many("pause", ["ledger", "push-x"])
+            for error in (plans[0].error, own.failed["ledger"]):
+                assert str(error).endswith("your role may not change schedule ledger")
+            assert plans[1].error is None
+            plan = await mia.plan_edit(["ledger", "push-x"], {"title": "New"})
+            assert [each.name for each in plan.bad_rows] == ["ledger"]
+            assert [it.id async for it in operator.actions()][:2] == [own.id, theirs.id]
+            assert (await mia.undo_action(theirs.id)).done == theirs.done
+            assert (await operator.undo_action(own.id)).done == ("push-x",)
+
+    asyncio.run(work())
+
+
+@pytest.mark.parametrize("user", ["mia", "operator"])
+def test_a_killed_import_waits_for_an_editor_if_the_steward_is_none(
+    endpoints: str, user: str
+) -> None:
+    def die(done: int, total: int) -> None:
+        raise asyncio.CancelledError
+
+    async def work() -> None:
+        name = f"push-killed-{user}"
+        file = f"name,job,cron\n{name},push,0 9 1 1 *".encode()
+        async with acting(endpoints, user) as store, acting(endpoints, "worker") as worker:
+            removed = (await store.removed()).count
+            with pytest.raises(asyncio.CancelledError):
+                await store.apply_plan(await store.plan_import(file), progress=die)
+            assert "may be set back" in (await store.plan_import(file)).bad_rows[0].error
+            action = await anext(store.actions())
+            await store.client.delete(store.places.living_action(action.id))
+            await settle_abandoned(worker._context, worker._actions("undo").planner)
+            assert (await anext(store.actions())).state == "interrupted"
+            assert (await store.client.get(store.places.action_mark(action.id))).kvs
+            if user == "mia":
+                assert (await store.undo_action(action.id)).done == (name,)
+            assert [it.is_new for it in (await store.plan_import(file)).changes] == [True]
+            assert (await anext(store.actions())).state == "rolled back"
+            assert (await store.get(name), (await store.removed()).count) == (None, removed)
 
     asyncio.run(work())

@@ -1,0 +1,93 @@
+"""A file knows its age, and a row that is over blocks nothing."""
+
+import pytest
+
+from coord.workers import App, Kit
+from coord.workers.schedules.changes.edits import OLD_RUNS
+
+HEAD = "name,job,date,days,time,args.text\n"
+
+
+@pytest.fixture
+def kit():
+    app = App()
+
+    @app.job(name="push")
+    async def push(text: str) -> None: ...
+
+    with Kit(app, start="2031-03-03T07:00:00Z") as kit:
+        load(kit, f"{HEAD}a,push,,daily,9:00,old a\nb,push,,daily,9:00,old b".encode())
+        yield kit
+
+
+def load(kit, file, by="ann", **how):
+    plan = kit.schedules.plan_import(file, by=by)
+    kit.schedules.apply_plan(plan, by=by, **how)
+    return plan
+
+
+def texts(kit):
+    return {it.schedule.name: it.schedule.job.args["text"] for it in kit.schedules.list()}
+
+
+def test_changes_of_different_settings_both_stay(kit):
+    file = kit.schedules.export_csv()
+    kit.schedules.edit("a", args={"text": "mended"}, by="bob")
+    plan = load(kit, file.replace(b"09:00", b"10:00"))
+    assert texts(kit) == {"a": "mended", "b": "old b"}
+    assert {it.schedule.rule.line for it in kit.schedules.list()} == {"0 10 * * *"}
+    assert plan.warnings == ("edits made since the export stay: a",)
+
+
+def test_conflicts_lead_and_the_later_edit_stays(kit):
+    file = kit.schedules.export_csv()
+    kit.schedules.edit("a", args={"text": "mended"}, by="bob", why="price")
+    kit.schedules.remove("b", by="bob")
+    assert load(kit, file.replace(b"old", b"new")).warnings == (
+        "row 2 (a): bob has edited it (price) since the export, so your change of args.text is "
+        "left out",
+        "row 3 (b): bob has removed it since the export, so it stays removed",
+    )
+    assert texts(kit) == {"a": "mended"}
+
+
+def test_one_can_go_on_working_in_a_file_but_takes_no_correction_back(kit):
+    file = kit.schedules.export_csv()
+    for text in (b"first", b"second", b"first", b"old a"):
+        load(kit, file.replace(b"old a", text))
+    assert texts(kit)["a"] == "second"
+
+
+def test_a_resume_since_the_export_stays(kit):
+    kit.schedules.pause("a")
+    file = kit.schedules.export_csv()
+    kit.schedules.resume("a")
+    assert load(kit, file).changes == ()
+
+
+def test_a_row_without_a_known_revision_replaces(kit):
+    plan = load(kit, b"name,args.text,revision\na,x,\nb,y,999999")
+    assert texts(kit) == {"a": "x", "b": "y"}
+    assert [each[:10] for each in plan.warnings] == ["row 3 (b):"]
+
+
+def test_an_export_names_the_pause_that_it_lacks(kit):
+    kit.schedules.pause("a", until="2031-03-09")
+    assert b"its pause until 2031-03-09T00:00:00Z" in (file := kit.schedules.export_csv())
+    assert load(kit, file).changes == ()
+
+
+def test_only_what_is_over_is_left_out_of_an_edit(kit):
+    load(kit, f"{HEAD}sent,push,2031-03-03,,9:00,x\ncoming,push,2031-03-03,,20:00,x".encode())
+    kit.advance(hours=3)
+    plan = kit.schedules.plan_edit(["sent", "coming", "a"], {"time": "08:00"})
+    assert plan.warnings == ("sent: it is over, and is left out",)
+    assert [each.name for each in plan.bad_rows] == ["coming"]  # it would go out at its old time
+
+
+@pytest.mark.parametrize("stop_runs", [False, True])
+def test_a_correction_tells_of_a_waiting_run_or_stops_it(kit, stop_runs):
+    kit.schedules.run("a")
+    plan = load(kit, b"name,args.text\na,mended\nb,mended", stop_runs=stop_runs)
+    assert [each.warnings for each in plan.changes] == [(OLD_RUNS,), ()]
+    assert len(kit.schedules.unended("a")) == (not stop_runs)

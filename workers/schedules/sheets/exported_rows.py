@@ -1,0 +1,49 @@
+"""Merges the row of an export with what people have changed since. Pure functions."""
+
+from collections.abc import Sequence
+from itertools import pairwise
+
+from coord.workers.reconcile.merge import ABSENT, changed_fields, field_label, merge, same
+from coord.workers.schedules.changes.history import Version
+from coord.workers.schedules.changes.kind import ScheduleKind
+from coord.workers.schedules.many.action_plans import did
+from coord.workers.schedules.schedule import Schedule
+
+
+def merged_row(
+    kind: ScheduleKind,
+    since: Sequence[Version],
+    present: Schedule | None,
+    wanted: Schedule,
+    author: tuple[str, str],
+) -> tuple[Schedule | None, str]:
+    """Return what a row makes of a schedule, and which of its changes are left out, or "".
+
+    Args:
+        kind: gives the fields of a schedule.
+        since: the exported version, and all edits after it.
+        present: the schedule now.
+        wanted: what the row makes of the exported version.
+        author: `by` and `user` of the import. A new value replaces what this person has set since,
+            so that one can go on working in the same file.
+    """
+    if present is None:
+        return None, f"{did(since[-1], 'removed')} since the export, so it stays removed"
+    versions = [(it, kind.fields(it.edit.schedule)) for it in since if it.edit.schedule]
+    base, ours, theirs = dict(versions[0][1]), kind.fields(present), kind.fields(wanted)
+    editors = {  # the last one of each field
+        name: version
+        for (_, before), (version, after) in pairwise(versions)
+        for name in changed_fields(before, after)
+    }
+    for name, last in editors.items():
+        is_new = not any(same(it.get(name, ABSENT), theirs.get(name, ABSENT)) for _, it in versions)
+        if is_new and (last.edit.by, last.edit.user) == author:
+            base[name] = ours.get(name, ABSENT)
+    fields, conflicts = merge(base, ours, theirs, kind.groups(ours, theirs))
+    new = kind.build(present.name, fields) if changed_fields(ours, fields) else present
+    if not conflicts:
+        return new, ""
+    last = next((editors[name] for name in sorted(conflicts) if name in editors), since[-1])
+    names = ", ".join(sorted(map(field_label, conflicts)))
+    return new, f"{did(last, 'edited')} since the export, so your change of {names} is left out"
