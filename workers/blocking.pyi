@@ -547,6 +547,7 @@ class ScheduleStore:
         zone: str = ...,
         encoding: str = ...,
         dates: DateOrder = ...,
+        by: str = ...,
         next_period: bool = ...,
         progress: Progress | None = ...,
     ) -> ChangePlan:
@@ -562,7 +563,13 @@ class ScheduleStore:
     ) -> ChangePlan:
         """Return what one edit would change in many schedules; nothing is changed."""
     def apply_plan(
-        self, plan: ChangePlan, *, by: str = ..., why: str = ..., progress: Progress | None = ...
+        self,
+        plan: ChangePlan,
+        *,
+        by: str = ...,
+        why: str = ...,
+        progress: Progress | None = ...,
+        stop_runs: bool = ...,
     ) -> ActionResult:
         """Make all changes of a plan or none, as one action with an undo; see `update_many`."""
     def plan_backfill(
@@ -728,8 +735,9 @@ class ScheduleStore:
         why: str = ...,
         revision: int | None = ...,
         at: Day | None = ...,
+        warn: Callable[[str], object] | None = ...,
     ) -> int:
-        """Resume a schedule. Due times during the pause are skipped, except with queue_all."""
+        """End all pauses of a schedule. Their due times are skipped, except with queue_all."""
     def skip(self, name: str, *, due: Day | None = ..., by: str = ..., why: str = ...) -> int:
         """Leave out the next due time, or the one given as a time or as the day that has only it."""
     def unskip(self, name: str, *, by: str = ..., why: str = ...) -> int:

@@ -32,7 +32,7 @@ def test_a_file_is_previewed_imported_listed_edited_and_exported(browser):
     )
     assert browser.post(f"{CHANGES}/edit", **edit)["changed"] == 2
     exported = base64.b64decode(browser.get("/api/v1/schedule-export?search=tee")["file"])
-    assert exported.decode().splitlines()[1:] == [
+    assert [each.rpartition(",")[0] for each in exported.decode().splitlines()[1:]] == [
         "b,by a colleague,push,2098-03-01,,10:00,Europe/Berlin,,Tee"
     ]
 

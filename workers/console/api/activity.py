@@ -111,7 +111,8 @@ async def _undo_edit(console: Console, record: Activity, path: str) -> Offer | N
     before, last = versions[-2:]
     body = {"revision": last.revision if last.edit.schedule else 0}
     if record.action == "pause":  # only resuming ends it, and an earlier pause must stay
-        if pauses_in_force(versions, console.schedules.timer.now_unix_ms()) != [last]:
+        pauses = pauses_in_force(versions, console.schedules.timer.now_unix_ms())
+        if [each.number for each in pauses] != [last.number]:
             return None
         return Offer("Resume", f"{path}/resume", body, f"Resume schedule {name}?")
     if last.edit.what != "resume":
