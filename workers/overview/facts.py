@@ -43,6 +43,8 @@ from coord.workers.overview.successes import Successes
 from coord.workers.overview.values import Overview
 from coord.workers.overview.waiting_debts import read_waiting_debts
 from coord.workers.quotas.store import QuotaStore
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.many.abandoned_actions import read_abandoned
 from coord.workers.statistics.counts import LastSuccess
 from coord.workers.statistics.reader import read_last_successes
 
@@ -94,6 +96,7 @@ class Facts:
         relays: the last report on each outbox.
         protections: the roles that are outdated, and the protections that are off.
         holds: why no worker may enter the space.
+        abandoned: the actions on many schedules whose processes have died.
         acknowledgements: the problems that people know.
         builds: the elected builds.
         debts: the work that is owed, as far as it may stand still.
@@ -118,6 +121,7 @@ class Facts:
     quotas: tuple[QuotaView, ...] = ()
     protections: tuple[Finding, ...] = ()
     holds: tuple[str, ...] = ()
+    abandoned: tuple[str, ...] = ()
     acknowledgements: Mapping[str, Acknowledgement] = field(factory=dict)
     builds: Builds = field(factory=Builds)
     debts: tuple[Debt, ...] = ()
@@ -181,6 +185,7 @@ async def quick_facts(store: JobStore, overview: Overview) -> Facts:
         quotas=tuple(await QuotaStore(store.client, store.places, store.site.timer).list()),
         relays=await read_reports(store),
         holds=await read_holds(store.client, store.places),
+        abandoned=tuple(await read_abandoned(store.client, SchedulePlaces(store.places))),
         runs=await read_run_health(store.site, overview.schedules),
         acknowledgements=await read_acknowledgements(store.site),
         builds=await read_builds(store.client),

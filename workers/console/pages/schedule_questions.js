@@ -115,7 +115,11 @@ export function previewDetails(preview, { isUntil = false, stops = false, maySto
     preview.repeats && nextPeriodChoice("in the same period"),
     unendedRuns(preview, isStopping || isSetBack),
     (isStopping || isSetBack) &&
-      choice("stop_runs", "Also stop what is under way, such as a send that waits for its retry or is dead", isStopping),
+      choice(
+        "stop_runs",
+        "Also stop what is under way, such as a send that waits for its retry or is dead",
+        isStopping,
+      ),
   ];
 }
 

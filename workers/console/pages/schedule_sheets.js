@@ -288,17 +288,17 @@ function applyForm(work, draw) {
         h("input", { type: "checkbox", checked: work.body.next_period, onchange }),
         "Some have run already today, or in this week or month: do not send them a second time",
       ),
+    changes.some((each) => !each.is_new) &&
+      h(
+        "label",
+        { class: "choice" },
+        h("input", { type: "checkbox", name: "stop_runs", form: "apply", "data-own": true }),
+        "Stop the runs that still have an old text",
+      ),
     h(
       "form",
-      { class: "filters", onsubmit },
+      { class: "filters", id: "apply", onsubmit },
       h("label", { class: "wide" }, "Reason, for the history", h("input", { name: "why", "data-own": true })),
-      changes.some((each) => !each.is_new) &&
-        h(
-          "label",
-          { class: "choice" },
-          h("input", { type: "checkbox", name: "stop_runs", "data-own": true }),
-          "Stop the runs that still have an old text",
-        ),
       h("button", { class: "strong" }, `Apply to ${plural(changes.length, "schedule")}`),
     ),
   ];

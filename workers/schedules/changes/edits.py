@@ -6,6 +6,7 @@ An edit writes the schedule, its state and an entry in the history in one transa
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from typing import cast
 
 import msgspec
 from attrs import evolve, frozen
@@ -21,7 +22,7 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import ScheduleChanged, UnknownSchedule
-from coord.workers.interfaces import user_of
+from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import check_name
@@ -198,10 +199,7 @@ class EditContext:
             late += await long_waits(self.client, self.places.space, new, self.timer.now_unix_ms())
         if old is None:
             return late
-        site = Site(
-            self.client, self.places.space, self.timer, ExpiryLeases(self.client, self.timer)
-        )
-        if not old.starts_the_same(new) and await unended_runs(site, old.name):
+        if not old.starts_the_same(new) and await unended_runs(site_of(self), old.name):
             late.append(OLD_RUNS)
         repeat = await self.repeat(old, new)
         lost = lost_skips(old.rule, new.rule, self.timer.now_unix_ms())
@@ -366,6 +364,12 @@ class EditContext:
             await self.client.txn([never], steps)
             return True
         return False
+
+
+def site_of(context: EditContext) -> Site:
+    """Return what is needed to read and cancel the jobs of schedules."""
+    client = cast(JobClient, context.client)  # every client is one; edits alone need less
+    return Site(client, context.places.space, context.timer, ExpiryLeases(client, context.timer))
 
 
 def tell(name: str, warnings: Iterable[str], warn: Callable[[str], object] | None) -> None:

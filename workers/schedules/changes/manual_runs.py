@@ -9,7 +9,7 @@ from contextlib import nullcontext, suppress
 from datetime import date, datetime
 from functools import partial
 from itertools import islice
-from typing import Any, TypeAlias, cast
+from typing import Any, TypeAlias
 
 import msgspec
 from attrs import evolve, field, frozen
@@ -19,7 +19,6 @@ from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused, Unavailable
 from coord.protocol.requests import PutReply, RangeReply
 from coord.recipes.errors import Contended
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import only
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.params import readable_params, stored_params
@@ -32,7 +31,7 @@ from coord.workers.errors import (
     StillFilling,
     UnknownSchedule,
 )
-from coord.workers.interfaces import JobClient, user_of
+from coord.workers.interfaces import user_of
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.fields.encoded import is_encoded
 from coord.workers.jobs.fields.names import check_name
@@ -45,6 +44,7 @@ from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
 from coord.workers.pipelines.store import PipelineStore, stage_names
 from coord.workers.schedules.changes.edits import EditContext, tell
+from coord.workers.schedules.changes.edits import site_of as site_of
 from coord.workers.schedules.changes.history import Version, read_history
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
@@ -122,12 +122,6 @@ async def known_schedule(
     if known.state is None:
         known = evolve(known, state=ScheduleState(settled_unix_ms=context.timer.now_unix_ms()))
     return known
-
-
-def site_of(context: EditContext) -> Site:
-    """Return what is needed to read and cancel the jobs of schedules."""
-    client = cast(JobClient, context.client)  # every client is one; edits alone need less
-    return Site(client, context.places.space, context.timer, ExpiryLeases(client, context.timer))
 
 
 async def _timeline(context: EditContext, schedule: Schedule, firings: Sequence[Fired]) -> Timeline:

@@ -11,6 +11,7 @@ from coord.process.lazy_log import LazyLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import Mirror, read_all
+from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.schedules.changes.edits import EditAuthor, EditContext
@@ -97,10 +98,14 @@ def abandoned(at: SchedulePlaces, keys: Mapping[bytes, KeyValue]) -> dict[str, i
     }
 
 
+async def read_abandoned(client: KeyStore, at: SchedulePlaces) -> dict[str, int | None]:
+    """Return `abandoned` for the present keys."""
+    return abandoned(at, (await read_all(client, at.open_actions, prefix=True))[0])
+
+
 async def settle_abandoned(context: EditContext, planner: Planner) -> None:
     """Settle the actions whose processes have died, as far as the role allows."""
-    keys, _ = await read_all(context.client, context.places.open_actions, prefix=True)
-    for action, since in abandoned(context.places, keys).items():
+    for action, since in (await read_abandoned(context.client, context.places)).items():
         await settle(context, planner, action, since)
 
 

@@ -65,7 +65,7 @@ class ActionWork:
     async def each(
         self,
         names: Sequence[str],
-        step: Callable[[str], Awaitable[None]],
+        step: Callable[[str], Awaitable[object]],
         progress: Progress | None = None,
     ) -> None:
         """Call `step` for each schedule, and show the steward that the action lives."""

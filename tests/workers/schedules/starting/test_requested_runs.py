@@ -10,6 +10,7 @@ import pytest
 
 import coord
 import coord.aio
+from coord.client import ops
 from coord.errors import Refused, Unavailable
 from coord.recipes.parts.timer import WallTimer
 from coord.simulation.cluster.actors.users import user_ops, users_on
@@ -19,6 +20,9 @@ from coord.workers import Cron, Job, Pipeline, QueueSize, Schedule, Stage, roles
 from coord.workers.errors import NotEnded
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
+from coord.workers.overview.facts import quick_facts
+from coord.workers.overview.findings import findings
+from coord.workers.overview.reader import read_overview
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.pipelines.store import PipelineStore
@@ -244,7 +248,7 @@ def test_the_role_has_only_its_own_records_and_previews(endpoints: str) -> None:
         ):
             theirs = await operator.act_on_many("skip", ["push-x", "push-y"])
             with pytest.raises(Refused):
-                await mia.client.delete(mia.places.actions + theirs.id.encode())
+                await mia.client.txn(success=[ops.delete(mia.places.actions + theirs.id.encode())])
             plans = await mia.plan_action("pause", ["ledger", "push-x"])
             own = await mia.act_on_many("pause", ["ledger", "push-x"])
             for error in (plans[0].error, own.failed["ledger"]):
@@ -275,10 +279,12 @@ def test_a_killed_import_waits_for_an_editor_if_the_steward_is_none(
                 await store.apply_plan(await store.plan_import(file), progress=die)
             assert "may be set back" in (await store.plan_import(file)).bad_rows[0].error
             action = await anext(store.actions())
-            await store.client.delete(store.places.living_action(action.id))
+            await store.client.txn(success=[ops.delete(store.places.living_action(action.id))])
             await settle_abandoned(worker._context, worker._actions("undo").planner)
             assert (await anext(store.actions())).state == "interrupted"
-            assert (await store.client.get(store.places.action_mark(action.id))).kvs
+            jobs = JobStore(store.client)  # type: ignore[arg-type]
+            found = findings(await quick_facts(jobs, await read_overview(jobs)))
+            assert [it.severity.value for it in found if action.id in it.text] == ["error"]
             if user == "mia":
                 assert (await store.undo_action(action.id)).done == (name,)
             assert [it.is_new for it in (await store.plan_import(file)).changes] == [True]
