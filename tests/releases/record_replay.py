@@ -69,7 +69,7 @@ def record(folder: Path, code: Path) -> None:
     (folder / "n1/reserve").unlink()
     with tarfile.open(PREVIOUS / "full-disk.tar.xz", "w:xz") as archive:
         archive.add(folder / "n1", "n1")
-    command = [sys.executable, "-P", replay.__file__, folder / "n1"]
+    command = [sys.executable, "-P", replay.__file__, str(folder / "n1")]
     digests = subprocess.check_output(command, env=os.environ | {"PYTHONPATH": str(code)})
     (PREVIOUS / "digests.json").write_bytes(digests)
 

@@ -19,10 +19,13 @@ from coord.wal.wal import Wal
 
 def replayed(folder: Path) -> list[str]:
     """Return the index, number of alarms and digest of the snapshot, and after each entry."""
-    disk = RealDisk(folder)
+    disk = RealDisk(str(folder))
     try:
-        wal = Wal.open(disk, read_identity(disk)[0], LogSettings(reserve_bytes=0))
+        found = read_identity(disk)
+        assert found
+        wal = Wal.open(disk, found[0], LogSettings(reserve_bytes=0))
         mark = wal.log.mark
+        assert mark
         store = load_store(open_chunks(disk, mark), None, wal.snapshot_files.parts(mark))
         states = [f"{mark.meta.index} {len(store.alarms)} {store.digest().hex()}"]
         for entry in wal.recovered.entries:
