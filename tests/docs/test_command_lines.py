@@ -27,6 +27,9 @@ ONLY_PARSED = {
         "tests/integration/cluster/test_operations.py runs its scripts"
     ),
     r": member (invite|join|start|restart|rejoin|restore|leave)": "tests/integration has machines",
+    r": user sync|^docs/operations/users.md: (user passwd app|server connection)": (
+        "tests/integration/deployment/test_server_passwords.py has servers"
+    ),
     r"^docs/guide/production.md: doctor": "it needs a deployed application",
     r"^docs/guide/first-server.md": (
         "tests/integration/deployment/test_real_servers.py types its lines"

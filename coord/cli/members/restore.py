@@ -231,7 +231,7 @@ def _restore_into(
     def amend(pieces: Iterator[bytes], added: Keys, revision: int, lineage: int) -> Keys:
         nonlocal changes
         saved = {**snapshot_folder.keys_in(pieces, _OF_ACCESS), **added}
-        last = saved if source is None and not how["salvage"] else None
+        last: Keys | None = saved if source is None and not how["salvage"] else None
         if source is not None:
             last = _last_access(member, revision, lineage)
         values, changes, warnings = restored_users(

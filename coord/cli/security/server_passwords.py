@@ -17,6 +17,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from typing import Any
 
 import attrs
 
@@ -62,7 +63,7 @@ class ServerPasswords:
     def connect(self, user: str, password: str) -> coord.Client:
         """Connect to its cluster."""
         url = read_connection(str(self.machine.connection("root")))
-        access = {**url.access, "user": user, "password": password, "password_file": None}
+        access: dict[str, Any] = {**url.access, "user": user, "password": password}
         return coord.connect(url.addresses, timeout_ms=self.timeout_ms, **access)
 
     @contextmanager

@@ -44,11 +44,11 @@ def test_what_the_follower_saves_is_verified_and_restored(tmp_path, request):
     ):
         path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
         env = os.environ | {"PATH": path, "COORD_ENDPOINTS": fleet.endpoints()}
-        kept = client.put("key", "kept").revision
+        client.put("key", "kept")
         follower = subprocess.Popen(command("Deployment"), env=env)
         request.addfinalizer(lambda: stop(follower))
         wait_for(lambda: any(each.saved_unix_ms for each in client.status().backups), 90, str)
-        client.delete("key")
+        kept = client.delete("key").revision - 1
         subprocess.run(command("CronJob"), env=env, check=True, timeout=120)
         assert b'"faults":0' in client.get("coord-backup/", prefix=True).kvs[-1].value
 
