@@ -47,10 +47,11 @@ class Forecast:
 
     Attributes:
         outcome: "continues"; "suspended"; "fails" if the replay raises; "stranded" if no worker of
-            the release would take the job; or "depends" on the result of an added call.
+            the release would take the job; or "depends" on the result of an added call. It is also
+            "suspended" if only a cancellation of the job would be.
         cause: why it does not continue, in words that jobs with the same cause share.
         note: the details for this job, and what helps.
-        suspension: the record that the job would get, if it would be suspended.
+        suspension: the record that the job would get, if its next replay would be suspended.
     """
 
     outcome: str
@@ -101,6 +102,12 @@ class DryRun:
                 self.on_flow_message(answer)
             else:
                 loop.call_soon(self.on_flow_message, answer)
+
+    def if_cancelled(self) -> "DryRun | None":
+        """Return the run after a request to cancel; None if it has one, or would need no run."""
+        if self._cancel is not None or not self.job.is_durable:
+            return None
+        return DryRun(JobId.parse(self.id), self.job, self._stored, "a check", {})
 
     def _ignore(self, *_: object) -> None:
         """Do nothing."""
@@ -261,7 +268,16 @@ async def _load(site: Site, found: JobStatus) -> DryRun:
 
 
 def _replay_all(runs: list[DryRun], release: Release) -> list[Forecast]:
-    return [contextvars.Context().run(_replay, each, release(each.name)) for each in runs]
+    def replay(run: DryRun) -> Forecast:
+        return contextvars.Context().run(_replay, run, release(run.name))
+
+    def with_cancel(run: DryRun, found: Forecast) -> Forecast:
+        cancelled = run.if_cancelled() if found.outcome == "continues" else None
+        if cancelled is None or (then := replay(cancelled)).outcome != "suspended":
+            return found
+        return Forecast("suspended", f"if it is cancelled, {then.cause}", then.note)
+
+    return [with_cancel(each, replay(each)) for each in runs]
 
 
 def _replay(run: DryRun, declared: tuple[Runnable, Parameters] | None) -> Forecast:

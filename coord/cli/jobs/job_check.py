@@ -54,9 +54,10 @@ async def check(
 
     A job continues, is suspended, fails with an exception, or is stranded because the code has no
     function that would take it. If it depends on the result of an added call, the check goes on
-    with None for that. A stored signal that no wait can read counts as a suspension. Dead jobs are
-    checked as if they were retried. The exit code is 0 if all jobs continue, else 1; a dead job
-    that fails again does not count.
+    with None for that. A stored signal that no wait can read counts as a suspension. So does a
+    cancellation that could not undo the job, which is tried for each. Dead jobs are checked as if
+    they were retried. The exit code is 0 if all jobs continue, else 1; a dead job that fails again
+    does not count.
 
     \b
     Example:

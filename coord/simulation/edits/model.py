@@ -5,6 +5,7 @@ and nothing ends, unless it is marked.
 """
 
 from collections import Counter
+from typing import NoReturn
 
 from coord.simulation.edits.programs import (
     DRAWS,
@@ -101,11 +102,22 @@ class Model:
     def _begin(self, *, is_marked: bool, is_child: bool = False) -> None:
         if self._unmet and not is_marked:
             raise _Stop("suspended")
-        is_cancelled = self._cancel_hour is not None and self._cancel_hour <= self._hour
-        # An added call runs even then, if the function must still come to its undos.
-        if is_cancelled and not self._unmet:
+        # An added call runs even then: a cancellation waits for the end of the journal.
+        if self._is_cancelled and not self._unmet:
             raise _Stop("cancelled")
         self._begun |= dict.fromkeys(self._undos)
+
+    @property
+    def _is_cancelled(self) -> bool:
+        return self._cancel_hour is not None and self._cancel_hour <= self._hour
+
+    def _wait(self) -> NoReturn:
+        """End the run at a wait. An added one takes a cancellation if only waits are behind it."""
+        waits = self._deadlines.keys() - self._ended.keys() - self._children.keys()
+        if self._is_cancelled and self._unmet <= waits:
+            self._unmet.clear()
+            raise _Stop("cancelled")
+        raise _Stop("waiting")
 
     def _loop(self, loop: Statement, items: str, rounds: str) -> None:
         for at, item in enumerate(loop.items):
@@ -141,7 +153,7 @@ class Model:
                 del self.signals[hour]
                 return hour
         if self._hour < due:
-            raise _Stop("waiting")
+            self._wait()
         return None
 
     def _charge(self, call: Statement, meaning: Meaning, items: str) -> str:
@@ -155,7 +167,7 @@ class Model:
         if meaning not in self._children:
             self._children[meaning] = self._perform(call, items)
         if self._hour < self._deadlines.setdefault(meaning, self._hour + 1):
-            raise _Stop("waiting")
+            self._wait()
         return self._children[meaning]
 
     def _perform(self, call: Statement, items: str) -> str:

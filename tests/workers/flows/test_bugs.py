@@ -84,6 +84,38 @@ def test_a_planned_undo_is_never_forgotten(releases: Releases, mistake: str) -> 
     assert (releases.state, releases.effects) == (State.CANCELLED, ["hotel", "flight"])
 
 
+@pytest.mark.parametrize("wait", ["", "await "])
+@pytest.mark.parametrize(
+    ("added", "effects"),
+    [
+        ("flow.step(did, 'receipt')", ["receipt", "released"]),
+        ("flow.sleep(days=9)", []),
+        ("flow.wait('approved')", []),
+    ],
+)
+def test_a_job_is_undone_if_it_is_cancelled_after_a_call_was_added(
+    releases: Releases, wait: str, added: str, effects: list[str]
+) -> None:
+    order = (
+        "flow.undo(did, 'refunded')\n{}\n"
+        f"try: {wait}flow.wait('go')\nexcept Cancelled: {wait}flow.step(did, 'released'); raise"
+    )
+    releases.deploy(order.format(""))
+    releases.handle.cancel()
+    releases.deploy(order.format(f"with flow.added(): {wait}{added}"))
+    assert (releases.state, releases.effects) == (State.CANCELLED, [*effects, "refunded"])
+
+
+def test_a_cancellation_waits_for_an_added_wait_before_recorded_work(releases: Releases) -> None:
+    order = "{}\nflow.undo(did, 'refunded'); flow.wait('go')"
+    releases.deploy(order.format(""))
+    releases.handle.cancel()
+    releases.deploy(order.format("with flow.added(): flow.sleep(hours=1)"))
+    assert (releases.suspension, releases.effects) == ("", [])
+    releases.kit.advance(hours=1)
+    assert (releases.state, releases.effects) == (State.CANCELLED, ["refunded"])
+
+
 def test_an_undo_that_a_release_has_removed_is_confirmed_by_hand(releases: Releases) -> None:
     releases.deploy("flow.undo(did, 'flight'); flow.undo(count); flow.wait('go')")
     releases.deploy("flow.undo(did, 'flight'); flow.wait('go'); flow.step(refuse)", lenient=True)

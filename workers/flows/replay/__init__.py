@@ -20,7 +20,8 @@ A run passes through these states, in this order, and may skip any but the first
     loading        The journal is read. No code of the function runs.
     running        A call with a final record ends as recorded, in the order of the records. Any
                    other call is new work, which begins only when all earlier records are durable.
-                   Only here is a request to cancel delivered, once to each task.
+                   Only here is a request to cancel delivered, once to each task, and only when
+                   the replay has come to all recorded work.
     unwinding      The function has returned, failed for good, or was cancelled. Its other tasks are
                    cancelled, and the calls with which they clean up are new work as before.
     frozen         Running steps finish and records are replayed, but only undos begin. A run whose

@@ -255,6 +255,12 @@ class Rule:
         """Whether `check` may find anything."""
         return bool(self._matcher.due or self._strays)
 
+    @property
+    def has_only_waits_left(self) -> bool:
+        """Whether the replay has come to all records but those of waits that are not over."""
+        due = (each.record for each in self._matcher.due.values())
+        return all(each.kind in (*TIMED, Kind.RESULT) and not each.is_final for each in due)
+
     def may_run_early(self, call: Call) -> bool:
         """Tell whether a call may do its work before the end of the journal."""
         if call.kind is Kind.POSITION:  # which forgets records

@@ -173,8 +173,10 @@ class Run:
 
     @property
     def must_cancel(self) -> bool:
-        """Whether waiting calls are to raise Cancelled now."""
-        return self.cancel is not None and not self.was_cancelled and self.phase is Phase.RUNNING
+        """Whether waiting calls are to raise Cancelled now: not before all recorded work."""
+        if self.cancel is None or self.was_cancelled or self.phase is not Phase.RUNNING:
+            return False
+        return self.declared.is_lenient or self.rule.has_only_waits_left
 
     @property
     def gives_up(self) -> bool:
@@ -383,6 +385,9 @@ class Run:
             return (yield from work(record))
         except _MustCancel:
             self.was_cancelled = True
+            if self._is_added_early(call) and self.rule.has_only_waits_left:
+                for name in list(self.matcher.due):  # the cancellation ends those too
+                    self.matcher.detach(name)
             if self.journal.records.get(call.name, record).error_kind == LOST_KIND:
                 record = replace(record, note=IN_DOUBT_NOTE)
             return self.finish(call, record, Status.CANCELLED, error=self.cancel)
@@ -412,9 +417,16 @@ class Run:
         undos = ((n, each) for n, each in records if each and each.kind is Kind.UNDO)
         return [n for n, e in undos if not e.is_final and (e.position >= 0 or e.position == PASSED)]
 
+    def _is_added_early(self, call: Call) -> bool:
+        """Tell whether a release has put a call before the end of the journal."""
+        is_recorded = is_inserted(call.position) and call.name in self.matcher.entries
+        return bool(self.matcher.due) and (call.is_added or is_recorded)
+
     def _must_not_begin(self, call: Call) -> bool:
         if call.kind is Kind.UNDO or not (self.is_frozen or self.must_cancel):
             return False
+        if not self.is_frozen and self._is_added_early(call):
+            return False  # the handlers of the cancellation may lie behind it
         if call.kind is Kind.TIMEOUT:
             return self.is_frozen
         if call.kind is Kind.ENQUEUE:
@@ -426,7 +438,7 @@ class Run:
         """Wait until new work may be done."""
         yield BEGIN
         yield from self.follow_journal(call)
-        if self.is_dry and not self.is_frozen:
+        if self.is_dry and not (self.is_frozen or self._must_not_begin(call)):
             if self.is_early(call):
                 self.guess(call)
             self.stop(Checked())

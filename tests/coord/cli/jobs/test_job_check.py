@@ -66,6 +66,29 @@ def suspend(shop: Shop, kit: Kit, handles: list[Any]) -> None:
     kit.run()
 
 
+def test_the_check_tries_a_cancellation(shop: Shop, kit: Kit, coord_command: Any) -> None:
+    is_shared = False
+
+    def release(seats: list[int]) -> None:
+        shop.effects.extend(seats)
+
+    @shop.app.job
+    def trip(flow: Flow) -> None:
+        seats = [1]
+        flow.undo(release, seats)
+        if is_shared:
+            seats.append(2)
+        flow.wait("paid")
+
+    trip.enqueue()
+    kit.run()
+    assert coord_command("job", "check", "-A", "checked_shop:app").exit_code == 0
+    is_shared = True
+    told = coord_command("job", "check", "-A", "checked_shop:app")
+    assert (told.exit_code, shop.effects) == (1, [])
+    assert told.stdout.startswith("1 suspended, of trip: if it is cancelled, the arguments of")
+
+
 def test_the_check_groups_what_would_be_suspended_and_changes_nothing(
     shop: Shop, kit: Kit, waiting: list[Any], coord_command: Any
 ) -> None:

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from attrs import evolve
 
 from coord.simulation.edits.campaign import Verdict, play, shrink
 from coord.simulation.edits.programs import EDITS, HARMLESS, Case, Statement, draw_case, walk
@@ -62,6 +63,20 @@ def test_a_timeout_ends_a_wait_unless_the_job_is_cancelled(
 ) -> None:
     case = Case("none", True, [TIMEOUT], [TIMEOUT], 1, signals, cancel_hour)
     assert play(case) == Verdict("right")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("kind", ["step", "child", "sleep", "wait"])
+def test_a_cancellation_that_meets_a_marked_call_is_not_suspended(
+    monkeypatch: pytest.MonkeyPatch, kind: str, is_async: bool
+) -> None:
+    undo, wait = Statement(4, "undo", "Cars.book", 2), Statement(5, "wait", "x", 5)
+    added = Statement(6, kind, {"step": "Mail.send", "child": "child"}.get(kind, "y"), 6)
+    new = [undo, evolve(added, mark="added"), wait]
+    case = Case("marked add", is_async, [undo, wait], new, 1, {}, 3)
+    assert play(case) == Verdict("right")
+    monkeypatch.setattr(Run, "_is_added_early", lambda *_: False)
+    assert play(case).outcome == "wrong"
 
 
 def test_an_added_timeout_is_not_taken_for_the_next() -> None:
