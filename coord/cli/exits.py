@@ -6,7 +6,7 @@ exit with 0, because this is how they are stopped normally.
 
 from enum import IntEnum
 
-from coord.errors import CoordError, MaybeDone, Misuse, Unavailable
+from coord.errors import CoordError, MaybeDone, Misuse, NotDone, Unavailable
 
 
 class ExitCode(IntEnum):
@@ -28,7 +28,7 @@ Exit codes: 0 done, 1 not done, 2 misuse, 3 maybe done (check before you repeat)
 def exit_code(error: CoordError) -> ExitCode:
     """Return the exit code that answers "did it happen?" for `error`."""
     match error:
-        case Misuse():
+        case Misuse() if not isinstance(error, NotDone):  # a malformed id is an unknown job
             return ExitCode.MISUSE
         case MaybeDone():
             return ExitCode.MAYBE_DONE

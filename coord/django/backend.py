@@ -53,18 +53,22 @@ from coord.django.signals import send, send_async
 from coord.django.signatures import misfit
 from coord.errors import Misuse
 from coord.workers.app.call import Call
+from coord.workers.app.function import Origin
+from coord.workers.errors import BadArguments
 from coord.workers.facade.app import App
 from coord.workers.facade.django_setup import DjangoConnections
 from coord.workers.facade.importing import import_all
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.calls.options import JobOptions
+from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.fields.headers import ROW_ID
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.operations.ids import is_row_id, parsed, resolved
 from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.outbox.outbox import Outbox, Pending
-from coord.workers.outbox.rows import decode_row, is_row_id
+from coord.workers.outbox.rows import decode_row
 from coord.workers.worker_registry import read_entry
 
 QUEUE_CHARS_MAX = 41  # Django's ids have at most 63 characters, and ours 22 beside the queue
@@ -209,6 +213,11 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         stored |= {"using": using} if using else {}
         fits = not misfit(task, args, kwargs)  # or it would wait for a release that takes it
         return Call(task.module_path, stored, options, Any, fits, self.app.codecs)
+
+    def check_arguments(self, task: Any, args: Any, kwargs: Any) -> None:
+        """With `strict`, raise BadArguments for a call that a worker would certainly refuse."""
+        if self.app.strict and (why := misfit(task, args, kwargs, below_decorators=False)):
+            raise BadArguments(f"{task.module_path}: {why}")
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
         """Enqueue a task when the option `enqueue` says; errors as for `App.enqueue`."""
@@ -362,6 +371,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             raise ImproperlyConfigured(f"for the outbox, {self.alias!r} needs a space of its own")
 
     def _dated_call(self, task: Any, args: Any, kwargs: Any) -> Call[Any]:
+        self.check_arguments(task, args, kwargs)
         return evolve(
             self.call_of(task, args, kwargs), created_unix_ms=self.app.timer.now_unix_ms()
         )
@@ -385,6 +395,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
                     restartable=own["restartable"],
                 )
                 shared.app.job(name=name, queue=task.queue_name, **own)(run)
+                shared.app._origins[name] = Origin.of(task.func)  # for messages
 
     def _waiting(self, result_id: object) -> NewJob | None:
         """Return the job of a result whose row is in the outbox."""
@@ -433,11 +444,13 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
 
 
 async def _job_id(app: App, result_id: str) -> JobId | None:
-    if is_row_id(result_id):
-        return await Outbox(app).find_async(result_id)
     try:
-        return JobId.parse(result_id)
-    except Misuse:
+        return (
+            await resolved((await app.store()).site, result_id)
+            if is_row_id(result_id)
+            else parsed(result_id)
+        )
+    except UnknownJob:
         return None
 
 
@@ -488,7 +501,9 @@ def get_app(alias: str = "default") -> App:
 
 def call_of(task: Any, /, *args: Any, **kwargs: Any) -> Call[Any]:
     """Return the call of a task: for schedules, pipelines, `enqueue_many` and `spawn`."""
-    return backend_of(task.backend).call_of(task, args, kwargs)
+    backend = backend_of(task.backend)
+    backend.check_arguments(task, args, kwargs)
+    return backend.call_of(task, args, kwargs)
 
 
 def job_id_of(result: Any) -> JobId | None:

@@ -29,6 +29,8 @@ def enqueue_on_commit(task: Any, /, *args: Any, using: str | None = None, **kwar
     if isinstance(task, JobType):
         enqueue = partial(task.app.enqueue, task.call(*args, **kwargs))
     else:  # with a copy of the arguments as they are now
+        if isinstance(backend := task.get_backend(), Backend):
+            backend.check_arguments(task, args, kwargs)
         plain = framework.normalize_json
         enqueue = partial(task.enqueue, *plain(list(args)), **plain(kwargs))
     transaction.on_commit(unless_undone(accepted_work()(enqueue), using), using)

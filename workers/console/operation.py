@@ -27,6 +27,7 @@ from coord.workers.console.responses import (
     read_body,
     status_of,
 )
+from coord.workers.jobs.operations.ids import resolved
 
 HEADERS = {"idempotency_key": "Idempotency-Key", "last_event_id": "Last-Event-ID"}
 WAIT_S_MAX = 50  # proxies usually give up after 60 s
@@ -102,7 +103,7 @@ class Operation:
         arguments = self._parameters(request, is_lenient=True)
         if kind := self.types.get("body"):
             arguments["body"] = await read_body(request, kind)
-        return await self.handler(request, **arguments)
+        return await self._handle(request, arguments)
 
     async def respond(self, request: Request) -> Response:
         """Handle a request: 400 if it violates the description, 422 if coord rejects its values."""
@@ -114,12 +115,18 @@ class Operation:
         try:
             log, is_page = console_of(request).jobs.activity, TOKEN_HEADER in request.headers
             async with log.acting("console") if is_page else nullcontext():
-                found = await self.handler(request, **arguments)
+                found = await self._handle(request, arguments)
         except CoordError as error:
-            return failure_response(error, 422 if isinstance(error, Misuse) else status_of(error))
+            status = status_of(error)
+            return failure_response(error, 422 if status == 400 else status)
         if isinstance(found, Response):
             return found
         return json_response(found) if self.verbatim and not is_page else page_response(found)
+
+    async def _handle(self, request: Request, arguments: dict[str, Any]) -> Any:
+        if "/jobs/{id}" in self.path + self.released:
+            arguments["id"] = await resolved(console_of(request).jobs.site, arguments["id"])
+        return await self.handler(request, **arguments)
 
     async def _arguments(self, request: Request) -> dict[str, object]:
         known = {each.name for each in self.described if each.location == "query"}

@@ -227,6 +227,8 @@ async def _kept_alive(events: AsyncGenerator[bytes, None]) -> AsyncIterator[byte
 def status_of(error: CoordError) -> int:
     """Return the HTTP status for an exception."""
     match error:
+        case UnknownJob():  # also for a malformed id
+            return 404
         case Misuse():
             return 400
         case MaybeDone():

@@ -25,6 +25,7 @@ from attrs import evolve
 
 from coord.aliases import Duration, to_seconds
 from coord.client.concurrency.event_loop import refuse_to_stop_loop
+from coord.client.concurrency.tasks import unless
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call, Sending, hooked, new_jobs
 from coord.workers.app.context import DurableContext, body_here, refuse_in_body
@@ -45,6 +46,7 @@ from coord.workers.jobs.job import JobId
 if TYPE_CHECKING:
     from coord.workers.jobs.store import JobStore
 
+ROW_WAIT_MS = 3_000  # a relay polls each second
 R = TypeVar("R")
 F = TypeVar("F", bound=Callable[..., object])
 
@@ -242,12 +244,26 @@ class Producer(AppBase):
     async def handle_async(self, job_id: JobId | str) -> AsyncJobHandle[Any]:
         """Return a handle for any job id; whether the job exists is only checked on use.
 
+        It also takes the id of a row in an outbox, such as that of a task of Django. If no relay
+        has enqueued that yet, it waits for up to 3 s.
+
         Raises:
-            Misuse: the id is invalid.
+            UnknownJob: the text is no id, or that of a row which has no job.
         """
-        parsed = job_id if isinstance(job_id, JobId) else JobId.parse(job_id)
+        from coord.workers.jobs.operations import ids  # late, like the job store
+
+        if not isinstance(job_id, JobId) and ids.is_row_id(job_id):
+            refuse_in_body("the handle of a row")
+            site = (await self.store()).site
+            if (kit := self._kit_outboxes) is not None:
+                await kit.take()
+            else:
+                late = site.timer.until(site.timer.now_unix_ms() + ROW_WAIT_MS)
+                job_id = await unless(late, ids.job_of_row(site, job_id), job_id)
+            job_id = await ids.resolved(site, job_id)
+        own = ids.parsed(job_id)
         store = self.store if body_here.get() else await self.store()
-        return AsyncJobHandle(store, parsed, codecs=self.codecs)
+        return AsyncJobHandle(store, own, codecs=self.codecs)
 
     def handle(self, job_id: JobId | str) -> JobHandle[Any]:
         """Return a blocking handle for any job id; see `handle_async`."""

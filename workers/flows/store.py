@@ -56,6 +56,7 @@ from coord.workers.jobs.lifecycle.durable import (
     signal_name,
 )
 from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.operations.wakeup import act, author, resuming
 from coord.workers.jobs.queries.business_keys import replaying
 from coord.workers.jobs.queries.lookup import JobStatus, find_surely, range_replies
@@ -172,7 +173,7 @@ class FlowStore:
         Raises:
             UnknownJob: the job is unknown, or no longer known.
         """
-        found = await find_surely(self._jobs.site, JobId.parse(job_id))
+        found = await find_surely(self._jobs.site, await resolved(self._jobs.site, job_id))
         keys = FlowKeys(self._places, found.id)
         kvs: dict[bytes, KeyValue] = {}
         if found.job is None or found.job.is_durable:
@@ -216,7 +217,7 @@ class FlowStore:
         Raises:
             Misuse: the position is not of the type `kind`.
         """
-        keys = FlowKeys(self._places, JobId.parse(job_id))
+        keys = FlowKeys(self._places, await resolved(self._jobs.site, job_id))
         read = ops.get(keys.prefix + (RECORDS + POSITIONS).encode(), prefix=True)
         reply = await self._client.txn([ops.missing(keys.history)], [read])
         kvs = [kv for each in range_replies(reply) for kv in each.kvs]
@@ -365,7 +366,9 @@ class FlowStore:
         """
         like = await self._resolve(job_id, choice, by)
         assert like is not None
-        return await self._resolve_others(JobId.parse(job_id), like, choice, by, {})
+        return await self._resolve_others(
+            await resolved(self._jobs.site, job_id), like, choice, by, {}
+        )
 
     async def _resolve_others(
         self, first: JobId, like: Record, choice: str, by: str, foreseen: Mapping[JobId, Record]

@@ -1,8 +1,8 @@
 """The exceptions of the job store. `coord.workers.errors` offers them with all others."""
 
-from typing import Self
+from typing import Self, cast
 
-from coord.errors import CoordError, NotDone, Refused
+from coord.errors import CoordError, Misuse, NotDone, Refused
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.quota import Quota
@@ -11,9 +11,18 @@ from coord.workers.jobs.quota import Quota
 class UnknownJob(Refused):
     """There is no such job: it was never enqueued, or its ending is no longer stored."""
 
-    def __init__(self, job_id: JobId) -> None:
-        super().__init__(f"no job {job_id}, or its ending is not kept any more")
-        self.job_id = job_id
+    def __init__(self, job_id: JobId | str, why: str = "") -> None:
+        end = f": {why}" if why else ", or its ending is not kept any more"
+        super().__init__(f"no job {job_id}{end}")
+        self.job_id = cast("JobId", job_id)  # as it was given
+
+
+class MalformedId(UnknownJob, Misuse):
+    """A text is no id, so there is no such job. Programs may catch it as either."""
+
+    def __init__(self, given: str, fault: Misuse) -> None:
+        super().__init__(given)
+        self.args, self.code = (f"no job has the {fault}"[:300],), fault.code
 
 
 class DuplicateJob(Refused):

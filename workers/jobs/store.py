@@ -16,9 +16,11 @@ from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
+from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId, JobOutcome
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.operations import cancellation, enqueue, moves, purge, signals, wakeup
+from coord.workers.jobs.operations.ids import parsed, resolved
 from coord.workers.jobs.queries import listing, lookup, queues, waits
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.lookup import JobStatus
@@ -122,7 +124,10 @@ class JobStore:
 
     async def find(self, job_id: JobId | str) -> JobStatus | None:
         """Return a job as it is now; None if it is unknown, or no longer known."""
-        found = await lookup.find(self.site, _parsed(job_id))
+        try:
+            found = await lookup.find(self.site, await resolved(self.site, job_id))
+        except UnknownJob:
+            return None
         if found is not None and found.ending is not None and found.ending.moved_to:
             return await self.find(found.ending.moved_to)
         return found
@@ -136,7 +141,7 @@ class JobStore:
             UnknownJob: the job is unknown, or no longer known.
             NotKept: the ending of this job is not stored, so nobody can wait for it.
         """
-        ending = await self._wait(_parsed(job_id))
+        ending = await self._wait(await resolved(self.site, job_id))
         return await self.wait(ending.moved_to) if ending.moved_to else ending
 
     async def _wait(self, job_id: JobId) -> JobOutcome:
@@ -174,7 +179,7 @@ class JobStore:
             CoordError: during the iteration, if the cluster cannot be asked.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
-        return collect(self._waits, [*map(_parsed, job_ids)], timeout_s)
+        return collect(self._waits, [*map(parsed, job_ids)], timeout_s)
 
     @recorded("job")
     async def cancel(
@@ -197,7 +202,9 @@ class JobStore:
         Raises:
             UnknownJob: the job is unknown, or no longer known.
         """
-        return await cancellation.cancel(self.site, _parsed(job_id), reason, now, by)
+        return await cancellation.cancel(
+            self.site, await resolved(self.site, job_id), reason, now, by
+        )
 
     @recorded("job")
     async def move(
@@ -221,7 +228,7 @@ class JobStore:
                 function from that queue, or its id is part of other work: a group, pipeline,
                 schedule, durable function, order or debounced key.
         """
-        return await moves.move(self.site, _parsed(job_id), queue, priority)
+        return await moves.move(self.site, await resolved(self.site, job_id), queue, priority)
 
     @recorded("job")
     async def wake(self, job_id: JobId | str, *, by: str = "") -> State:
@@ -235,7 +242,7 @@ class JobStore:
         Raises:
             UnknownJob: the job is unknown, or no longer known.
         """
-        return await wakeup.wake(self.site, _parsed(job_id), by)
+        return await wakeup.wake(self.site, await resolved(self.site, job_id), by)
 
     @recorded("job")
     async def signal(
@@ -266,7 +273,9 @@ class JobStore:
             MaybeDone: it may have been sent; a repetition is safe only with an idempotency key.
         """
         stored = await signals.encode_signal(name, value, self._seal)
-        await signals.send_signal(self.site, _parsed(job_id), name, stored, by, idempotency_key)
+        await signals.send_signal(
+            self.site, await resolved(self.site, job_id), name, stored, by, idempotency_key
+        )
 
     @recorded("job", "signal")
     async def signal_or_start(
@@ -316,10 +325,11 @@ class JobStore:
                 with a step in doubt or whose unique key another job has now; with `undo`, also if
                 it is no durable function.
         """
+        job_id = await resolved(self.site, job_id)
         if undo:
-            await cancellation.undo_dead(self.site, _parsed(job_id), by)
+            await cancellation.undo_dead(self.site, job_id, by)
         else:
-            await enqueue.replay(self.site, _parsed(job_id), by, force=force)
+            await enqueue.replay(self.site, job_id, by, force=force)
 
     async def list(
         self, queue: str, state: State | str, limit: int = LIST_JOBS, after: str = ""
@@ -422,8 +432,6 @@ class JobStore:
             Refused: it is unknown or running, has changed meanwhile, or is not dead with
                 `only_dead`. Nothing was done.
         """
-        await purge.delete(self.site, _parsed(job_id), only_dead=only_dead, warn=warn)
-
-
-def _parsed(job_id: JobId | str) -> JobId:
-    return job_id if isinstance(job_id, JobId) else JobId.parse(job_id)
+        await purge.delete(
+            self.site, await resolved(self.site, job_id), only_dead=only_dead, warn=warn
+        )

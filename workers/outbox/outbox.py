@@ -20,6 +20,7 @@ from coord.workers.jobs.calls.checks import check_job
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.operations.ids import is_row_id, job_of_row
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.connection import TIMEOUT_S
 from coord.workers.outbox.databases import (
@@ -35,7 +36,7 @@ from coord.workers.outbox.databases import (
     is_async,
     is_local_engine,
 )
-from coord.workers.outbox.receipts import await_receipt, enqueue_rows, receipts_of
+from coord.workers.outbox.receipts import enqueue_rows, receipts_of
 from coord.workers.outbox.restrictions import refusal
 from coord.workers.outbox.rows import (
     READ_COMMITTED,
@@ -44,7 +45,6 @@ from coord.workers.outbox.rows import (
     Table,
     decode_row,
     encode_row,
-    is_row_id,
     keys_of,
     stored_rows,
 )
@@ -58,7 +58,7 @@ class Pending(Generic[R]):
     """A job in an outbox.
 
     Attributes:
-        id: the id of its row, for `Outbox.find`.
+        id: the id of its row. It stands for the job until a day after that was enqueued.
     """
 
     id: str
@@ -139,7 +139,7 @@ class Pending(Generic[R]):
             found = (await receipts_of(store, [self.id])).get(self.id)
         else:
             late = timer.until(timer.now_unix_ms() + RELAY_WAIT_MS)
-            found = await unless(late, await_receipt(store, self.id), None)
+            found = await unless(late, job_of_row(store.site, self.id), None)
         if found is None:
             raise Unavailable(
                 f"no relay has enqueued the row {self.id}, and its connection does not tell where "

@@ -17,11 +17,11 @@ from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
-from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import DuplicateJob, QuotaExceeded
 from coord.workers.jobs.fields.headers import ROW_ID
 from coord.workers.jobs.job import DAY_MS, JobId
+from coord.workers.jobs.operations.ids import row_receipt
 from coord.workers.jobs.operations.receipts import Receipt, jobs_at
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.rows import Row
@@ -32,16 +32,6 @@ ROW_KEPT_MS_MAX = 90 * DAY_MS  # the longest time between enqueuing a row and de
 async def receipts_of(store: JobStore, rows: Sequence[str]) -> dict[str, JobId]:
     """Return the jobs of those rows that have been enqueued, by row."""
     return await _jobs_at(store, {row: _receipt(store, row).get for row in rows})
-
-
-async def await_receipt(store: JobStore, row: str) -> JobId:
-    """Return the job of a row as soon as somebody has enqueued it."""
-    while True:
-        with UntilCompacted():
-            async with store.site.client.watch(_receipt(store, row).at, prefix=True) as watch:
-                while not (found := await receipts_of(store, [row])):
-                    await next_batch(watch)
-                return found[row]
 
 
 async def enqueue_rows(
@@ -196,7 +186,7 @@ def lookup_ms(new: NewJob) -> int:
 
 
 def _receipt(store: JobStore, row: str) -> Receipt:
-    return Receipt(store.places.outbox + row.encode() + b"/")
+    return row_receipt(store.places, row)
 
 
 def _gives_way(row: Row) -> bool:

@@ -10,8 +10,8 @@ from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.calls.order import with_order
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.job import Job, own_args
+from coord.workers.jobs.operations.ids import is_row_id
 from coord.workers.jobs.queries.queue_patterns import best_match
-from coord.workers.outbox.rows import is_row_id
 
 
 def refusal(app: App, row: str, new: NewJob) -> str:

@@ -206,11 +206,6 @@ class Row:
         return split_keys(keys_of(self.new))
 
 
-def is_row_id(text: str) -> bool:
-    """Tell whether a text can be the id of a row."""
-    return re.fullmatch("[0-9a-f]{32}", text) is not None
-
-
 def short_hash(name: bytes) -> str:
     """Return a space or a key as rows name it."""
     return hashlib.sha256(name).hexdigest()[:_HASH_CHARS]

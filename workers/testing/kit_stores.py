@@ -7,6 +7,7 @@ from typing import Any, Protocol, TypeVar
 
 from coord.workers.app.driven import DrivenStore, driven
 from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.operations.ids import parsed, resolved
 from coord.workers.jobs.queries.waits import Told
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.kit_failures import Failures
@@ -52,15 +53,16 @@ class KitStore(DrivenStore):
 
     async def wait(self, job_id: JobId | str) -> JobOutcome:
         """See JobStore."""
+        job_id = await resolved(self.site, job_id)
         ending = await self.awaited(super().wait(job_id))
-        self.world.failures.note_seen([JobId.parse(job_id)])
+        self.world.failures.note_seen([job_id])
         return ending
 
     def endings(
         self, job_ids: Iterable[JobId | str], *args: Any, **kwargs: Any
     ) -> AsyncGenerator[list[Told], None]:
         """See JobStore."""
-        ids = [*map(JobId.parse, job_ids)]
+        ids = [*map(parsed, job_ids)]
         return self._noted(ids, driven(self, super().endings(ids, *args, **kwargs)))
 
     async def _noted(

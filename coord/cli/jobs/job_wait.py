@@ -20,6 +20,7 @@ from coord.recipes.progress import Board
 from coord.workers.codecs.chain import unblocking
 from coord.workers.errors import JobFailed
 from coord.workers.jobs.job import JobId, JobOutcome, plain_result
+from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import result_line
@@ -45,7 +46,7 @@ async def wait(
         coord job wait mail:5000000000000012a0000
         coord job list mail --ids | coord job wait - --progress
     """
-    wanted = _ids(ids)
+    wanted = await _ids(store, ids)
     waiting = _Waiting(store, form, wanted)
     try:
         async with asyncio.timeout(None if wait_ms is None else wait_ms / 1000):
@@ -148,8 +149,8 @@ def _ended_json(job_id: JobId, ending: JobOutcome) -> dict[str, Any]:
     }
 
 
-def _ids(given: Sequence[str]) -> list[JobId]:
+async def _ids(store: JobStore, given: Sequence[str]) -> list[JobId]:
     texts: list[str] = []
     for each in given:
         texts += read_text_input().split() if each == "-" else [each]
-    return [JobId.parse(text) for text in dict.fromkeys(texts)]
+    return list(dict.fromkeys([await resolved(store.site, text) for text in texts]))

@@ -162,7 +162,7 @@ def test_the_store_takes_ids_as_text():
         assert app.jobs.cancel(text) is State.CANCELLED
         assert app.jobs.wait(text).state is State.CANCELLED
         with pytest.raises(Misuse, match="job id 'nonsense'"):
-            app.jobs.find("nonsense")
+            app.jobs.wait("nonsense")
 
 
 def test_the_lines_of_an_applications_own_logging_name_the_job(caplog):

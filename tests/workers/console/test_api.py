@@ -15,6 +15,8 @@ from coord.workers.jobs.job import Job, JobOutcome
 from coord.workers.jobs.lifecycle.durable import Mark, marked
 from coord.workers.jobs.lifecycle.transitions import end_held
 from coord.workers.jobs.states import State
+from coord.workers.outbox.receipts import enqueue_rows
+from coord.workers.outbox.rows import Row
 from tests.workers.console.conftest import Browser
 from tests.workers.console.served import bury
 
@@ -50,6 +52,16 @@ def test_jobs_are_searched_page_by_page(browser: Browser) -> None:
         "revision": ANY,
     }
     assert browser.get("/api/jobs/count")["count"] == 6
+
+
+def test_the_id_of_a_row_finds_its_job_and_a_malformed_one_none(browser: Browser) -> None:
+    row = Row("a" * 32, 0, NewJob("mail", Job("send")))
+    job_id = browser.call(lambda: enqueue_rows(browser.jobs, [row]))[row.id]
+    assert browser.get(f"/api/jobs/{row.id}")["id"] == job_id
+    assert [job["id"] for job in browser.get(f"/api/jobs?text={row.id}")["jobs"]] == [job_id]
+    for unknown in ("abc", "b" * 32):
+        for path in ("/api/jobs/", "/api/v1/jobs/"):
+            browser.get(path + unknown, 404)
 
 
 def test_a_job_says_why_it_waits(browser: Browser) -> None:

@@ -24,6 +24,7 @@ from coord.workers.console.responses import (
 )
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.fields.encoded import described_args
 from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
@@ -31,6 +32,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.logs import follow_log
 from coord.workers.jobs.operations.cancellation import WAITING
+from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.operations.purge import CHUNK_JOBS
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.lookup import JobStatus, find, find_all, find_surely
@@ -248,7 +250,7 @@ def _change(action: Action) -> Operation:
                 f"the body needs up to {IDS_MAX} ids, or a match", ErrorCode.INVALID_OPTION
             )
         after = ""
-        ids: Sequence[JobId] = [JobId.parse(each) for each in body.ids]
+        ids: Sequence[JobId] = [await resolved(console.jobs.site, each) for each in body.ids]
         if body.match is not None:
             page = await _search(console, body.match, APPLIES[action], ACT_JOBS, body.after)
             ids, after = [found.id for found in page.jobs], page.after
@@ -318,8 +320,8 @@ async def _newest(console: Console, match: Match, limit: int, after: str) -> Sea
     """Search all queues together; a whole id needs no search."""
     site, states = console.jobs.site, set(match.state or State)
     if match == Match(text=match.text) and not after:
-        with suppress(Misuse):  # it is no id
-            if (found := await find(site, JobId.parse(match.text))) is not None:
+        with suppress(UnknownJob):  # it is no id
+            if (found := await find(site, await resolved(site, match.text))) is not None:
                 return SearchPage((found,), "", 0)
     queues = set(match.queue or await console.jobs.queues())
     return await search_newest(

@@ -2,6 +2,7 @@
 
 enqueue, debounce, spawns  create jobs, or join one that waits
 receipts                   what makes a repeated request harmless
+ids                        finds the job for the id of a row in an outbox
 filling                    marks that only some jobs of a batch are enqueued yet
 wakeup, signals            let a waiting job go on
 moves                      gives a job another queue or priority

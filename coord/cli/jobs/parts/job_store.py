@@ -11,8 +11,8 @@ from coord.cli.recipes.connection import with_aio_client
 from coord.recipes.parts.interfaces import SessionStore
 from coord.workers.codecs.sealing import sealer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.operations.ids import is_row_id, parsed, resolved
 from coord.workers.jobs.store import JobStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]
@@ -27,22 +27,33 @@ def with_job_store(command: Command) -> Callable[..., int]:
     async def run(client: SessionStore, *args: Any, places: Places, **kwargs: Any) -> None:
         # Clients of commands can also create leases, which the recipes' port does not declare.
         store = JobStore(cast("JobClient", client), places, seal=sealer(named_codecs()))
+        kwargs = {name: await _with_job_ids(store, each) for name, each in kwargs.items()}
         async with store.activity.acting("command"):
             await command(store, *args, **kwargs)
 
     return run
 
 
+class _RowId(str):
+    """The id of a row in an outbox, which only the cluster can turn into that of its job."""
+
+    __slots__ = ()
+
+
+async def _with_job_ids(store: JobStore, given: object) -> object:
+    if isinstance(given, tuple) and any(isinstance(each, _RowId) for each in given):
+        return tuple([await resolved(store.site, each) for each in given])
+    return await resolved(store.site, given) if isinstance(given, _RowId) else given
+
+
 class JobIdType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
-    """A job id, as printed by all commands."""
+    """Any id of a job, for a command under `with_job_store`, which gets a JobId."""
 
     name = "job id"
 
-    def convert(
-        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
-    ) -> JobId:
-        """Return the id; raise Misuse if it is invalid."""
-        return value if isinstance(value, JobId) else JobId.parse(value)
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Return the id; raise UnknownJob if it is none."""
+        return _RowId(value) if is_row_id(value) else parsed(value)
 
 
 JOB_ID = JobIdType()

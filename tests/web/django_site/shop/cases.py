@@ -41,6 +41,7 @@ from coord.django.models import OutboxRow
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers import (
     AsyncKit,
+    BadArguments,
     Cron,
     DuplicateJob,
     Encryption,
@@ -569,6 +570,17 @@ class StrictInKit(TestCase):
             kit.run()
             assert (tasks.ran, OutboxRow.objects.count()) == ([("kept",)], 0)
             assert tasks.echo.get_result(result.id).status == "SUCCESSFUL"
+            assert get_app().handle(result.id).status().state is State.DONE
+
+    def test_a_call_that_cannot_fit_is_refused_in_its_line(self):
+        for send in (type(tasks.fail).enqueue, enqueue_on_commit, enqueue_in_transaction, call_of):
+            with self.assertRaisesMessage(BadArguments, "shop.tasks.fail: "):
+                send(tasks.fail, hwo="own")
+        assert OutboxRow.objects.count() == 0
+        with Kit(get_app()) as kit:
+            result = tasks.for_tenant.enqueue(2, tenant="a")  # which only its decorator takes
+            kit.run()
+            assert tasks.for_tenant.get_result(result.id).return_value == "aa"
 
     def test_an_eager_kit_runs_a_task_that_is_left_to_the_relay(self):
         with Kit(get_app(), eager=True):

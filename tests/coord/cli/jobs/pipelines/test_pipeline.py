@@ -241,7 +241,7 @@ def test_a_job_is_explained_up_to_its_pipeline(coord_command: JobCommands, spec:
         (("wait", "0" * 20), "no pipeline", 1),
         (("signal", "0" * 20, "go"), "no pipeline", 1),
         (("retry", "0" * 20), "no pipeline", 1),
-        (("explain", "nothing"), "job id 'nothing'", 2),
+        (("explain", "nothing"), "job id 'nothing'", 1),
         (("explain", "q:4" + "0" * 20), "no job", 1),
     ],
 )

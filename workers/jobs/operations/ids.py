@@ -1,0 +1,60 @@
+"""Finds the job for any id that coord hands out: its own, or that of its row in an outbox.
+
+Django's tasks have the ids of their rows. A receipt leads from there to the job; see `receipts`.
+"""
+
+import re
+
+from coord.errors import Misuse
+from coord.recipes.parts.interfaces import UntilCompacted, next_batch
+from coord.workers.jobs.errors import MalformedId, UnknownJob
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.operations.receipts import Receipt, jobs_at
+from coord.workers.jobs.site import Site
+
+_ROW_ID = re.compile("[0-9a-f]{32}")
+
+
+def is_row_id(text: str) -> bool:
+    """Tell whether a text can be the id of a row."""
+    return _ROW_ID.fullmatch(text) is not None
+
+
+def row_receipt(places: Places, row: str) -> Receipt:
+    """Return the receipt that is written when a row is enqueued."""
+    return Receipt(places.outbox + row.encode() + b"/")
+
+
+def parsed(given: JobId | str) -> JobId:
+    """Return the job's own id in a text; raise MalformedId if it is none."""
+    try:
+        return given if isinstance(given, JobId) else JobId.parse(given)
+    except Misuse as error:
+        raise MalformedId(given, error) from None
+
+
+async def resolved(site: Site, given: JobId | str) -> JobId:
+    """Return the id of the job that a text stands for; that job may no longer be known.
+
+    Raises:
+        UnknownJob: it is no id, or that of a row without a receipt.
+    """
+    if isinstance(given, JobId) or not is_row_id(given):
+        return parsed(given)
+    (found,) = await jobs_at(site.client, [row_receipt(site.places, given).get])
+    if found is None:
+        why = "its row waits in an outbox, was rolled back, or was enqueued too long ago"
+        raise UnknownJob(given, why)
+    return found
+
+
+async def job_of_row(site: Site, row: str) -> JobId:
+    """Return the job of a row as soon as somebody has enqueued it."""
+    receipt = row_receipt(site.places, row)
+    while True:
+        with UntilCompacted():
+            async with site.client.watch(receipt.at, prefix=True) as watch:
+                while not (found := (await jobs_at(site.client, [receipt.get]))[0]):
+                    await next_batch(watch)
+                return found
