@@ -1,0 +1,17 @@
+"""The settings of `pair_shop` under Django."""
+
+import os
+from importlib.util import find_spec
+from pathlib import Path
+
+SECRET_KEY, USE_TZ, ALLOWED_HOSTS, ROOT_URLCONF = "test", True, ["*"], "pair_shop"
+INSTALLED_APPS = ["coord.django", *([] if find_spec("django.tasks") else ["django_tasks"])]
+DATABASES = {
+    "default": {
+        "ENGINE": "django.db.backends.sqlite3",
+        "NAME": "shop.db",
+        "OPTIONS": {"transaction_mode": "IMMEDIATE", "timeout": 60},
+    }
+}
+OPTIONS = {"strict": True, "space": f"{Path(os.environ['SCRATCH']).name}/"}
+TASKS = {"default": {"BACKEND": "coord.django.Backend", "QUEUES": [], "OPTIONS": OPTIONS}}
