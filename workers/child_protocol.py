@@ -164,6 +164,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         source, digest: the name of its declarations and of their release; see `manifest.releases`.
         has_process_hook: whether a hook overrides `around_process`.
         outboxes: those that name their database, as their relays report them.
+        undeclared_limits: limits that may be misspelt, each with the warning if it has no rule.
     """
 
     functions: dict[str, str]
@@ -184,6 +185,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     digest: str = ""
     has_process_hook: bool = False
     outboxes: tuple[str, ...] = ()
+    undeclared_limits: tuple[tuple[str, str], ...] = ()
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):

@@ -2,6 +2,7 @@
 
 import functools
 import inspect
+import os
 from collections.abc import Callable, Coroutine
 from types import CodeType
 from typing import (
@@ -118,6 +119,8 @@ class JobType(Generic[P, R]):
         refuse_foreign_options(changes)
         options = self.default_options.changed(changes)
         self._check_queue(options.queue)
+        if "limits" in changes and (warn := getattr(self._app, "_warn_of_limits", None)):
+            warn(self.name, options.limits)
         changed: JobType[P, R] = JobType(
             self._app,
             self.name,
@@ -316,6 +319,12 @@ class Origin:
 
     def __str__(self) -> str:
         return ".".join(self._name)
+
+    @property
+    def line(self) -> str:
+        """Its file and first line; its name if it has no code."""
+        code = self._code
+        return f"{os.path.basename(code.co_filename)}:{code.co_firstlineno}" if code else str(self)
 
     def replaces(self, former: "Origin") -> bool:
         """Tell whether this is the same code run again; other code of that name is a mistake."""

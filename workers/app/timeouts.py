@@ -31,7 +31,7 @@ async def explained(
         if found is not None and found.job is not None and found.job.history:
             cause = found.job.history[-1].cause.strip("\n")
             cause = cause if codecs is None else codecs.decode_output(found.name, cause)
-            why += f"; its last attempt has ended with {headline(cause)}"
+            why += f"; its last attempt {_ending(cause)}"
     except (CoordError, TimeoutError) as fault:
         why = f"its state could not be read ({str(fault) or 'no answer in time'})"
     location = getattr(store.client, "location", "a store for tests")
@@ -40,3 +40,11 @@ async def explained(
     if "\n" in cause:
         late.add_note(cause)
     return late
+
+
+def _ending(cause: str) -> str:
+    from coord.workers.jobs.lifecycle.attempts import LOST  # late, like the others
+
+    if cause.startswith(LOST):
+        return "was lost with its worker"
+    return f"has ended with {line}" if (line := headline(cause)) else "was interrupted"

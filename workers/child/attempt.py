@@ -471,6 +471,9 @@ def loaded(functions: Functions) -> Loaded:
             connection=functions._connection,
             source=source,
             digest=digest,
+            undeclared_limits=tuple(
+                (n, sendable(why)) for n, why in functions._undeclared_limits()
+            ),
             outboxes=tuple(sendable(each._report_name) for each in functions._outboxes),
             declared_in=sendable(functions._declared_in),
             covers_output=functions.codecs is not None and functions.codecs.covers_output,

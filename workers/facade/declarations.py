@@ -1,6 +1,7 @@
 """The periodic jobs, gates and limits that an application declares, which needs no connection."""
 
-from collections.abc import Callable, Mapping
+import warnings
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 from zoneinfo import ZoneInfo
 
@@ -10,6 +11,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call
 from coord.workers.app.function import JobType
 from coord.workers.app.lazy import lazy
+from coord.workers.facade import limit_names
 from coord.workers.facade.project import calling_modules
 from coord.workers.facade.schedules import Schedules, with_stated
 from coord.workers.pipelines.spec import Pipeline
@@ -134,6 +136,36 @@ class Declarations(Schedules):
     def _declared(self) -> dict[tuple[str, str], Any]:
         """The declarations by kind and name."""
         return {}
+
+    def _meant_limit(self, limit: str) -> str:
+        """With `strict`, return the declared rule that a name or template seems to misspell."""
+        return limit_names.meant(limit_names.rule_name(limit), self._limits) if self.strict else ""
+
+    @property
+    def _limits(self) -> list[str]:
+        return [name for kind, name in self._declared if kind == "limit"]
+
+    def _undeclared_limits(self, *, only_similar: bool = False) -> tuple[tuple[str, str], ...]:
+        """With `strict`, return the limits of functions that lack a rule here, with a complaint.
+
+        A template may do without one, so it only counts if it is similar to a declared rule.
+        """
+        found = []
+        for job in self._jobs if self.strict else ():
+            options = self._declared_options(job)
+            for limit in options.limits if options else ():
+                name, similar = limit_names.rule_name(limit), self._meant_limit(limit)
+                is_plain = name == limit and not name.startswith("queue.") and not only_similar
+                if similar or (is_plain and not limit_names.is_declared(name, self._limits)):
+                    about = f"job {job} at {self._origins[job].line}"
+                    found.append((name, limit_names.complaint(about, limit, similar)))
+        return tuple(found)
+
+    def _warn_of_limits(self, job: str, limits: Iterable[str]) -> None:
+        """Warn of misspelt limits in the line that calls `options`."""
+        for limit in limits:
+            if similar := self._meant_limit(limit):
+                warnings.warn(limit_names.complaint(f"job {job}", limit, similar), stacklevel=3)
 
     def _declare(self, kind: str, name: str, value: object) -> None:
         self._check_always_imported()

@@ -22,6 +22,17 @@ def foreseen_waits(function: Callable[..., object], module: str) -> list[SignalW
 
     A type that is only known while the function runs is given as Any.
     """
+    return [wait for wait in _all_waits(function, module) if wait[0]]
+
+
+def signal_names(function: Callable[..., object], module: str) -> set[str] | None:
+    """Return the signals for which a function and its helpers wait; None if one has any name."""
+    names = {name for name, _, _ in _all_waits(function, module)}
+    return None if "" in names else names
+
+
+def _all_waits(function: Callable[..., object], module: str) -> list[SignalWait]:
+    """Return all waits; "" stands for a name that is only known while the function runs."""
     return [wait for each in reachable([function], module) for wait in _waits_in(each)]
 
 
@@ -36,7 +47,8 @@ def _waits_in(function: FunctionType) -> Iterator[SignalWait]:
                 given = dict(zip(("name", "kind"), node.args, strict=False))
                 given |= {each.arg or "": each.value for each in node.keywords}
                 name, kind = (_value(given.get(each), known) for each in ("name", "kind"))
-                if isinstance(name, str):
+                if "name" in given:
+                    name = name if isinstance(name, str) else ""
                     yield name, kind, line_text(code.co_filename, node.lineno)
 
 

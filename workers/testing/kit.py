@@ -16,6 +16,7 @@ Only the child processes are replaced: jobs run in the test process.
 
 import asyncio
 import logging
+import warnings
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
@@ -103,6 +104,8 @@ class _Common:
     async def _store_declarations(self) -> None:
         """Store the periodic jobs, gates and limits that the application declares."""
         app = self._app
+        for _, complaint in app._undeclared_limits(only_similar=True):
+            warnings.warn(complaint, stacklevel=1)  # which names its own line
         manifests = await app._manifests()
         if self._has_declarations and (declared := await app._definitions(manifests)):
             await manifests.apply(app._release[0], declared)

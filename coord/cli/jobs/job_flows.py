@@ -10,6 +10,7 @@ from coord.cli.jobs.job_check import silenced
 from coord.cli.jobs.parts.application import named_app, named_codecs
 from coord.cli.jobs.parts.confirmation import YES, confirm
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
+from coord.cli.jobs.parts.known_names import known_option, refuse_unknown_signal
 from coord.cli.output import Format, print_json, write_out
 from coord.workers.app.rounding import rounding_warning
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
@@ -72,6 +73,7 @@ def _print(form: Format, job_id: JobId, text: str, **details: object) -> None:
 @click.argument("value", required=False)
 @IDEMPOTENCY_KEY
 @PLAINTEXT
+@known_option
 @_BY
 @write_out()
 @with_job_store
@@ -84,11 +86,13 @@ async def signal(
     by: str,
     idempotency_key: str | None,
     plaintext: bool,
+    only_known: bool,
 ) -> None:
     """Send a signal to a durable function, for its next `flow.wait(NAME)`.
 
     VALUE is JSON, or else text; without one, it is null. The command warns if the function is
-    dead or waits for something else, and the signal is kept.
+    dead or waits for something else, and the signal is kept. With --known, it refuses a name for
+    which the code in -A has no wait, unless that code computes the name of one.
 
     \b
     Example:
@@ -96,6 +100,7 @@ async def signal(
     """
     checked = await checked_value(store, job_id, value, plaintext)
     found = await find_if_allowed(store.site, job_id)
+    refuse_unknown_signal(found, name, only_known=only_known)
     await store.signal(job_id, name, checked, by=by, idempotency_key=idempotency_key)
     _print(form, job_id, f"was sent {name}", signal=name, awaited=is_awaited(found, name))
     _warn(signal_warning(found, name))

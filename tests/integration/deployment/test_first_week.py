@@ -63,15 +63,19 @@ def test_dev_runs_everything_follows_edits_and_ends_with_control_c(tmp_path):
     shop = SHOP.format(variables={"COORD_HOME": str(home)}, arguments="")
     (tmp_path / "shop.py").write_text(shop)
     with project.log.open("w") as log:
-        dev = project.start("dev -c1 --listen 127.0.0.1:0", stderr=log)
+        dev = project.start("dev -c2 --listen 127.0.0.1:0", stderr=log)
     try:
         project.until_logged("schedule added name=sweep")
         console = re.findall(r"console at (\S+)", project.log.read_text())[0]
         assert "sweep" in httpx.get(f"{console}/api/schedules", trust_env=False, timeout=60).text
         project.run("job submit sweep --max-attempts 1")
         project.until_logged("coord job run sweep")
+        (tmp_path / "shop.py").write_text(shop + "def (")
+        project.until_logged("a child ended before it was ready")
+        project.run("job list")  # in which time each child could have tried again
         (tmp_path / "shop.py").write_text(shop.replace("0 3", "0 4"))
         project.until_logged("schedule changed name=sweep")
+        assert project.log.read_text().count("def (") == 1
         (tmp_path / "shop.py").write_text(shop.replace("@app.periodic", "#"))
         project.until_logged("schedule removed name=sweep")
         dev.send_signal(signal.SIGINT)

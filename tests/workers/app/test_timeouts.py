@@ -5,6 +5,8 @@ import pytest
 from coord import aio
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers import AsyncJobHandle, Job, JobStore
+from coord.workers.jobs.job import Attempt
+from coord.workers.jobs.lifecycle.attempts import LOST
 
 
 @in_loop
@@ -17,6 +19,19 @@ async def test_a_timeout_names_the_missing_worker_and_the_pause(monkeypatch):
     await store.pause("mail", "maintenance")
     with pytest.raises(TimeoutError, match="maintenance"):
         await handle.result(timeout=0.01)
+
+
+@pytest.mark.parametrize(
+    ("cause", "said"),
+    [("", "was interrupted"), (LOST, "was lost with its worker"), ("Boom", "has ended with Boom")],
+)
+@in_loop
+async def test_a_timeout_tells_how_the_last_attempt_has_ended(monkeypatch, cause, said):
+    monkeypatch.setattr("coord.workers.app.timeouts.EXPLAIN_S", 60)
+    store = JobStore(LocalClient(LocalCluster()))
+    job_id = await store.enqueue("mail", Job("send").with_run(Attempt(1, cause)))
+    with pytest.raises(TimeoutError, match=f"its last attempt {said}. It is"):
+        await AsyncJobHandle[None](store, job_id).result(timeout=0.01)
 
 
 def test_a_client_names_its_store(monkeypatch):

@@ -4,5 +4,6 @@ child_pool, child_process       all children, and one of them
 launcher                        starts a child as a new program, or as a fork
 fork_servers, forked_transport  the processes that fork, and a forked child for asyncio
 forked_program                  the relay, as a further fork
+edit_gate                       lets one child try the code after an edit
 loop_watch                      decides what to do about a blocked event loop
 """

@@ -46,6 +46,7 @@ from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.worker.children.child_process import ChildProcess, last_output
+from coord.workers.worker.children.edit_gate import EditGate
 from coord.workers.worker.children.launcher import Launcher
 from coord.workers.worker.held_call import HeldCall, jobs_of, run_of
 from coord.workers.worker.held_job import NO_JOB, NOT_RESTARTED, WORKER_STOPPED, Answer, HeldJob
@@ -193,6 +194,7 @@ class ChildPool:
         self.fork_program = self._launcher.fork_program
         self._processes = settings.process_count
         self._restarts = 0
+        self.edits = EditGate()
         self._starting_indexes: set[int] = set()
         self._is_loaded = asyncio.Event()
         self._is_started = False
@@ -263,6 +265,7 @@ class ChildPool:
     def restart(self) -> None:
         """Replace each child once it has finished its jobs, as when the application changed."""
         self._restarts += 1
+        self.edits.on_edit()
         self._launcher.reload()
         for child in list(self._children):
             self._retire(child)
@@ -737,6 +740,7 @@ class ChildPool:
         assert child.functions is not None
         first = not self._is_loaded.is_set()
         self._failed_starts.pop(child.concurrent, None)
+        self.edits.on_loaded()
         self.functions = child.functions
         self.application = child.application
         if self.application.parameters != self.known.functions:
@@ -851,6 +855,7 @@ class ChildPool:
         if child.functions is None and child.killed_for != _STOPPED:
             log.error("a child ended before it was ready", cause=cause)
             self._failed_starts[child.concurrent] = cause
+            self.edits.on_failed()
         guilty = jobs if child.concurrent else jobs[:1]
         log_text = last_output(child)
         has_crashed = child.is_overgrown or not child.killed_for
@@ -943,6 +948,7 @@ class ChildPool:
                 await asyncio.sleep(delay_s)
             if after is not None:
                 await after.over()
+            await self.edits.passed()
             if not self._stopping:
                 await self._start_child(concurrent=concurrent)
 

@@ -19,6 +19,7 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.fleet.functions import wanted_by
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.queries.queue_patterns import best_match
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import queue_of
@@ -64,6 +65,24 @@ def warn_unknown(what: str, name: str, known: Collection[str], *, only_known: bo
     if only_known or is_strict:
         raise NotDone(warning + _STRICT_HINT * is_strict)
     click.echo(f"coord: {warning}", err=True)
+
+
+def refuse_unknown_signal(found: JobStatus | None, name: str, *, only_known: bool) -> None:
+    """With `--known`, refuse a signal for which a job neither waits nor has a wait in its code.
+
+    Raises:
+        NotDone: it is unknown. Without the job's code, only its present wait counts.
+    """
+    if not (only_known or _is_known_by_default()) or found is None or found.job is None:
+        return
+    from coord.workers.flows.foreseen_waits import signal_names  # which is slow to import
+
+    app, later = loaded.app if (loaded := named_app()) else None, set[str]() if only_known else None
+    if app is not None and app.find(found.name) is not None:
+        function = app.job_type(found.name).function
+        later = signal_names(function, getattr(function, "__module__", ""))
+    if later is not None:
+        warn_unknown("signal", name, {*later, *found.job.signals}, only_known=only_known)
 
 
 async def known_queues(store: JobStore, name: str = "") -> set[str]:

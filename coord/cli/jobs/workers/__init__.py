@@ -3,6 +3,7 @@
 worker, worker_start                    the group, and `coord worker start`
 declaration_keeper, store_declarations  store what the application declares
 relay_process, init_process             the relay beside a worker; process 1 of a container
+ruleless_limits                         warns of misspelt limits
 reload, until_empty                     `--reload` and `--until-empty`
 new_release                             `systemctl reload`
 """

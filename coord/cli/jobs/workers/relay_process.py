@@ -39,7 +39,7 @@ class RelayProcess:
     async def run(self, pool: ChildPool) -> None:
         """Keep it running until cancelled, whenever it is needed."""
         while True:
-            if not self.is_needed(pool):
+            if pool.edits.is_untried or not self.is_needed(pool):
                 await asyncio.sleep(LOOK_S)
                 continue
             code = await self._run_forked(pool)

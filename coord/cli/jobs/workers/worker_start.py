@@ -26,6 +26,7 @@ from coord.cli.jobs.workers.declaration_keeper import DeclarationKeeper, TaggedW
 from coord.cli.jobs.workers.init_process import stay_as_init
 from coord.cli.jobs.workers.relay_process import NAMED, RelayProcess
 from coord.cli.jobs.workers.reload import call_on_change, times
+from coord.cli.jobs.workers.ruleless_limits import warn_of_limits
 from coord.cli.jobs.workers.until_empty import end_when_empty
 from coord.cli.option_help import OlderOption
 from coord.cli.own_store import own_store
@@ -560,6 +561,7 @@ async def _work(
             ]  # fmt: skip
         else:
             tasks = [each.run(pool) for each in relays]
+        tasks.append(warn_of_limits(client, places, pool, follows_reloads=reload))
         if reload:
             tasks.append(call_on_change(Path.cwd(), lambda: _restart(worker, relays), saved))
         tasks.append(_watch_outboxes(JobStore(client, places), pool.application.outboxes))

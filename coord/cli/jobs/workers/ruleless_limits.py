@@ -1,0 +1,34 @@
+"""Warns when a worker's strict application names limits that have no rule anywhere."""
+
+import asyncio
+
+import structlog
+
+from coord.errors import CoordError
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.keys import Places
+from coord.workers.limits.store import LimitStore
+from coord.workers.worker.children.child_pool import ChildPool
+
+LOOK_S = 2.0
+
+log = structlog.get_logger("workers")
+
+
+async def warn_of_limits(
+    client: JobClient, places: Places, pool: ChildPool, *, follows_reloads: bool
+) -> None:
+    """Log each one once."""
+    seen: set[tuple[str, str]] = set()
+    while True:
+        for name, complaint in sorted(set(pool.application.undeclared_limits) - seen):
+            seen.add((name, complaint))
+            try:
+                has_rule = (await LimitStore(client, places).show(name)).rule is not None
+            except CoordError:  # as far as this worker can tell, it has none
+                has_rule = False
+            if not has_rule:
+                log.warning(complaint)
+        if not follows_reloads:
+            return
+        await asyncio.sleep(LOOK_S)
