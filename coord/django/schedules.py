@@ -112,7 +112,10 @@ class TaskApp(App):
         backend = self._backend()
         if (task := backend.tasks.get(name)) is None:
             return super()._declared_options(name)
-        return options_of(task, backend._shared.defaults)
+        try:
+            return options_of(task, backend._shared.defaults)
+        except Misuse:  # its own `enqueue` says why; the other tasks must still run
+            return None
 
     @property
     def _release(self) -> tuple[str, str]:

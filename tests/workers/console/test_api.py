@@ -120,7 +120,7 @@ def test_errors_say_what_is_wrong(browser: Browser) -> None:
     assert "colour" in browser.get("/api/jobs?colour=red", 400)["error"]
     assert "reasn" in browser.post("/api/queues/mail/pause", 400, reasn="typo")["error"]
     assert browser.get("/api/nothing", 404)["error"]
-    assert "no-id" in browser.get("/api/jobs/no-id/log", 400)["error"]
+    assert "no-id" in browser.get("/api/jobs/no-id/log", 404)["error"]
     assert "limit" in browser.get(f"/api/jobs?limit={'9' * 5000}", 400)["error"]
 
 
