@@ -54,6 +54,7 @@ from coord.workers.facade.body_guard import GuardedStore
 from coord.workers.facade.connections import Connect, Connections
 from coord.workers.facade.project import calling_file, calling_modules, claim_space
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
 from coord.workers.jobs.queries.queue_patterns import check_queue_or_pattern
@@ -326,6 +327,10 @@ class AppBase(HidesPlumbing):
         trace: TracebackType | None,
     ) -> None:
         await self.aclose()
+
+    def _declared_options(self, name: str) -> JobOptions | None:
+        """Return the options that a function declares; None if there is no such function."""
+        return found.default_options if (found := self._jobs.get(name)) else None
 
     def _connect(self) -> AbstractAsyncContextManager[JobClient]:
         if _is_django_testing() and not self._is_configured_by_test:

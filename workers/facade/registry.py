@@ -359,10 +359,6 @@ class Registry(Producer):
             found = self._runnables[name] = evolve(found, hooks=hooks)
         return found
 
-    def _declared_options(self, name: str) -> JobOptions | None:
-        """Return the options that a function declares; None if there is no such function."""
-        return found.default_options if (found := self._jobs.get(name)) else None
-
     def _free_name(self, function: Callable[..., Any], given: str | None) -> str:
         """Return the name of a function that can be declared."""
         name = name_of(function, given)

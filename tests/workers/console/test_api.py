@@ -58,7 +58,9 @@ def test_the_id_of_a_row_finds_its_job_and_a_malformed_one_none(browser: Browser
     row = Row("a" * 32, 0, NewJob("mail", Job("send")))
     job_id = browser.call(lambda: enqueue_rows(browser.jobs, [row]))[row.id]
     assert browser.get(f"/api/jobs/{row.id}")["id"] == job_id
-    assert [job["id"] for job in browser.get(f"/api/jobs?text={row.id}")["jobs"]] == [job_id]
+    assert [job["id"] for job in browser.get(f"/api/jobs?order=newest&text={row.id}")["jobs"]] == [
+        job_id
+    ]
     for unknown in ("abc", "b" * 32):
         for path in ("/api/jobs/", "/api/v1/jobs/"):
             browser.get(path + unknown, 404)
