@@ -223,7 +223,8 @@ async def _going_on(
     async for other in failures(site.client, site.places, pipeline, stage):
         if other.job != job_id:
             return None, ()
-    retry, remarks = None, []
+    retry: PreparedRetry | None = None
+    remarks: list[str] = []
     # With `fail_fast`, other stages may have failed whose jobs were given up before.
     request = RetryRequest() if run.fail_fast else RetryRequest(stage, scope="stage")
     if stage in run.causes:

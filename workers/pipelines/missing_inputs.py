@@ -30,7 +30,9 @@ async def missing_inputs(
         if not (at := run.stages.get(each.name, StageRun())).opened_unix_ms
         if at.state is not StageState.DONE
     ]
-    if not takers or await anext(successes(site.client, site.places, pipeline, stage), None):
+    if not takers:
+        return []
+    async for _ in successes(site.client, site.places, pipeline, stage):
         return []
     published = await _published(site)
     for taker, arg in takers:

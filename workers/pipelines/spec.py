@@ -345,7 +345,7 @@ class Pipeline(
 
     @cached_property
     def _awaiters(self) -> defaultdict[str, list[str]]:
-        found = defaultdict(list)
+        found: defaultdict[str, list[str]] = defaultdict(list)
         for stage in self.stages:
             for name in stage.awaits:
                 found[name].append(stage.name)

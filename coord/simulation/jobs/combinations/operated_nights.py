@@ -34,6 +34,7 @@ from coord.workers.gates.conditions import (
     RunDone,
     RunTime,
     Signal,
+    Timeout,
     all_done,
 )
 from coord.workers.jobs.job import JobId
@@ -95,7 +96,7 @@ class _Story:
         """How often each day of each schedule was asked to run again."""
         self._fate = fate = Random(f"{seed}/deaths")
         self._death_rate = fate.choice((0, 0.005, 0.015))
-        self._timeout = "6h" if self._gate != "count" or fate.random() < 0.5 else 0
+        self._timeout: Timeout = "6h" if self._gate != "count" or fate.random() < 0.5 else 0
         self.cut_off: list[bytes] = []
         self._declare()
 
