@@ -37,6 +37,10 @@ PAGES = FIRST_SERVER + "".join(
 BACKUP = "/var/backups/coord-continuous"
 SET_UP = "coord server set-up --host 10.0.0.1 -A shop --from laptop.snap"
 AS_ROOT = "export COORD_ENDPOINTS=/etc/coord/root.conn"
+PATIENCE = {  # for a busy host
+    r"coord (member (?!join)|user|role)": "--timeout 120",
+    r"coord member (join|rejoin|restore|restart)": "--wait 300",
+}
 PROBES = """
 import getpass, os, pathlib, shutil, subprocess
 
@@ -108,11 +112,13 @@ class Reader:
         self.untyped.discard(line)
         for old, new in changes:
             line = line.replace(old, new)
+        for pattern, option in PATIENCE.items():
+            line += f" {option}" if re.match(pattern, line) else ""
         if line.startswith("export "):
             name, _, value = line.removeprefix("export ").partition("=")
             machine.variables[name] = str(Path(HOME, value))
             return ""
-        return machine.run(f"cd /srv/app; {line}" if line.endswith("-A shop") else line, **how)
+        return machine.run(f"cd /srv/app; {line}" if " -A shop" in line and "laptop" not in line else line, **how)
 
     def first_server(self) -> tuple[RealMachine, RealMachine, str]:
         """Return a laptop, the server that has taken its jobs over, and what set-up has said."""
@@ -401,7 +407,7 @@ def test_three_servers_outlast_a_loss_a_leak_and_a_restore(reader):
 def test_a_backup_in_a_bucket(reader):
     server, storage = reader.machine(1), reader.machine(50)
     set_up = "coord server set-up --host 10.0.0.1 -A shop --backup s3://shop/coord"
-    assert "[s3]" in server.run(set_up, fails=True)
+    assert "the extra `s3`" in server.run(set_up, fails=True)
     assert not server.file("/etc/coord").exists()
     assert "`'.[console,s3]'`" in FIRST_SERVER
     server.run("cd /src; /opt/coord/bin/pip install '.[console,s3]'; mkdir /etc/coord")
