@@ -12,10 +12,12 @@ import subprocess
 import textwrap
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 from pathlib import Path
 
 import pytest
 
+from coord.certificates.issuer import issue_server, make_authority
 from coord.testing.local_cluster import wait_for
 from tests.integration.real_machines import (
     CHECKOUT,
@@ -118,7 +120,9 @@ class Reader:
             name, _, value = line.removeprefix("export ").partition("=")
             machine.variables[name] = str(Path(HOME, value))
             return ""
-        return machine.run(f"cd /srv/app; {line}" if " -A shop" in line and "laptop" not in line else line, **how)
+        return machine.run(
+            f"cd /srv/app; {line}" if " -A shop" in line and "laptop" not in line else line, **how
+        )
 
     def first_server(self) -> tuple[RealMachine, RealMachine, str]:
         """Return a laptop, the server that has taken its jobs over, and what set-up has said."""
@@ -309,6 +313,19 @@ def test_one_server_is_set_up_deployed_to_restored_and_moved(reader):
     types(server, "coord server set-up --host 10.0.0.5 --host coord.example.org")
     server.run("echo 10.0.0.5 coord.example.org >>/etc/hosts")
     assert ask_console(server, "coord.example.org")[0] == "401"
+    today = datetime.fromisoformat(now(server))
+    company = make_authority(today, 9)
+    own = issue_server(company, "page", ["coord.example.org"], today, 9)
+    for name, pem in (
+        ("ca.crt", company.certificate),
+        ("company.crt", own.certificate),
+        ("company.key", own.key),
+    ):
+        server.file(f"{HOME}/{name}").write_bytes(pem)
+    for kind in ("crt", "key"):
+        types(server, f"cp company.{kind} /etc/coord/tls/console.{kind}")
+    types(server, "systemctl restart coord-console")
+    assert ask_console(server, "coord.example.org", "ca.crt")[0] == "401"
     laptop.run("sed -i 1s/10.0.0.1/10.0.0.5/ app.conn")  # password and authority have stayed
     assert "10.0.0.1" not in laptop.run("coord member list")
     wait_until_saved(laptop, "2", server)
