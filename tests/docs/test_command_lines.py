@@ -31,7 +31,7 @@ ONLY_PARSED = {
         "tests/integration/deployment/test_server_passwords.py has servers"
     ),
     r"^docs/guide/production.md: doctor": "it needs a deployed application",
-    r"^docs/guide/first-server.md": (
+    r"^docs/guide/first-server.md|^docs/commands/server.md: server set-up": (
         "tests/integration/deployment/test_real_servers.py types its lines"
     ),
     r"^deploy/": "it needs Kubernetes",
