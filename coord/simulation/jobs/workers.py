@@ -5,11 +5,14 @@ They run for a while, are told to stop in different ways, and start again, some 
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from random import Random
 
 import attrs
 import msgspec
 
+from coord.errors import CoordError
+from coord.simulation.jobs.doctor_rules import check_doctor
 from coord.simulation.jobs.functions import SimFunctions
 from coord.simulation.jobs.play import NAMES, QUEUES, Play
 from coord.simulation.jobs.schedule_programs import LoopTimer
@@ -97,6 +100,9 @@ def working(play: Play) -> Callable[[Actor], Awaitable[None]]:
             while not over.done():
                 lives += 1
                 await _live(actor, play, lives, over)
+            with suppress(CoordError):  # its member may still be out of reach
+                await check_doctor(actor.client, play.places, LoopTimer(), frozenset())
+                actor.count("doctors that name none")
         finally:
             over.cancel()
 

@@ -1,7 +1,8 @@
 """Checks a run that has come to rest: all that has not ended waits for a true reason.
 
 For each job, the checker finds by itself what keeps it from running. `explain_job` must name one of
-these reasons, and none that is false. Gates and stages are checked likewise.
+these reasons, and none that is false. Gates and stages are checked likewise, and the doctor must
+name the queues of the jobs in line.
 """
 
 from collections.abc import Iterator
@@ -25,6 +26,7 @@ from coord.simulation.jobs.combinations.job_checks import serves
 from coord.simulation.jobs.combinations.limit_checks import ahead_of
 from coord.simulation.jobs.combinations.plan import SIGNAL
 from coord.simulation.jobs.combinations.record import Record
+from coord.simulation.jobs.doctor_rules import check_doctor
 from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.workers.flows.records import UNDOING
 from coord.workers.gates.conditions import Evaluation
@@ -70,7 +72,10 @@ class Rest:
         for made, run in runs(self._history, self._revision).items():
             if run.state not in RUN_ENDED:
                 counted += await self._check_pipeline(made, run)
-        return counted
+        trails = self._history.trails.values()
+        stuck = {each.id.queue for each in trails if each.last.state in IN_LINE}
+        await check_doctor(self._store.site.client, PLACES, LoopTimer(), stuck)
+        return [*counted, f"doctors that name {'a standstill' if stuck else 'none'}"]
 
     # --- jobs -----------------------------------------------------------------------------------
 
