@@ -248,7 +248,7 @@ class _Reader:
             if (said := self._awaits(job.id))
         ]
         if waits:
-            why += f"; {len(waits)} slots are held by jobs that wait for others' results"
+            why += f"; slots held by jobs that wait for others' results: {len(waits)}"
         advice = next(_remedies(told, head.found), head.debt.advice)
         return evolve(head, debt=evolve(head.debt, why=why, advice=advice, detail="\n".join(waits)))
 

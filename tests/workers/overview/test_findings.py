@@ -258,7 +258,7 @@ async def test_jobs_that_hold_all_slots_and_wait_for_others_are_named() -> None:
         said = Progress(message=f"waits for job q:{number + 4}")
         await patient.client.put(Places().progress + job.id.encode(), msgspec.json.encode(said))
     (found,) = findings(await patient.facts())
-    assert "4 slots are held by jobs that wait" in found.text
+    assert "slots held by jobs that wait for others' results: 4" in found.text
     assert found.detail.splitlines()[3] == "q:3 waits for job q:7"
 
 

@@ -24,7 +24,11 @@ from coord.workers import (
     Signal,
     Waited,
 )
+from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.fleet.format_level import announcing
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.expiries import expiry_marks
+from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS
 from coord.workers.overview.acknowledgements import Acknowledgement
@@ -32,6 +36,7 @@ from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.findings import Severity, findings
 from coord.workers.overview.reader import read_overview
 from coord.workers.schedules.schedule import Cron
+from coord.workers.statistics.counts import LastSuccess
 from coord.workers.timetable.intervals import Cause, Interval
 
 pytest.importorskip("starlette")
@@ -199,3 +204,12 @@ def test_the_stored_records_stay_readable():
     records = (Acknowledgement("ann", 9, (2, 7), "known"), Interval(7, Cause.DUE))
     lines = GOLDEN.read_bytes().splitlines()
     assert [msgspec.json.encode(each) for each in records] == lines
+
+
+def test_the_marks_of_successes_and_expiries_stay_readable():
+    at, run = Places(), RunInfo(7, 3, schedule="morning", cause="due")
+    pushed = Job("push", headers={SCHEDULE_RULE: "{}", **run_headers(run)})
+    marks = {at.last_successes + b"push": msgspec.json.encode(LastSuccess(9, 2))}
+    marks |= expiry_marks(at, "mail", Job("push"), 9) | expiry_marks(at, "mail", pushed, 9)
+    stored = GOLDEN.with_name("marks-level-3.txt").read_bytes().splitlines()
+    assert [b"%s %s" % each for each in marks.items()] == stored

@@ -163,8 +163,8 @@ async def test_the_largest_kind_of_error_behind_many_others():
 
 @in_loop
 async def test_a_dead_job_that_blocks_its_order_key_behind_many_others():
-    store = JobStore(LocalCluster().client(), timer=(timer := HandTimer()))
-    await on_the_roll(store.client, entry("w", "q"))
+    store = JobStore(client := LocalCluster().client(), timer=(timer := HandTimer()))
+    await on_the_roll(client, entry("w", "q"))
     for _ in range(60):
         await die(store, "q", "ValueError")
     ordered = Job("f", created_unix_ms=timer.now_unix_ms() - DAY_MS, limits=("@order.account",))

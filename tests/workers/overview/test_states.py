@@ -63,7 +63,7 @@ from coord.workers.worker_registry import CurrentJob, WorkerEntry
 pytest.importorskip("starlette")
 MINUTE_MS, HOUR_MS, DAY_MS = 60_000, 3_600_000, 86_400_000
 STUBBORN: dict[str, Any] = {"max_attempts": 1000, "backoff": Backoff(base=600, max=600)}
-STATES = []
+STATES: list[Any] = []
 
 
 class Shop:
@@ -115,7 +115,8 @@ class Shop:
         self.store.site.timer.advance(timedelta(**time) // timedelta(milliseconds=1))
 
     async def enqueue(self, count=1, queue="mail", priority=4, **fields):
-        job = Job("send", **{"created_unix_ms": self.kit.now_unix_ms, "attempts_max": 1} | fields)
+        fields = {"created_unix_ms": self.kit.now_unix_ms, "attempts_max": 1} | fields
+        job = Job("send", **fields)
         return [await self.store.enqueue(queue, job, priority=priority) for _ in range(count)]
 
     async def plan(self, job="send", line="0 9 * * *", **settings):
