@@ -196,13 +196,13 @@ def test_a_running_job_shows_its_worker_and_how_far_it_is(coord_command: Any) ->
 
 
 @pytest.mark.parametrize("command", ["show", "cancel", "retry", "delete", "logs", "wait"])
-def test_a_job_that_is_not_there_is_not_done_and_no_id_is_misuse(
+def test_a_job_that_is_not_there_is_not_done_also_if_its_id_is_malformed(
     coord_command: Any, command: str
 ) -> None:
     unknown = coord_command("job", command, "mail:4" + "0" * 20)
     assert unknown.exit_code == 1
     assert unknown.stderr.startswith("coord: no job mail:4000")
-    assert coord_command("job", command, "mail-5").exit_code == 2
+    assert coord_command("job", command, "mail-5").exit_code == 1
 
 
 def test_listings_are_by_state_name_and_tag_up_to_a_limit(coord_command: Any) -> None:
