@@ -241,7 +241,7 @@ def test_seeds_are_new_at_each_run_but_those_that_failed_stay_until_they_pass(ch
 
     def seed():
         checkout.check(parts, "a")
-        return re.search(r"SEED=\d+", checkout.table)[0]
+        return re.findall(r"SEED=\d+", checkout.table)[0]
 
     first, second = seed(), seed()
     checkout.shell("touch build/broken")

@@ -1,7 +1,7 @@
 """Refuses writes that make the store grow, while the cluster is short of memory or of disk space.
 
 The leader refuses them before it proposes anything, so they take no space, and members of every
-version apply the same. What drains a backlog passes; docs/operations/memory.md has the rules.
+version apply the same. What drains a backlog passes; see docs/reference/member-limits.md.
 """
 
 from collections.abc import Iterable
