@@ -1,5 +1,6 @@
 """The help of the commands, which the site adds to their pages."""
 
+import re
 from collections.abc import Iterator
 
 import click
@@ -16,6 +17,12 @@ def commands(group: click.Group = main, path: str = "") -> Iterator[tuple[str, c
             yield path + name, command
             if isinstance(command, click.Group):
                 yield from commands(command, f"{path}{name} ")
+
+
+def commands_on(markdown: str) -> list[str]:
+    """Return the commands that a page is about, by its headings."""
+    headings = re.findall(r"(?m)^##? coord ([\w-]+(?:, [\w-]+)*)$", markdown)
+    return [name for heading in headings for name in heading.split(", ")]
 
 
 def help_text(path: str, command: click.Command) -> str:

@@ -16,7 +16,7 @@ from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url
 
-from docs.site.commands import help_sections
+from docs.site.commands import commands_on, help_sections
 from docs.site.reference import reference_pages
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -25,7 +25,7 @@ GUIDE = "docs/guide/README.md"
 API = "docs/api/README.md"
 COMMANDS = "docs/commands"
 MERMAID = ROOT / "build/mermaid/node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js"
-_ROW = re.compile(r"^\| \[([^\]]+)\]\(([^)#]+\.md)\)", re.MULTILINE)
+_ROW = re.compile(r"^\| \[([^\]]+)\]\(([^)#]+\.md)(#[\w-]+)?\)", re.MULTILINE)
 _LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+")
 
 # The syntax trees of all modules stay in memory, where the collector would scan them very often.
@@ -45,14 +45,15 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
     def entries(index: str, table: str, within: str = "") -> Navigation:
         found: Navigation = []
-        for title, target in _ROW.findall(table):
+        for title, target, section in _ROW.findall(table):
             path = _resolve(index, target)
             if path not in pages and path.startswith(within):
                 pages[path] = (ROOT / path).read_text()
                 below = reference if path == API else []
                 if path.endswith("/README.md") and not below:
                     below = entries(path, pages[path], posixpath.dirname(path))
-                found.append({title: [path, *below] if below else path})
+                # A page that several rows share is listed by its own heading.
+                found.append(path if section else {title: [path, *below] if below else path})
         return found
 
     config.nav = [{"Home": ["README.md", {"All pages": CONTENTS}]}]
@@ -65,7 +66,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     for path, markdown in pages.items():
         _add_page(files, config, path, markdown)
     files.append(File.generated(config, "mermaid.js", abs_src_path=str(MERMAID)))
-    chapters = (_resolve(GUIDE, target) for _, target in _ROW.findall(pages[GUIDE]))
+    chapters = (_resolve(GUIDE, target) for _, target, _ in _ROW.findall(pages[GUIDE]))
     guide = "\n".join(_with_site_links(files, path) for path in (GUIDE, *chapters))
     files.append(File.generated(config, "llms.txt", content=guide))
     return files
@@ -99,8 +100,8 @@ def _add_page(files: Files, config: MkDocsConfig, path: str, markdown: str) -> N
         added = _add_target(files, config, _resolve(path, link[0]))
         return posixpath.relpath(added, posixpath.dirname(path) or ".") if added else link[0]
 
-    help_of_command = help_sections(Path(path).stem) if posixpath.dirname(path) == COMMANDS else ""
-    file.content_string = _LINK.sub(follow, markdown) + help_of_command
+    names = commands_on(markdown) if posixpath.dirname(path) == COMMANDS else []
+    file.content_string = _LINK.sub(follow, markdown) + "".join(map(help_sections, names))
 
 
 def _add_target(files: Files, config: MkDocsConfig, path: str) -> str | None:

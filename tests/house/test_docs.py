@@ -10,7 +10,7 @@ from coord import recipes
 from coord.cli.option_help import OlderOption, RenamedOption
 from coord.version import VERSION
 from coord.workers.jobs.states import TRANSITIONS
-from docs.site.commands import commands, help_sections, help_text
+from docs.site.commands import commands, commands_on, help_sections, help_text
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = ROOT / "docs" / "commands"
@@ -38,9 +38,12 @@ def test_every_command_has_help_with_an_example(path: str) -> None:
 
 
 def test_every_command_has_a_page_that_is_listed() -> None:
-    listed = set(re.findall(r"(?m)^\| \[.*?\]\(([\w-]+)\.md\)", (PAGES / "README.md").read_text()))
-    pages = {page.stem for page in PAGES.glob("*.md")} - {"README"}
-    assert pages == listed == {path.split()[0] for path in COMMANDS}
+    listed = re.findall(r"(?m)^\| \[([\w-]+)\]\(([\w-]+)\.md", (PAGES / "README.md").read_text())
+    found = [
+        (name, page.stem) for page in PAGES.glob("*.md") for name in commands_on(page.read_text())
+    ]
+    assert sorted(found) == sorted(listed)
+    assert {name for name, _ in listed} == {path.split()[0] for path in COMMANDS}
 
 
 def test_the_site_adds_the_help_of_subcommands_to_a_page() -> None:
