@@ -18,10 +18,11 @@ from coord.cli.security.near_names import near_names
 from coord.cli.security.new_password import new_password, new_password_options
 from coord.cli.security.server_passwords import NOW, ServerPasswords, server_of
 from coord.client.auth import UserInfo
+from coord.client.retrying import pause_after
 from coord.errors import HistoryCompacted, MaybeDone, Unavailable
 from coord.machine.layout import Machine
 
-_RETRY_S = 1.0
+_SYNC_AGAIN_S = 1.0  # each attempt writes a line to the journal
 _AGAIN_MS = 60_000  # a killed command may have set a password without saying so
 _OTHER_NAMES = {
     "get": "show",
@@ -185,7 +186,7 @@ def sync(folder: Path, follow: bool) -> None:
             if not follow:
                 raise
             click.echo(f"coord: trying again: {error}", err=True)
-            time.sleep(_RETRY_S)
+            time.sleep(pause_after(error, _SYNC_AGAIN_S))
         else:
             return
 
