@@ -19,6 +19,7 @@ import pytest
 from coord.workers import App, Backoff, Context, Kit, State
 from coord.workers.errors import NothingToUndo
 from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.run_info import run_of
 from coord.workers.schedules.changes.history import version_before
 from tests.tiers import sampled
 
@@ -316,9 +317,13 @@ class Incidents(Month):
             assert until <= self.kit.now_unix_ms
             assert text == schedule.job.args["text"]
             assert (name, due_unix_ms) not in self.stopped
-        return [(*each[:2], shown[each[0]].schedule.expires_ms) for each in self.sent[before:]]
+        return [each[:2] for each in self.sent[before:]]
 
     def retry_all(self):
+        # By the jobs, since an undo may have left a schedule without its expiry for a while.
+        dead = [each.job for each in self.kit.jobs(state=State.DEAD)]
+        runs = filter(None, (run_of(job) for job in dead if job and job.expires_unix_ms))
+        expired = {(run.schedule, run.due_unix_ms) for run in runs}
         for job in self.dead():
             try:
                 self.app.jobs.replay(job)
@@ -328,8 +333,8 @@ class Incidents(Month):
                 if self.random.random() < 0.3:
                     self.app.jobs.delete(job)
         self.is_down = False
-        for _, _, expires_ms in self.running(self.kit.run):
-            assert not expires_ms
+        for each in self.running(self.kit.run):
+            assert each not in expired
             self.seen["retried"] += 1
 
     def export(self):
@@ -399,7 +404,7 @@ class Incidents(Month):
             self.seen["too late"] += sum(name in expiring for name, _ in planned)
             planned, left_ms = {each for each in planned if each[0] not in expiring}, 1_000
         sent = self.running(lambda: kit.advance(ms=left_ms))
-        assert sorted(each[:2] for each in sent) == ([] if self.is_down else sorted(planned))
+        assert sorted(sent) == ([] if self.is_down else sorted(planned))
 
 
 def play_incidents(seed):
