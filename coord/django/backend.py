@@ -53,6 +53,7 @@ from coord.django.signals import send, send_async
 from coord.django.signatures import misfit
 from coord.errors import Misuse
 from coord.workers.app.call import Call
+from coord.workers.app.context import body_here
 from coord.workers.app.function import Origin
 from coord.workers.errors import BadArguments
 from coord.workers.facade.app import App
@@ -224,7 +225,8 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         shared, app = self._shared, self.app
         databases = () if shared.mode == "immediate" else shared.databases
         using = open_transaction(databases, skip_tests=app.is_borrowed)
-        if shared.mode == "outbox":
+        is_recorded = using is None and body_here.get() is not None  # or each replay adds a row
+        if shared.mode == "outbox" and not is_recorded:
             return self.add_to_outbox(task, args, kwargs, using or databases[0])[1]
         call = self._dated_call(task, args, kwargs)
         if using is None:
@@ -265,7 +267,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
 
     async def aenqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
         """Enqueue a task; see `enqueue`."""
-        mode = self._shared.mode
+        mode = self._shared.mode if body_here.get() is None else "immediate"  # which is recorded
         if mode == "outbox" or (mode == "on_commit" and not self.app.is_borrowed):
             return await sync_to_async(self.enqueue)(task, args, kwargs)  # where the connection is
         call, signals = self._dated_call(task, args, kwargs), framework_of(task).signals

@@ -10,6 +10,7 @@ from django.db import connections, transaction
 from coord.django.rollbacks import unless_undone
 from coord.errors import Refused
 from coord.workers.app.call import Call, Sending
+from coord.workers.app.context import refuse_in_body
 from coord.workers.facade.app import App
 from coord.workers.jobs.admission.quota_guard import accepted_work
 from coord.workers.jobs.calls.checks import check_job
@@ -50,6 +51,7 @@ def _commit_request(**_: object) -> None:
 
 def enqueue_at_commit(app: App, call: Call[Any], row_id: str, using: str) -> None:
     """Enqueue a call after the commit, with a receipt by which `row_id` leads to its job."""
+    refuse_in_body("this transaction")
     with Sending([call]).within(app.hooks) as calls:
         (new,) = app.new_jobs(calls)
     check_job(new.job)

@@ -13,6 +13,7 @@ from attrs import evolve, field, frozen
 from coord.client.concurrency.tasks import unless
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers.app.call import Call, Sending
+from coord.workers.app.context import refuse_in_body
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
 from coord.workers.codecs.chain import unblocking
 from coord.workers.facade.app import App
@@ -242,10 +243,11 @@ class Outbox:
         `row_id` is for callers that need the id beforehand: `uuid4().hex`, as by default.
 
         Raises:
-            Misuse: the job could never be enqueued, or this is no blocking connection; nothing was
-                written.
+            Misuse: the job could never be enqueued, this is no blocking connection, or the body of
+                a durable function is calling; nothing was written.
             Exception: whatever a hook or the database raises.
         """
+        refuse_in_body("this row of an outbox")
         connection = bound(_of_kind(connection, "add"), self.table.name)
         with Sending([call]).within(self.app.hooks) as calls:
             (new,), clock = self.app.new_jobs(calls), self.table.clock(dialect_of(connection))
@@ -256,6 +258,7 @@ class Outbox:
 
     async def add_async(self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
         """Add a job to the transaction of an async connection; see `add`."""
+        refuse_in_body("this row of an outbox")
         connection = await bound_async(_of_kind(connection, "add_async"), self.table.name)
         with Sending([call]).within(self.app.hooks) as calls:
             (new,) = await self.app.new_jobs_async(calls)

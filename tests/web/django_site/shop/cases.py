@@ -40,11 +40,13 @@ from coord.django.framework import IS_BACKPORT, MAIN
 from coord.django.models import OutboxRow
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers import (
+    AsyncFlow,
     AsyncKit,
     BadArguments,
     Cron,
     DuplicateJob,
     Encryption,
+    Flow,
     Job,
     JobFailed,
     Kit,
@@ -581,6 +583,45 @@ class StrictInKit(TestCase):
             result = tasks.for_tenant.enqueue(2, tenant="a")  # which only its decorator takes
             kit.run()
             assert tasks.for_tenant.get_result(result.id).return_value == "aa"
+
+    def test_a_task_between_the_steps_of_a_durable_function_is_enqueued_once(self):
+        for mode in ("outbox", "on_commit", "immediate"):
+            tasks.ran.clear()
+            with self.subTest(mode), with_tasks(OPTIONS={"strict": True, "enqueue": mode}):
+                root.default_task_backend.discover()
+
+                @get_app().job
+                def plain(flow: Flow):
+                    tasks.echo.enqueue("plain")
+                    flow.sleep(days=1)
+
+                @get_app().job
+                async def awaiting(flow: AsyncFlow):
+                    await tasks.echo.aenqueue("async")
+                    await flow.sleep(days=1)
+
+                with Kit(get_app()) as kit:
+                    handles = plain.enqueue(), awaiting.enqueue()
+                    kit.advance(days=1)
+                    assert [each.result() for each in handles] == [None, None]
+                assert [tasks.ran.count((each,)) for each in ("plain", "async")] == [1, 1]
+
+    def test_a_transaction_between_the_steps_of_a_durable_function_enqueues_nothing(self):
+        for mode in ("outbox", "on_commit"):
+            with self.subTest(mode), with_tasks(OPTIONS={"strict": True, "enqueue": mode}):
+                root.default_task_backend.discover()
+
+                @get_app().job(max_attempts=1)
+                def order(flow: Flow):
+                    with transaction.atomic():
+                        tasks.echo.enqueue()
+
+                with (
+                    Kit(get_app(), check_flows=False),
+                    self.assertRaisesMessage(JobFailed, "in a step"),
+                ):
+                    order.enqueue().result()
+                assert tasks.ran == []
 
     def test_an_eager_kit_runs_a_task_that_is_left_to_the_relay(self):
         with Kit(get_app(), eager=True):
