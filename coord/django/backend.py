@@ -109,9 +109,10 @@ class _Shared:
         self.databases: tuple[str, ...] = (named,) if isinstance(named, str) else tuple(named)
         if unknown := sorted(set(self.databases) - {DEFAULT_DB_ALIAS, *settings.DATABASES}):
             raise ImproperlyConfigured(f"databases: {unknown[0]!r} is not in DATABASES")
-        self.app = TaskApp(alias, lambda: backend_of(alias), **given)
+        followed = self.databases if self.mode == "outbox" else ()
+        self.app = TaskApp(alias, lambda: backend_of(alias), followed, **given)
         self.app.add_hooks(DjangoConnections(self.app))
-        for each in self.databases if self.mode == "outbox" else ():
+        for each in followed:
             Outbox(self.app, database=f"django:{each}")  # which every worker then relays
         defaults = dict(options.get("defaults", {}))
         self.of_function = {name: defaults.pop(name, usual) for name, usual in OF_FUNCTION.items()}

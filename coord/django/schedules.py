@@ -1,5 +1,6 @@
 """Periodic tasks, declared on the task or in the settings. Declaring one needs no cluster."""
 
+import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
@@ -7,9 +8,11 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
+from coord.django.commits import open_transaction
 from coord.django.framework import is_task
 from coord.django.options import options_of
 from coord.errors import Misuse, Refused
+from coord.workers.app.call import Call
 from coord.workers.facade.app import App
 from coord.workers.facade.declarations import Periodic
 from coord.workers.jobs.calls.options import JobOptions
@@ -22,6 +25,8 @@ from coord.workers.schedules.settings import checked_settings
 
 T = TypeVar("T")
 _OWN = ("task", "when", "args", "kwargs", "zone")
+
+log = logging.getLogger("coord.django")
 
 
 def periodic(
@@ -100,10 +105,28 @@ def declared_schedules(backend: Any) -> dict[str, tuple[Any, Mapping[str, Any]]]
 class TaskApp(App):
     """The application of a backend, whose declarations include the periodic tasks."""
 
-    def __init__(self, alias: str, backend: Callable[[], Any], **settings: Any) -> None:
+    def __init__(
+        self, alias: str, backend: Callable[[], Any], followed: Sequence[str], **settings: Any
+    ) -> None:
         super().__init__(**settings)
         self._alias = alias
         self._backend = backend  # each thread has its own
+        self._followed = followed  # the databases for whose commits its tasks wait
+        self._warned_of: set[str] = set()
+
+    def _warn_in_a_transaction(self, calls: Sequence[Call[Any]]) -> None:
+        """Say once for each function that it does not wait for the commit, as the tasks do."""
+        if open_transaction(self._followed, skip_tests=True) is None:
+            return
+        for name in sorted(
+            {each.name for each in calls if isinstance(each, Call)} - self._warned_of
+        ):
+            self._warned_of.add(name)
+            log.warning(
+                "job %s is enqueued within `atomic`, but runs even if that is rolled back; "
+                "use coord.django.enqueue_in_transaction",
+                name,
+            )
 
     def _check_always_imported(self) -> None:
         """Check nothing, because every worker discovers the same modules."""

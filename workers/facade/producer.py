@@ -93,6 +93,7 @@ class Producer(AppBase):
         if body_here.get() is not None:
             return self.enqueue_many([call])[0]
         self._warn_in_a_loop("enqueue")
+        self._warn_in_a_transaction([call])
         return self._blocking(self.wait(self.enqueue_async(call)))
 
     async def enqueue_many_async(self, calls: Iterable[Call[Any]]) -> list[AsyncJobHandle[Any]]:
@@ -120,6 +121,8 @@ class Producer(AppBase):
             children = self._children(body.enqueue_recorded(self.new_jobs(seen)), seen)
             return [self._blocking(handle) for handle in children]
         self._warn_in_a_loop("enqueue_many")
+        calls = list(calls)
+        self._warn_in_a_transaction(calls)
         return [self._blocking(handle) for handle in self.wait(self.enqueue_many_async(calls))]
 
     async def signal_or_start_async(
@@ -304,6 +307,9 @@ class Producer(AppBase):
             logging.getLogger("coord.workers").warning(
                 "%s() stops the event loop while it waits; await %s_async()", method, method
             )
+
+    def _warn_in_a_transaction(self, calls: Sequence[Call[Any]]) -> None:
+        """Warn of calls that ignore a transaction; only a framework's application knows of one."""
 
     def _body(self) -> DurableContext | None:
         """Return the durable function whose body is calling, if there is one."""

@@ -623,6 +623,21 @@ class StrictInKit(TestCase):
                     order.enqueue().result()
                 assert tasks.ran == []
 
+    def test_a_job_that_ignores_the_transaction_is_reported_once(self):
+        @get_app().job
+        def charge(order: int): ...
+
+        with Kit(get_app()):
+            with self.assertNoLogs("coord.django"):
+                charge.enqueue(1)
+                with transaction.atomic():
+                    enqueue_in_transaction(charge, 2)
+                    tasks.echo.enqueue()
+            with self.assertLogs("coord.django") as logs, transaction.atomic():
+                get_app().enqueue_many(charge.call(n) for n in (3, 4))
+                charge.enqueue(5)
+        assert ["job charge is enqueued within" in each for each in logs.output] == [True]
+
     def test_an_eager_kit_runs_a_task_that_is_left_to_the_relay(self):
         with Kit(get_app(), eager=True):
             tasks.echo.enqueue("now")
