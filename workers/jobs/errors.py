@@ -2,7 +2,7 @@
 
 from typing import Self, cast
 
-from coord.errors import CoordError, Misuse, NotDone, Refused
+from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse, NotDone, Refused
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.quota import Quota
@@ -22,7 +22,8 @@ class MalformedId(UnknownJob, Misuse):
 
     def __init__(self, given: str, fault: Misuse) -> None:
         super().__init__(given)
-        self.args, self.code = (f"no job has the {fault}"[:300],), fault.code
+        why = str(fault).removeprefix(f"{ERROR_TEXT[ErrorCode.INVALID_OPTION]}: ")
+        self.args, self.code = (f"no job has the malformed {why}"[:300],), fault.code
 
 
 class DuplicateJob(Refused):

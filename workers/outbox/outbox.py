@@ -59,7 +59,7 @@ class Pending(Generic[R]):
     """A job in an outbox.
 
     Attributes:
-        id: the id of its row. It stands for the job until a day after that was enqueued.
+        id: the id of its row. It stands for the job until a day after that was first due.
     """
 
     id: str
@@ -271,7 +271,7 @@ class Outbox:
         return self._added(pending, connection, await database_of_async(connection))
 
     async def find_async(self, row: str) -> JobId | None:
-        """Return the job for the id of a row; None before it is enqueued, and a day afterwards."""
+        """Return the job for the id of a row; None before it is enqueued; see `Pending`."""
         return (await receipts_of(await self.app.store(), [row])).get(row)
 
     def find(self, row: str) -> JobId | None:

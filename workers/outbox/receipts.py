@@ -182,7 +182,7 @@ def lookup_ms(new: NewJob) -> int:
     """Return how long programs may ask for the result of a job by the id of its row."""
     job = new.job
     delay_ms = max(0, job.due_unix_ms - job.created_unix_ms)
-    return delay_ms + job.result_ttl_ms if ROW_ID in job.headers else 0
+    return delay_ms + (job.result_ttl_ms if ROW_ID in job.headers else 0)
 
 
 def _receipt(store: JobStore, row: str) -> Receipt:

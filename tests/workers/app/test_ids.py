@@ -3,6 +3,7 @@
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -33,6 +34,21 @@ def test_the_id_of_a_row_stands_for_its_job(app: App, tmp_path: Path) -> None:
     assert (app.handle(paid).result(), app.jobs.wait(cancelled).state) == (7, State.CANCELLED)
 
 
+def test_the_id_of_a_row_cancels_a_job_that_is_due_next_week(tmp_path: Path) -> None:
+    app = App(strict=True)
+
+    @app.job(delay=timedelta(days=7))
+    def remind() -> None: ...
+
+    outbox = Outbox(app, database=f"sqlite:///{tmp_path}/db")
+    with Kit(app) as kit:
+        with closing(sqlite3.connect(tmp_path / "db")) as db, db:
+            outbox.create_table(db)
+            row = outbox.add(db, remind.call()).id
+        kit.advance(days=6)
+        assert app.handle(row).cancel() is State.CANCELLED
+
+
 @pytest.mark.parametrize("text", ["abc", "", "a b:" + "0" * 21, "0" * 32, "x" * 9_999])
 def test_any_other_text_is_an_unknown_job(app: App, text: str) -> None:
     assert app.jobs.find(text) is None
@@ -41,3 +57,4 @@ def test_any_other_text_is_an_unknown_job(app: App, text: str) -> None:
             use(text)
         assert isinstance(raised.value, Misuse) == (len(text) != 32)
         assert len(str(raised.value)) <= 300
+        assert "option" not in str(raised.value)
