@@ -17,10 +17,11 @@ from coord.workers.limits.rule import Limit
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.kind import Definition
-from coord.workers.schedules.pauses.gaps import LEFT_OUT, coming_stops
+from coord.workers.schedules.pauses.gaps import LEFT_OUT
 from coord.workers.schedules.settings import (
     MAPPINGS,
     checked_settings,
+    left_out,
     stated_settings,
     with_settings,
 )
@@ -90,8 +91,8 @@ def manifest_as_data(
         if each.kind is store.schedules:
             entry = stated_settings(each.value, store.schedules.catalog)
             now_unix_ms = store.schedules.context.timer.now_unix_ms()
-            if stops := coming_stops(each.value.rule, now_unix_ms):
-                entry[LEFT_OUT] = stops
+            if lacks := left_out(each.value, now_unix_ms):
+                entry[LEFT_OUT] = lacks
             if "pipeline" in entry:
                 entry["pipeline"] = pipeline_as_data(entry["pipeline"], store.schedules.catalog)
         else:

@@ -22,6 +22,7 @@ from coord.workers.codecs.params import stored_params
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.job_settings import JOB_OPTIONS, job_options_of, with_job
+from coord.workers.schedules.pauses.gaps import coming_stops
 from coord.workers.schedules.schedule import (
     NO_JOB,
     Cron,
@@ -161,6 +162,15 @@ def stated_settings(schedule: Schedule, catalog: Catalog) -> dict[str, Any]:
     found = settings_of(schedule)
     del found["days_off"], found["gaps"]
     return {name: value for name, value in found.items() if defaults.get(name, ...) != value}
+
+
+def left_out(schedule: Schedule, now_unix_ms: int) -> str:
+    """Return what an export lacks because it is no setting, for people; "" for nothing."""
+    parts = [coming_stops(schedule.rule, now_unix_ms)]
+    if time_ms := schedule.job.retry_for_ms:
+        count = schedule.job.attempts_max
+        parts.append(f"its retry_for of {exact_text(time_ms)} (a copy makes {count} attempts)")
+    return ", ".join(filter(None, parts))
 
 
 def _rule_settings(rule: Rule) -> dict[str, Any]:

@@ -19,9 +19,7 @@ from coord.workers.schedules.changes.history import read_history
 from coord.workers.schedules.changes.kind import ScheduleKind
 from coord.workers.schedules.changes.manual_runs import site_of
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.many.action_plans import (
-    Planner,
-)
+from coord.workers.schedules.many.action_plans import Planner, why_set_back
 from coord.workers.schedules.many.action_records import (
     ALL_OR_NOTHING,
     ActionState,
@@ -47,7 +45,7 @@ async def settle(context: EditContext, planner: Planner, action: str, since: int
     state: ActionState = "interrupted"
     steps: list[TxnOp] = [ops.delete(at.action_mark(action))]
     if since is not None:
-        work = ActionWork(context, EditAuthor("undo", why=f"action {action} has failed"), None)
+        work = ActionWork(context, EditAuthor("undo", why=why_set_back(action)), None)
         decide = partial(planner.roll_back, action=action, since_revision=since)
 
         async def set_back(name: str) -> None:

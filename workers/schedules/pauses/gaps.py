@@ -17,7 +17,7 @@ from coord.workers.timetable.times import COUNT_MAX, dues, iso, next_due
 
 PAST_GAPS_KEPT = 20  # so that recent days do not look like holes
 SKIPPED_MAX = 100  # due times that are listed
-LEFT_OUT = "x-left-out"  # the remark in which an export names the gaps that it lacks
+LEFT_OUT = "x-left-out"  # the remark in which an export names what it lacks, such as gaps
 
 
 def gaps_of(rule: Rule) -> tuple[Gap, ...]:

@@ -189,7 +189,7 @@ class SheetPlanner:
 
         def change(old: Schedule | None) -> Schedule | None:
             base = since[0].edit.schedule if since else None
-            if base is None or base == old:
+            if base is None or (base == old and not since[1:]):
                 new = apply(old)
                 if base is None and history and new != old:
                     request.conflicts[name] = _UNKNOWN

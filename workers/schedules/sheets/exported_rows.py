@@ -6,7 +6,7 @@ from itertools import pairwise
 from coord.workers.reconcile.merge import ABSENT, changed_fields, field_label, merge, same
 from coord.workers.schedules.changes.history import Version
 from coord.workers.schedules.changes.kind import ScheduleKind
-from coord.workers.schedules.many.action_plans import did
+from coord.workers.schedules.many.action_plans import did, why_set_back
 from coord.workers.schedules.schedule import Schedule
 
 
@@ -36,10 +36,17 @@ def merged_row(
         for (_, before), (version, after) in pairwise(versions)
         for name in changed_fields(before, after)
     }
+    failures = {why_set_back(it.edit.action) for it in since}
     for name, last in editors.items():
         is_new = not any(same(it.get(name, ABSENT), theirs.get(name, ABSENT)) for _, it in versions)
-        if is_new and (last.edit.by, last.edit.user) == author:
+        is_own = (last.edit.by, last.edit.user) == author
+        is_withdrawn = last.edit.what == "undo" and (is_own or last.edit.why in failures)
+        is_exported = same(base.get(name, ABSENT), theirs.get(name, ABSENT))
+        if is_new and is_own:
             base[name] = ours.get(name, ABSENT)
+        elif not (is_new or is_exported or is_withdrawn):
+            # The row's value was corrected, if only back to the exported one: both sides differ.
+            base[name] = object()
     fields, conflicts = merge(base, ours, theirs, kind.groups(ours, theirs))
     new = kind.build(present.name, fields) if changed_fields(ours, fields) else present
     if not conflicts:

@@ -146,7 +146,7 @@ async def export(
     write_file(file, text.encode(), yes)
     for name, entry in data["schedules"].items():
         if LEFT_OUT in entry:
-            lacks = f"the file lacks {entry[LEFT_OUT]}, so a copy in another space would run then"
+            lacks = f"the file lacks {entry[LEFT_OUT]}, and so would a copy in another space"
             click.echo(f"warning: schedule {name}: {lacks}", err=True)
 
 

@@ -1,5 +1,7 @@
 """A file knows its age, and a row that is over blocks nothing."""
 
+from datetime import timedelta
+
 import pytest
 
 from coord.workers import App, Kit
@@ -91,3 +93,47 @@ def test_a_correction_tells_of_a_waiting_run_or_stops_it(kit, stop_runs):
     plan = load(kit, b"name,args.text\na,mended\nb,mended", stop_runs=stop_runs)
     assert [each.warnings for each in plan.changes] == [(OLD_RUNS,), ()]
     assert len(kit.schedules.unended("a")) == (not stop_runs)
+
+
+@pytest.mark.parametrize(
+    ("take_back", "text"),
+    [
+        (lambda store: store.undo("a", by="bob"), "old a"),
+        (lambda store: store.edit("a", args={"text": "old a"}, by="bob"), "old a"),
+        (lambda store: store.edit("a", args={"text": "old a"}, by="ann"), "old a"),
+        (lambda store: store.undo("a", by="ann"), "wrong"),
+    ],
+)
+def test_a_correction_back_to_the_exported_value_stays(kit, take_back, text):
+    load(kit, file := kit.schedules.export_csv().replace(b"old a", b"wrong"))
+    take_back(kit.schedules)
+    plan = load(kit, file)
+    assert texts(kit)["a"] == text
+    assert ("your change of args.text is left out" in "".join(plan.warnings)) == (text != "wrong")
+
+
+def test_an_import_that_was_set_back_can_be_repeated(kit):
+    file = kit.schedules.export_csv().replace(b"old", b"new")
+
+    def fail(done, total):
+        if done == total:
+            raise OSError("the terminal is gone")
+
+    with pytest.raises(OSError, match="terminal"):
+        load(kit, file, progress=fail)
+    assert [each.edit.what for each in kit.schedules.history("a")][-1] == "undo"
+    load(kit, file)
+    assert texts(kit) == {"a": "new a", "b": "new b"}
+
+
+def test_an_export_names_a_time_for_retries_that_it_lacks():
+    app = App()
+
+    @app.job(name="push", retry_for=timedelta(hours=2))
+    async def push() -> None: ...
+
+    with Kit(app):
+        app.schedule("declared", "0 9 * * *", push.call())
+        assert b"retry_for" not in app.schedules.export_csv()
+        app.schedule("own", "0 9 * * *", push.options(retry_for=timedelta(hours=6)).call())
+        assert b"its retry_for of 6h (a copy makes 55 attempts)" in app.schedules.export_csv()
