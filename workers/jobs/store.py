@@ -316,7 +316,8 @@ class JobStore:
         planned undos instead, and ends as cancelled. For `by`, see `cancel`.
 
         A job of a schedule needs `force` if that is paused or removed, if its arguments were
-        corrected since, or if the job's time to expire has passed.
+        corrected since, if its due time was moved, run again or marked as done, or if the job's
+        time to expire has passed. Without `force` it keeps that time, unless it is durable.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.

@@ -461,7 +461,15 @@ def _parking(places: Places, job_id: JobId, job: Job, limits: tuple[str, ...]) -
     ]
 
 
-def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limited: bool) -> Move:
+def replay(
+    places: Places,
+    job_id: JobId,
+    kv: KeyValue,
+    job: Job,
+    *,
+    queue_limited: bool,
+    expires_unix_ms: int = 0,
+) -> Move:
     """Return the step that puts a dead job back into the queue, with its attempts counted from 0.
 
     Args:
@@ -470,13 +478,16 @@ def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limit
         kv: its key, under dead/ or under kept/ of its group, or that of its history.
         job: its decoded value.
         queue_limited: whether the whole queue is under a limit.
+        expires_unix_ms: it expires unless it has started again by then; 0 for never.
     """
     at, item = places.queue(job_id.queue), job_id.item.encode()
     fresh = msgspec.structs.replace(
-        attempts.reset(job), snoozes=0, started_unix_ms=0, due_unix_ms=0, expires_unix_ms=0,
-        was_claimed=False, in_line_revision=0,
+        attempts.reset(job), snoozes=0, started_unix_ms=0, due_unix_ms=0,
+        expires_unix_ms=expires_unix_ms, was_claimed=False, in_line_revision=0,
     )  # fmt: skip
     steps = into_line(places, job_id, fresh, queue_limited=queue_limited)
+    if expires_unix_ms:
+        steps.append(due_put(places, expires_unix_ms, job_id, DueKind.EXPIRE))
     steps += order.entering(places, job_id, job)
     steps += record_job_outcome(places, job_id, job, None)
     if kv.key.startswith(at.dead):

@@ -667,7 +667,10 @@ async def replay(site: Site, job_id: JobId, by: str = "", *, force: bool = False
             is_done = await repair.retry_job(site, found, tuple(noted))
         if is_done is None:
             guards = [] if force or suspensions else await _still_wanted(site, found)
-            move = await resuming(site, found)
+            # A run may wait for a worker again. A durable function must be able to finish.
+            keeps_expiry = bool(guards) and not found.job.is_durable
+            expires_unix_ms = found.job.expires_unix_ms if keeps_expiry else 0
+            move = await resuming(site, found, expires_unix_ms=expires_unix_ms)
             compare = (*move.compare, *guards)
             reply = await send(site.client, site.places, compare, (*move.ops, *noted))
             is_done = reply.succeeded

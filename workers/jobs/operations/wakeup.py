@@ -24,7 +24,9 @@ def act(site: Site, what: str, by: str) -> UserAction:
     return UserAction(what, author(site, by), site.timer.now_unix_ms())
 
 
-async def resuming(site: Site, found: JobStatus, *, with_key: bool = True) -> Move:
+async def resuming(
+    site: Site, found: JobStatus, *, with_key: bool = True, expires_unix_ms: int = 0
+) -> Move:
     """Return the step that puts a sleeping or dead job into its queue; any other stays as it is.
 
     Raises:
@@ -33,7 +35,9 @@ async def resuming(site: Site, found: JobStatus, *, with_key: bool = True) -> Mo
     if found.job is None or found.state not in (State.LATER, State.DEAD):
         return Move((ops.modified(found.kv.key, "==", found.kv.mod_revision),), ())
     if found.state is State.DEAD and with_key:
-        return await replaying(site.client, site.places, found.id, found.kv, found.job)
+        return await replaying(
+            site.client, site.places, found.id, found.kv, found.job, expires_unix_ms
+        )
     limit = await site.client.get(site.places.queue(found.id.queue).limit)
     step = transitions.wake if found.state is State.LATER else transitions.replay
     return step(site.places, found.id, found.kv, found.job, queue_limited=bool(limit.kvs))

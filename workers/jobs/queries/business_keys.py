@@ -50,7 +50,12 @@ async def find_by_key(site: Site, unique: str) -> JobStatus | None:
 
 
 async def replaying(
-    client: JobClient, places: Places, job_id: JobId, kv: KeyValue, job: Job
+    client: JobClient,
+    places: Places,
+    job_id: JobId,
+    kv: KeyValue,
+    job: Job,
+    expires_unix_ms: int = 0,
 ) -> Move:
     """Return `transitions.replay` for a job that has ended; a durable one takes its key back.
 
@@ -71,5 +76,7 @@ async def replaying(
         else:
             raise NotReplayable(f"the unique key of job {job_id} is now taken by job {holder}")
     limit = await client.get(places.queue(job_id.queue).limit)
-    move = transitions.replay(places, job_id, kv, job, queue_limited=bool(limit.kvs))
+    move = transitions.replay(
+        places, job_id, kv, job, queue_limited=bool(limit.kvs), expires_unix_ms=expires_unix_ms
+    )
     return Move((*move.compare, *key.compare), (*move.ops, *key.ops))

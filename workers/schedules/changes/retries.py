@@ -1,16 +1,22 @@
 """Tells whether the schedule of a dead job still stands behind it."""
 
+from collections.abc import Sequence
+
 from coord.client import ops
 from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.job import enqueued_revision
 from coord.workers.jobs.queries.lookup import JobStatus
-from coord.workers.jobs.run_info import run_of
+from coord.workers.jobs.run_info import RunInfo, run_of
 from coord.workers.jobs.site import Site
-from coord.workers.schedules.changes.history import read_history
+from coord.workers.schedules.changes.history import Version, read_history
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.pauses.gaps import with_gaps
+from coord.workers.schedules.pauses.repeats import repeat_of
 from coord.workers.schedules.pauses.stops import is_paused
+from coord.workers.schedules.schedule import Once, Rule
+from coord.workers.timetable.intervals import NO_PIPELINE, Cause, Interval, last_runs, read_fired
 from coord.workers.timetable.times import iso
 
 
@@ -31,6 +37,26 @@ async def objection(site: Site, found: JobStatus) -> tuple[str, list[Compare]]:
     was = next((it.edit.schedule for it in reversed(history) if it.revision <= began), None)
     if was and not was.starts_the_same(present):
         return f"its schedule {name} was corrected{note}, and it has the old arguments", []
+    if was and _is_moved(run, was.rule, present.rule, history):
+        return f"its schedule {name} was moved to another time, whose run takes its place", []
+    later = last_runs(await read_fired(site.client, site.places, name, run.number))
+    if (last := later.get(run.due_unix_ms)) and not last.firing.continues:
+        how = "marked as done" if last.job_id == NO_PIPELINE else f"run again as {last.job_id}"
+        return f"its due time of {name} was {how}", []
     if 0 < job.expires_unix_ms <= now:
         return f"its run of {name} has expired at {iso(job.expires_unix_ms, run.zone)}", []
     return "", [ops.modified(spec.key, "==", spec.mod_revision)]
+
+
+def _is_moved(run: RunInfo, old: Rule, new: Rule, history: Sequence[Version]) -> bool:
+    """Tell whether an edit of the rule has given a run a second due time."""
+    times = with_gaps(new, ())
+    if isinstance(old, Once) and isinstance(new, Once):
+        return old.at_unix_ms != new.at_unix_ms
+    edited_unix_ms = 0
+    for each in reversed(history):
+        if each.edit.schedule and with_gaps(each.edit.schedule.rule, ()) != times:
+            break
+        edited_unix_ms = each.edit.at_unix_ms
+    ran = [Interval(run.due_unix_ms, Cause.DUE)]
+    return bool(edited_unix_ms and repeat_of(old, new, ran, edited_unix_ms))

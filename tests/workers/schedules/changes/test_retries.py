@@ -1,6 +1,7 @@
 """A run belongs to its schedule until it has been sent: also when it is dead, or late."""
 
 from collections.abc import Iterator
+from contextlib import nullcontext
 from datetime import timedelta
 
 import pytest
@@ -100,3 +101,50 @@ def test_an_expired_due_time_does_not_displace_one_that_is_in_time():
     step = plan(schedule, ScheduleState(1), None, None, 42 * MINUTE_MS)
     assert step is not None
     assert ([it.due_unix_ms for it in step.fires], step.state.missed) == ([40 * MINUTE_MS], 3)
+
+
+@pytest.mark.parametrize(("force", "sent"), [(False, []), (True, ["1 euro"])])
+def test_a_retried_run_still_expires_while_it_waits(shop, force, sent):
+    (run,) = shop.app.schedules.runs("offer")
+    shop.app.jobs.pause("default")
+    shop.app.jobs.replay(run.id, force=force)
+    shop.kit.advance(hours=5)
+    assert shop.app.schedules.runs("offer")[0].state == ("waiting" if force else "expired")
+    shop.app.jobs.resume("default")
+    shop.kit.run()
+    assert shop.sent == sent
+
+
+def test_a_due_time_that_was_marked_as_done_is_not_retried(shop):
+    (run,) = shop.app.schedules.runs("offer")
+    shop.app.schedules.mark_done("offer", "2031-03-03", reason="sent by hand")
+    with pytest.raises(NotReplayable, match="was marked as done"):
+        shop.app.jobs.replay(run.id)
+
+
+@pytest.mark.parametrize(
+    ("edit", "is_refused"),
+    [
+        ({"cron": "0 12 * * *"}, True),
+        ({"at": "2031-03-03T12:00"}, True),
+        ({"cron": "0 12 * * *", "next_period": True}, False),
+        ({"cron": "0 9,12 * * *"}, False),
+    ],
+)
+def test_a_run_that_was_moved_to_a_later_hour_goes_out_once(shop, edit, is_refused):
+    (run,) = shop.app.schedules.runs("offer")
+    shop.app.schedules.edit("offer", **edit)
+    refusal = pytest.raises(NotReplayable, match="was moved")
+    with refusal if is_refused else nullcontext():
+        shop.app.jobs.replay(run.id)
+    shop.kit.advance(hours=4)
+    assert len(shop.sent) == 1 + ("9,12" in edit.get("cron", ""))
+
+
+def test_a_single_run_that_was_moved_to_another_day_is_not_retried(shop):
+    shop.is_down = True
+    shop.app.schedules.edit("offer", at="2031-03-04T09:00")
+    shop.kit.advance(days=1)
+    shop.app.schedules.edit("offer", at="2031-03-06T09:00")
+    with pytest.raises(NotReplayable, match="was moved"):
+        shop.app.jobs.replay(max(shop.app.schedules.runs("offer"), key=lambda it: it.number).id)
