@@ -484,7 +484,8 @@ def test_a_server_of_the_last_release_is_upgraded(reader):
     reader.types(server, "coord server set-up -A shop")
     reader.types(server, "systemctl restart 'coord-worker@*' coord-console")
 
-    deploys_releases(reader, server, server)
+    reader.connects(laptop := reader.machine(100), server)
+    deploys_releases(reader, laptop, server)
     reader.lab.pass_days(1)
     assert result(server, f"app.handle({waiting!r})") == "3"
     wait_until_saved(server, "2", server)
