@@ -36,9 +36,9 @@ key-file = "/etc/coord/tls/members.key"
 trusted-ca-file = "/etc/coord/tls/ca.crt"
 cluster-token = "shop"
 """
-# Only members are run.
+ONLY_MEMBERS = 'case "$*" in *coord@*) ;; is-active*) exit 3;; *) exit 0;; esac'
 STAND_IN = f"""#!/bin/sh
-case "$*" in *coord@*) ;; is-active*) exit 3;; *) exit 0;; esac
+{ONLY_MEMBERS}
 exec {sys.executable} -S {SYSTEMCTL} "$@"
 """
 

@@ -12,8 +12,10 @@ import psutil
 import pytest
 
 import coord
+from coord.certificates.certificate import read_certificate
 from coord.machine.layout import Machine
 from coord.testing.local_cluster import free_base_port
+from tests.integration.machines import ONLY_MEMBERS
 from tests.integration.servers import Host
 
 pytestmark = [
@@ -147,3 +149,22 @@ def test_the_value_connects_django_and_its_worker(server, tmp_path):
     assert (
         server.python(f"{begin}print(sweep.get_result({sent!r}).return_value)", **site) == "swept"
     )
+
+
+def test_a_restore_at_another_address_brings_certificates_and_connections_along(tmp_path):
+    host, port = Host(tmp_path), free_base_port(1) + 11
+    script = (systemctl := tmp_path / "bin/systemctl").read_text()
+    systemctl.write_text(script.replace("\n", f"\n{ONLY_MEMBERS}\n", 1))
+    root = f"--timeout 120 --endpoints {Machine(tmp_path).connection('root')}"
+    try:
+        host.run(f"coord server set-up --host 127.0.0.1 --port {port}")
+        host.run(f"coord put order kept {root}")
+        host.run(f"coord snapshot save all.snap {root}")
+        moved = f"--peer tls://127.0.0.2:{port} --client tls://127.0.0.1:{port + 2}"
+        host.run(f"coord member restore all.snap {moved} {root}")
+        assert host.run(f"coord get order --print-value-only {root}") == "kept"
+        assert f":{port + 2}" in Machine(tmp_path).connection("page").read_text()
+        certificate = read_certificate((Machine(tmp_path).tls / "member.crt").read_bytes())
+        assert "127.0.0.2" in certificate.hosts
+    finally:
+        host.lose_power()
