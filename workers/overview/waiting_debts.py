@@ -1,8 +1,10 @@
 """Reads what queues owe in jobs that are ready or parked, and what gates hold back of them.
 
-The first job of each priority stands for those behind it. Only an overdue one costs further reads.
+The first job of each priority stands for those behind it. Only one that is overdue, or has returned
+to its place, costs further reads.
 """
 
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from heapq import nsmallest
@@ -14,6 +16,7 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import SortOrder
 from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.paging import read_each
 from coord.workers.gates.conditions import QueueSize, Time, Waited, leaves, timeout_ms
 from coord.workers.gates.evaluation import GateExplanation
 from coord.workers.gates.released import Release
@@ -36,6 +39,7 @@ from coord.workers.worker_registry import unrun_text
 
 EXPLAINED_MAX = 20  # the oldest; each takes several reads
 BISECTIONS = 24
+FRONT_JOBS = 50  # among which the longest wait of a line is sought
 WEEKEND_MS = 3 * DAY_MS  # for so long, a batch that fills may get no job
 
 
@@ -59,17 +63,39 @@ async def read_waiting_debts(
 ) -> list[Debt]:
     """Return the overdue debts: of each queue and each gate, that of the oldest job."""
     reader = _Reader(site, overview, served_by, runs, limits, successes)
-    for view in overview.queues:
-        for kv in view.heads:
-            reader.add(view, State.READY, kv)
+    heads = [(view, State.READY, kv) for view in overview.queues for kv in view.heads]
     views = {
         site.places.queue(it.name).parked: it for it in overview.queues if it.counts[State.PARKED]
     }
     counts = {place: view.counts[State.PARKED] for place, view in views.items()}
     for place, kvs in (await read_heads(site, counts)).items():
-        for kv in kvs:
-            reader.add(views[place], State.PARKED, kv)
+        heads += [(views[place], State.PARKED, kv) for kv in kvs]
+    hiding = [kv for _, _, kv in heads if _has_returned(kv, overview.unix_ms)]
+    longest = dict(zip((kv.key for kv in hiding), await _longest(site, hiding), strict=True))
+    for view, state, kv in heads:
+        reader.add(view, state, longest.get(kv.key, kv))
     return await reader.debts()
+
+
+def _has_returned(head: KeyValue, now_unix_ms: int) -> bool:
+    """Tell whether an old job has taken its place after a snooze, a retry or a delay."""
+    job = decode_job(head.value) or Job("")
+    return job.created_unix_ms < min(owed_since(job), now_unix_ms - PATIENCE_MS + 1)
+
+
+async def _longest(site: Site, heads: Sequence[KeyValue]) -> list[KeyValue]:
+    """Return for the first job of each line the one near it that has waited longest."""
+    fronts = await read_fronts(site, [_line(each) for each in heads])
+    return [
+        min((head, *front), key=lambda kv: _arrival(kv)[1] or math.inf)
+        for head, front in zip(heads, fronts, strict=True)
+    ]
+
+
+async def read_fronts(site: Site, places: Sequence[bytes]) -> list[Sequence[KeyValue]]:
+    """Return the first jobs under each of some prefixes."""
+    reads = [ops.get(place, prefix=True, limit=FRONT_JOBS) for place in places]
+    return [reply.kvs for reply in await read_each(site.client, reads)]
 
 
 def owed_since(job: Job) -> int:

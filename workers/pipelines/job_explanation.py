@@ -204,6 +204,8 @@ def _limit(standing: LimitStatus) -> Reason:
     rule = "no rule" if limit.rule is None else str(limit.rule)
     target = 0 if limit.rule is None else limit.rule.concurrency
     full = "is full" if standing.is_full else "has room"
+    if limit.is_paused:  # which no other rule would change
+        full = "is paused by a job"
     words = f"limit {limit.name} ({rule}) {full}: {standing.counts_text}"
     words += f", {standing.ahead} of its queue before it"
     used = limit.admitted if limit.units is None else limit.units

@@ -43,6 +43,7 @@ from coord.workers import (
     QuotaStore,
     Schedule,
     Signal,
+    Snooze,
     Stage,
     Waited,
     listed,
@@ -96,11 +97,16 @@ class Shop:
         def load(flow: Flow) -> None:
             flow.sleep(seconds=flow.step(duration))
 
+        @app.job(queue="mail")
+        async def call(after: int, limit: str | None = None) -> None:
+            if self.is_down:
+                raise Snooze(after=after, pause=limit or "")
+
         @app.on_event("job.cancelled", queue="pager", **STUBBORN)
         async def page(event: LifecycleEvent) -> None:
             provider()
 
-        self.send, self.charge, self.load = send, charge, load
+        self.send, self.charge, self.load, self.call = send, charge, load, call
         self.kit = AsyncKit(app, start="2026-01-07T08:00")
 
     @property
@@ -295,8 +301,23 @@ async def a_limit_is_paused_while_other_jobs_pass(shop):
         await shop.enqueue(3)
     await shop.kit.run()
     yield ("queue waiting",)
+    shop.says("is paused by a job", "see coord job show")
     await shop.store.client.delete(pause)
     await shop.kit.run()
+    yield ()
+
+
+@state
+async def the_first_jobs_snooze_in_turn_and_pause_their_limit(shop):
+    shop.is_down = True
+    await shop.of(LimitStore).set("provider", Limit(concurrency=1))
+    for _ in range(6):
+        await shop.call.options(limits=["provider"]).enqueue_async(300, "provider")
+    await shop.kit.advance(minutes=31)
+    yield ("queue waiting",)
+    shop.says("the oldest for 31 min")
+    shop.is_down = False
+    await shop.kit.advance(minutes=10)
     yield ()
 
 
