@@ -216,14 +216,25 @@ class _Reader:
         within_ms = window_ms if is_next else debt.patience_ms
         paid = self._successes.rate(queue, "", window_ms, within_ms, debt.since_unix_ms)
         if paid:
-            half_ms = max(1, (now - debt.since_unix_ms) // 2)
-            added = await self._arrivals(head.found.kv, now - half_ms) / half_ms
+            added = await self._added(head.found.kv, now - debt.since_unix_ms)
             debt = evolve(debt, paid=paid, added=added)
         elif is_next:
             debt = evolve(debt, since_unix_ms=now, patience_ms=PATIENCE_MS)
         return evolve(
             head, debt=evolve(debt, advice=debt.advice or f"{SEE}job show {head.found.id}")
         )
+
+    async def _added(self, head: KeyValue, age_ms: int) -> float:
+        """Return how many jobs have joined a line in each millisecond of the later half of a wait.
+
+        For a day, a single bulk is no trend, so the calmer half of that time counts.
+        """
+        now, quarter_ms = self._now_unix_ms, max(1, age_ms // 4)
+        both = await self._arrivals(head, now - 2 * quarter_ms)
+        if not both or age_ms >= DAY_MS:
+            return both / (2 * quarter_ms)
+        last = await self._arrivals(head, now - quarter_ms)
+        return max(0, min(last, both - last)) / quarter_ms
 
     def _is_next(self, head: _Head) -> bool:
         """Tell whether an older job of its queue is at work; that is a debt of its own."""

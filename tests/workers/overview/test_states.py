@@ -280,11 +280,24 @@ async def work_piles_up_behind_a_pause(shop):
 @state
 async def a_backlog_grows_behind_a_limit(shop):
     await shop.of(LimitStore).set("provider", Limit(rate=6, period=3600))
-    for _ in range(4):
-        await shop.enqueue(12, limits=("provider",))
-        await shop.kit.advance(hours=1)
+    for _ in range(16):
+        await shop.enqueue(3, limits=("provider",))
+        await shop.kit.advance(minutes=15)
     yield ("queue waiting",)
     shop.says("added in an hour", "to mend: coord limit set provider")
+    await shop.of(LimitStore).remove("provider")
+    await shop.kit.run()
+    yield ()
+
+
+@state
+async def each_daily_bulk_exceeds_a_rate(shop):
+    await shop.of(LimitStore).set("provider", Limit(rate=6, period=86_400))
+    for _ in range(4):
+        await shop.enqueue(12, limits=("provider",))
+        await shop.kit.advance(days=1)
+    await shop.enqueue(12, limits=("provider",))
+    yield ("queue waiting",)
     await shop.of(LimitStore).remove("provider")
     await shop.kit.run()
     yield ()
@@ -659,6 +672,17 @@ async def a_bulk_drains_for_days_beside_other_jobs(shop):
         await shop.enqueue(limits=("provider",))
         await shop.enqueue(2)
         await shop.kit.advance(minutes=minutes)
+        yield ()
+
+
+@state
+async def a_second_bulk_joins_one_that_drains(shop):
+    await shop.of(LimitStore).set("provider", Limit(rate=1, period=60))
+    await shop.enqueue(40, limits=("provider",))
+    await shop.kit.advance(minutes=20)
+    await shop.enqueue(40, limits=("provider",))
+    for _ in range(3):
+        await shop.kit.advance(minutes=4)
         yield ()
 
 
