@@ -13,7 +13,15 @@ from attrs import frozen
 
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
-from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed, Spawned, Stopped
+from coord.workers.child_protocol import (
+    Failed,
+    Finished,
+    Outcome,
+    ProgressReport,
+    Snoozed,
+    Spawned,
+    Stopped,
+)
 from coord.workers.flows.recorder import Conduct
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fleet.functions import Wanted
@@ -95,6 +103,7 @@ class HeldJob(msgspec.Struct, eq=False):
         reported_by: the hooks that have reported its failure.
         stack: the calls in which it stood when it was to be killed at a time limit.
         progressed_unix_ms: see `CurrentJob`.
+        last_report: the last report of its progress.
     """
 
     id: JobId
@@ -126,6 +135,7 @@ class HeldJob(msgspec.Struct, eq=False):
     is_probe: bool = False
     stack: str = ""
     progressed_unix_ms: int = 0
+    last_report: ProgressReport | None = None
 
     def note_progress(self, now_unix_ms: int) -> None:
         """Note a sign of progress, to the minute, so that its worker's entry seldom changes."""

@@ -782,6 +782,9 @@ def test_a_worker_tells_when_a_job_has_last_advanced(sign):
         if sign != "nothing":
             getattr(ctx, sign)(1)
         kit.advance(minutes=5)
+        if sign == "progress":
+            ctx.progress(1)  # the same again is no advance
+            kit.advance(minutes=5)
         listed_jobs.extend(store.world._worker.entry().jobs)
 
     with Kit(app, start="2026-01-07T08:00") as kit:

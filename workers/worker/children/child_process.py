@@ -469,11 +469,13 @@ class ChildProcess(asyncio.SubprocessProtocol):
 
     def _on_job_event(self, held: HeldJob, event: JobEvent) -> None:
         is_waiting = isinstance(event, ProgressReport) and event.message.startswith(WAITS_FOR)
-        if not (is_waiting or isinstance(event, Started | LogChunk | Stack)):
+        is_repeated = event == held.last_report  # as by a loop that polls something that hangs
+        if not (is_waiting or is_repeated or isinstance(event, Started | LogChunk | Stack)):
             self._owner.on_advanced(held)
         if isinstance(event, FromFlow):
             self._owner.on_flow_message(held, event.body)
         elif isinstance(event, ProgressReport):
+            held.last_report = event
             self._owner.on_progress(held, event)
         elif isinstance(event, Started):
             self._owner.on_started(held)
