@@ -1,4 +1,4 @@
-"""Reads what queues owe in jobs that have started: those that run, and those that keep failing."""
+"""Reads what queues owe in jobs that have started: those that run, keep failing or snooze."""
 
 from collections.abc import Iterator
 
@@ -14,7 +14,10 @@ from coord.workers.jobs.states import State
 from coord.workers.overview.debts import HOUR_MS, MEND, PATIENCE_MS, SEE, Debt
 from coord.workers.overview.successes import Successes
 from coord.workers.overview.values import Overview
+from coord.workers.overview.waiting_debts import read_fronts
 from coord.workers.worker_registry import CurrentJob
+
+SNOOZES_MANY = 10  # fewer are waits that the job has declared
 
 
 async def read_started_debts(site: Site, overview: Overview, successes: Successes) -> list[Debt]:
@@ -38,6 +41,7 @@ async def read_started_debts(site: Site, overview: Overview, successes: Successe
     debts = [
         (job.name, _failing(job_id, job, overview, successes)) for job_id, job in failing.items()
     ]
+    debts += await _snoozing(site, overview, successes)
     in_line = {
         it.name for it in overview.queues if it.counts[State.READY] or it.counts[State.PARKED]
     }
@@ -49,6 +53,32 @@ async def read_started_debts(site: Site, overview: Overview, successes: Successe
     ]
     debts.sort(key=lambda each: -each[1].since_unix_ms)
     return [*{(it.about, name): it for name, it in debts if it.stands_still(now)}.values()]
+
+
+async def _snoozing(site: Site, overview: Overview, successes: Successes) -> list[tuple[str, Debt]]:
+    """Return the debts of jobs that only ever snooze, among the first that wait for a time."""
+    queues = [each.name for each in overview.queues if each.counts[State.LATER]]
+    fronts = await read_fronts(site, [site.places.queue(each).later for each in queues])
+    debts = []
+    for queue, front in zip(queues, fronts, strict=True):
+        for kv in front:
+            job = decode_job(kv.value)
+            if job and _only_snoozes(job) and overview.unix_ms - job.started_unix_ms >= DAY_MS:
+                await successes.read(DAY_MS)
+                job_id = JobId(queue, kv.key.rpartition(b"/")[2].decode(errors="replace"))
+                debt = Debt(
+                    f"queue {queue}", "waiting", f"job {job_id} of {job.name} has kept snoozing",
+                    job.started_unix_ms, DAY_MS, advice=f"{SEE}job show {job_id}", is_held=True,
+                    paid=successes.rate(queue, job.name, DAY_MS, DAY_MS, job.started_unix_ms),
+                )  # fmt: skip
+                debts.append((job.name, debt))
+    return debts
+
+
+def _only_snoozes(job: Job) -> bool:
+    """Tell whether a job has snoozed often, without a sign of progress or a declared end."""
+    is_excused = job.is_durable or job.position or job.progress or job.total_limit_ms
+    return job.snoozes >= SNOOZES_MANY and job.started_unix_ms > 0 and not is_excused
 
 
 def _first_failure_unix_ms(job: Job) -> int:

@@ -392,6 +392,21 @@ def an_event_handler_keeps_failing(shop):
 
 
 @state
+async def a_job_snoozes_for_ever_behind_a_reminder(shop):
+    shop.is_down = True
+    await shop.enqueue(due_unix_ms=shop.kit.now_unix_ms + 30 * DAY_MS)
+    await shop.call.enqueue_async(7000)
+    await shop.kit.advance(hours=23)
+    yield ()
+    await shop.kit.advance(hours=2)
+    yield ("queue waiting",)
+    shop.says("of call has kept snoozing")
+    shop.is_down = False
+    await shop.kit.advance(hours=2)
+    yield ()
+
+
+@state
 async def a_job_hangs_in_the_only_slot(shop):
     end = await shop.hang()
     await shop.enqueue(3)
