@@ -39,7 +39,7 @@ from coord.workers.worker_registry import unrun_text
 
 EXPLAINED_MAX = 20  # the oldest; each takes several reads
 BISECTIONS = 24
-FRONT_JOBS = 50  # among which the longest wait of a line is sought
+FRONT_JOBS = 30  # are read of a line at once; so many fit into a reply, however large they are
 WEEKEND_MS = 3 * DAY_MS  # for so long, a batch that fills may get no job
 
 
