@@ -5,6 +5,7 @@ to its place, costs further reads.
 """
 
 import math
+import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from heapq import nsmallest
@@ -28,6 +29,7 @@ from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.queries.queues import PAUSE, QueueView, read_heads
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
+from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitView
 from coord.workers.overview.debts import HOUR_MS, MEND, PATIENCE_MS, SEE, Debt, waiting_text
 from coord.workers.overview.run_health import RunHealth
@@ -286,7 +288,7 @@ class _Reader:
         ]
         if waits:
             why += f"; slots held by jobs that wait for others' results: {len(waits)}"
-        advice = next(_remedies(told, head.found), head.debt.advice)
+        advice = next(_remedies(told, head.found, self._rules), head.debt.advice)
         return evolve(head, debt=evolve(head.debt, why=why, advice=advice, detail="\n".join(waits)))
 
     async def _of_gate(self, name: str) -> Debt | None:
@@ -327,15 +329,26 @@ def _declared_ms(shut: GateExplanation, since_unix_ms: int) -> int:
     return DAY_MS + max([0, *waits])
 
 
-def _remedies(reasons: Iterable[Reason], found: JobStatus) -> Iterator[str]:
+def _remedies(
+    reasons: Iterable[Reason], found: JobStatus, rules: Mapping[str, Limit | None]
+) -> Iterator[str]:
     for reason in reasons:
         if reason.what == "order":
             is_dead = reason.words.endswith("retry or delete it")
             yield f"{MEND}job retry {reason.name}" if is_dead else f"{SEE}job show {reason.name}"
         elif reason.what == "limit" and ") is full" in reason.words:
-            yield f"{MEND}limit set {reason.name}"
+            if rule := rules.get(reason.name):
+                yield f"{MEND}limit set {shlex.quote(reason.name)}{_options(rule)}"
         elif reason.what == "worker" and found.state is State.READY:
             yield f"{MEND}worker start -Q {found.id.queue}"
+
+
+def _options(rule: Limit) -> str:
+    """Return the options that replace a rule by one of its form, with N for what to raise."""
+    options = " --concurrency N" if rule.concurrency else ""
+    options += f" --rate N --per {rule.period_ms / 1000:.12g}" if rule.rate else ""
+    options += f" --burst {rule.burst}" if rule.burst else ""
+    return options + (f" --cost {shlex.quote(rule.cost)}" if rule.cost else "")
 
 
 def _since(head: _Head) -> int:
