@@ -16,7 +16,6 @@ from coord.workers.console.console import Console
 from coord.workers.console.offers import (
     Offer,
     approval,
-    backfill_offers,
     jobs_text,
     make_up_offer,
     queue_offers,
@@ -41,7 +40,7 @@ ACKNOWLEDGED = "acknowledged"
 _ORDER = ("error", "warning", "waits", ACKNOWLEDGED)
 _ADVICE = re.compile(f"{SEE}|{MEND}")
 _VARYING = re.compile(
-    r"(?<=run of ).*?(?= did not)|, the oldest"
+    r"(?<=run of ).*?(?= did not)|, the oldest|; earlier ones: \d+"
     r"|(?:\w*\d[\w.]* ?(?:(?:job|task|due time)s?(?: (?:is|are|has|have))?|min|[dhms])?\b ?)+"
 )
 _COUNTED = re.compile(r"^\d+ x ", re.MULTILINE)
@@ -201,8 +200,6 @@ class _Subjects:
         if about.startswith("schedule "):
             lost = [self._lost[name, how] for how in problems & {"missed", "expired"}]
             yield from map(make_up_offer, sorted(lost, key=lambda it: it.due_unix_ms)[-1:])
-        if "backfill_paused" in problems:
-            yield from backfill_offers(self._schedules[name])
         if "held_open" in problems:
             yield shut_offer(self._open[name])
 

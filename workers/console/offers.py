@@ -11,7 +11,6 @@ from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.run_info import due_text
 from coord.workers.jobs.states import State
 from coord.workers.overview.lost_dues import LostDue
-from coord.workers.overview.run_health import ScheduleHealth
 from coord.workers.pipelines.run import Run
 from coord.workers.views.redaction import redacted
 
@@ -89,20 +88,6 @@ def make_up_offer(lost: LostDue) -> Offer:
         f"It runs {schedule.runs} once, with the settings that the schedule has now.",
         redacted(described_args(schedule.job.args)),
     )
-
-
-def backfill_offers(health: ScheduleHealth) -> Iterator[Offer]:
-    """Yield the offer to resume the backfill of a schedule, if that is paused."""
-    if (backfill := health.backfill) and backfill.paused:
-        name = health.schedule.name
-        yield Offer(
-            "Resume the backfill",
-            f"/api/v1/schedules/{name}/backfill/resume",
-            {"period": (backfill.after_unix_ms, backfill.until_unix_ms)},
-            f"Resume the backfill of {name}?",
-            (("Backfill", "paused", "running"),),
-            f"It starts its remaining runs: {backfill.total - backfill.started}.",
-        )
 
 
 def shut_offer(gate: Gate) -> Offer:

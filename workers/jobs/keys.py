@@ -71,7 +71,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     subscription/TYPE/HANDLER  a handler of events of this type           value: Subscription
     statistics/MS/WORKER/START what a worker has run in one period, likewise     value: Report
     statistics/.last/done/NAME    the last success of a function             value: LastSuccess
-    statistics/.last/expired/Q    the last job that has expired              value: Unix ms, name
+    statistics/.last/expired/Q    the jobs that have expired                 value: Expired
     progress/ID                progress of a running job, under its worker's lease
     worker/NAME                a living worker, under its lease
     functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
@@ -426,13 +426,21 @@ class Places:
 
     @property
     def last_expiries(self) -> bytes:
-        """The prefix of the last expiry in each queue."""
+        """The prefix of the expiries in each queue."""
         return self.statistics + b".last/expired/"
 
     @property
     def expired_dues(self) -> bytes:
-        """The prefix of the last due time of each schedule whose run has expired."""
+        """The prefix of the due times whose runs have expired."""
         return self.schedules + b"expired/"
+
+    def expired_dues_of(self, schedule: str) -> bytes:
+        """Return the prefix of those of one schedule, earliest first."""
+        return self.expired_dues + schedule.encode() + b"/"
+
+    def expired_due(self, schedule: str, due_unix_ms: int) -> bytes:
+        """Return the key of one of them."""
+        return self.expired_dues_of(schedule) + b"%016x" % max(due_unix_ms, 0)
 
     def statistics_at(self, unix_ms: int) -> bytes:
         """Return the prefix of the counts for the period that starts at this time."""

@@ -16,6 +16,7 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.fleet.holds import read_holds
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lifecycle.expiries import Expired
 from coord.workers.jobs.lifecycle.transitions import due_unix_ms
 from coord.workers.jobs.queries.lookup import JobStatus, status_from_key
 from coord.workers.jobs.queries.queues import QueueView
@@ -101,7 +102,7 @@ class Facts:
         builds: the elected builds.
         debts: the work that is owed, as far as it may stand still.
         successes: the last success of each function.
-        expiries: by queue, when its last job has expired, and the function of that.
+        expiries: the jobs that have expired, by queue.
     """
 
     unix_ms: int
@@ -126,7 +127,7 @@ class Facts:
     builds: Builds = field(factory=Builds)
     debts: tuple[Debt, ...] = ()
     successes: Mapping[str, LastSuccess] = field(factory=dict)
-    expiries: Mapping[str, tuple[int, str]] = field(factory=dict)
+    expiries: Mapping[str, Expired] = field(factory=dict)
 
 
 async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
@@ -211,13 +212,12 @@ async def _with_debts(site: Site, overview: Overview, facts: Facts) -> Facts:
     return evolve(facts, debts=(*debts, *of_stages), runs=evolve(runs, stalled=stalled))
 
 
-async def _expiries(site: Site) -> dict[str, tuple[int, str]]:
-    prefix, found = site.places.last_expiries, {}
-    for key, kv in (await read_all(site.client, prefix, prefix=True))[0].items():
-        unix_ms, _, name = kv.value.decode(errors="replace").partition(" ")
-        if unix_ms.isdecimal():
-            found[key.removeprefix(prefix).decode(errors="replace")] = int(unix_ms), name
-    return found
+async def _expiries(site: Site) -> dict[str, Expired]:
+    prefix = site.places.last_expiries
+    return {
+        key.removeprefix(prefix).decode(errors="replace"): Expired.decode(kv.value)
+        for key, kv in (await read_all(site.client, prefix, prefix=True))[0].items()
+    }
 
 
 def why_in_short(found: JobStatus) -> str:

@@ -7,6 +7,8 @@ is lost counts until it is repaired or acknowledged.
 from collections import defaultdict
 from collections.abc import Iterator
 
+from attrs import evolve
+
 from coord.diagnostics.cluster_findings import LAG_ENTRIES as LAG_ENTRIES
 from coord.diagnostics.cluster_findings import SLOW_TURN_MS as SLOW_TURN_MS
 from coord.diagnostics.cluster_findings import cluster_findings, off_text, version_findings
@@ -16,7 +18,7 @@ from coord.workers.jobs.queries.error_groups import ErrorGroup
 from coord.workers.jobs.queries.queues import PAUSE
 from coord.workers.jobs.quota import QUEUE_PREFIX
 from coord.workers.jobs.states import State
-from coord.workers.overview.acknowledgements import ACKNOWLEDGED_MS_MAX, as_acknowledged
+from coord.workers.overview.acknowledgements import ACKNOWLEDGED_MS_MAX, as_acknowledged, name_of
 from coord.workers.overview.builds import build_findings
 from coord.workers.overview.causes import with_causes
 from coord.workers.overview.debts import MEND, PATIENCE_MS, SEE, debt_findings
@@ -164,11 +166,14 @@ def _unrun(unrun: Unrun) -> Finding:
 
 
 def _expired(facts: Facts) -> Iterator[Finding]:
-    for queue, (unix_ms, name) in facts.expiries.items():
-        if (ago_ms := facts.unix_ms - unix_ms) < ACKNOWLEDGED_MS_MAX:
-            text = f"jobs have expired unrun, the last of {name} {span_text(max(0, ago_ms))} ago"
-            text += f"{SEE}job list {queue} --state expired"
-            yield warning(f"queue {queue}", text).named("expired", unix_ms)
+    for queue, it in facts.expiries.items():
+        if (ago_ms := facts.unix_ms - it.unix_ms) < ACKNOWLEDGED_MS_MAX:
+            found = warning(f"queue {queue}", "").named("expired", it.unix_ms, it.count)
+            said = facts.acknowledgements.get(name_of(found))
+            known = said.extent[-1] if said and said.extent and said.extent[-1] < it.count else 0
+            jobs = "1 job has" if it.count - known == 1 else f"{it.count - known} jobs have"
+            text = f"{jobs} expired unrun, the last of {it.name} {span_text(max(0, ago_ms))} ago"
+            yield evolve(found, text=f"{text}{SEE}job list {queue} --state expired")
 
 
 def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[Finding]:

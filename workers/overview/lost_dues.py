@@ -4,19 +4,24 @@ A run that fails needs no such search, because its dead job or failed pipeline s
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import datetime
 from typing import Literal
 
 from attrs import frozen
 
 from coord.client import ops
+from coord.protocol.requests import SortOrder
 from coord.recipes.mirror import read_all
+from coord.recipes.parts.key_counts import count_by_folder
 from coord.recipes.parts.paging import read_each, read_keys
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.run_info import RunOutcome, local_time
 from coord.workers.jobs.site import Site
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import CatchUp, decode
+from coord.workers.schedules.starting.misses import Misses
 from coord.workers.schedules.store import Listed
 from coord.workers.timetable.intervals import Fired, Interval, decode_fired, read_fired
 from coord.workers.timetable.times import next_due
@@ -24,11 +29,12 @@ from coord.workers.timetable.times import next_due
 
 @frozen
 class LostDue:
-    """A due time of a schedule for which nothing has run.
+    """The last of the due times of a schedule for which nothing has run.
 
     Attributes:
         number: that of the run that has expired; 0 if there was none, or others have followed.
         is_for_now: whether somebody has asked for that run, whose time is thus none of the rule.
+        count: how many are lost in this way, with the earlier ones.
     """
 
     listed: Listed
@@ -36,6 +42,7 @@ class LostDue:
     how: Literal["missed", "expired"]
     number: int = 0
     is_for_now: bool = False
+    count: int = 1
 
     @property
     def due(self) -> datetime:
@@ -47,40 +54,76 @@ async def read_lost_dues(site: Site, schedules: Sequence[Listed]) -> tuple[LostD
     """Return the lost due times of some schedules; one that cannot have any costs no read."""
     places = SchedulePlaces(site.places)
     stored, _ = await read_all(site.client, places.missed_dues, prefix=True)
-
-    marked, _ = await read_all(site.client, site.places.expired_dues, prefix=True)
+    misses, expired = await _misses(site), await _expired(site)
 
     def missed_unix_ms(listed: Listed) -> int:
         kv = stored.get(places.missed_due(listed.schedule.name)) if listed.state.missed else None
         return found.due_unix_ms if kv and (found := decode(kv.value, Interval)) else 0
 
-    def expired_unix_ms(listed: Listed) -> int:
-        kv = (
-            marked.get(site.places.expired_dues + listed.schedule.name.encode()) if marked else None
-        )
-        return int(kv.value) if kv and kv.value.isdigit() else 0
-
     lost: dict[tuple[str, str], LostDue] = {}
     expirable = list[tuple[Listed, Fired]]()
+    marked = misses.keys() | expired.keys()
     suspects = [
-        it for it in schedules if missed_unix_ms(it) or expired_unix_ms(it) or _may_expire(it)
+        it
+        for it in schedules
+        if it.schedule.name in marked or missed_unix_ms(it) or _may_expire(it)
     ]
     for listed, run in zip(suspects, await _latest_runs(site, suspects), strict=True):
         name, latest = listed.schedule.name, run.firing.due_unix_ms if run else 0
-        is_superseded = listed.schedule.catch_up is CatchUp.LATEST  # by any later run
-        if (due := missed_unix_ms(listed)) and (due > latest if is_superseded else due != latest):
-            lost[name, "missed"] = LostDue(listed, due, "missed")
-        if (due := expired_unix_ms(listed)) and due != latest and not is_superseded:
-            lost[name, "expired"] = LostDue(listed, due, "expired")
         if run and _may_expire(listed):
             expirable.append((listed, run))
+        due = missed_unix_ms(listed)
+        if listed.schedule.catch_up is CatchUp.LATEST:  # any later run makes up for all
+            if due > latest:
+                lost[name, "missed"] = LostDue(listed, due, "missed")
+            continue
+        # 0.6.0 keeps only the last miss, and leaves no mark when it makes up for it.
+        rows, made_up = misses.get(name, ([], set()))
+        left = [each.left(made_up | {latest}) for each in rows]
+        if due not in (0, latest) and not any(it.covers(due) for it in rows):
+            left.append((1, due))
+        if count := sum(count for count, _ in left):
+            lost[name, "missed"] = LostDue(listed, max(at for _, at in left), "missed", count=count)
+        count, lasts = expired.get(name, (0, []))
+        if earlier := [each for each in lasts if each != latest]:  # whose outcome tells
+            count -= latest in lasts
+            lost[name, "expired"] = LostDue(listed, earlier[0], "expired", count=count)
     keys = [site.places.run_outcome(each.schedule.name, run.number) for each, run in expirable]
     for (listed, run), kv in zip(expirable, await read_keys(site.client, keys), strict=True):
         if kv and (outcome := decode(kv.value, RunOutcome)) and outcome.state == "expired":
             due_unix_ms, is_for_now = run.firing.due_unix_ms, run.firing.is_for_now
-            found = LostDue(listed, due_unix_ms, "expired", run.number, is_for_now)
+            before = lost.get((listed.schedule.name, "expired"))
+            count = before.count + 1 if before else 1
+            found = LostDue(listed, due_unix_ms, "expired", run.number, is_for_now, count)
             lost[listed.schedule.name, "expired"] = found
     return tuple(lost.values())
+
+
+async def _misses(site: Site) -> dict[str, tuple[list[Misses], set[int]]]:
+    """Return by schedule what it has missed, and the due times that were run since."""
+    prefix = SchedulePlaces(site.places).all_misses
+    found: dict[str, tuple[list[Misses], set[int]]] = {}
+    for key, kv in (await read_all(site.client, prefix, prefix=True))[0].items():
+        with suppress(ValueError):  # not a key of ours
+            name, due, *mark = key.removeprefix(prefix).decode().split("/")
+            rows, made_up = found.setdefault(name, ([], set()))
+            if mark:
+                made_up.add(int(due, 16))
+            elif row := decode_as(kv.value, Misses):
+                rows.append(row)
+    return found
+
+
+async def _expired(site: Site) -> dict[str, tuple[int, list[int]]]:
+    """Return by schedule how many of its due times have expired, and the last two, last first."""
+    prefix, found = site.places.expired_dues, {}
+    counts = await count_by_folder(site.client, prefix)
+    reads = [ops.get(it, prefix=True, limit=2, sort_order=SortOrder.DESCEND) for it in counts]
+    for folder, reply in zip(counts, await read_each(site.client, reads), strict=True):
+        with suppress(ValueError):  # not a key of ours
+            lasts = [int(kv.key.removeprefix(folder), 16) for kv in reply.kvs]
+            found[folder[len(prefix) : -1].decode()] = counts[folder], lasts
+    return found
 
 
 def _may_expire(listed: Listed) -> bool:

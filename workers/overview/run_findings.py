@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from coord.diagnostics.finding import Finding, error, note, warning
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import due_text, local_time
-from coord.workers.overview.debts import MEND
+from coord.workers.overview.debts import MEND, SEE
 from coord.workers.overview.lost_dues import LostDue
 from coord.workers.overview.run_health import RunHealth, ScheduleHealth
 from coord.workers.reconcile.reconciler import conflict_text
@@ -37,6 +37,8 @@ def _lost(lost: LostDue) -> Finding:
     name, due = lost.listed.schedule.name, due_text(lost.due)
     why = "it was not started in time" if lost.how == "missed" else "it expired while waiting"
     text = f"the run of {due} did not take place: {why}"
+    if lost.count > 1:
+        text += f"; earlier ones: {lost.count - 1}{SEE}schedule intervals {name} --holes"
     text += f"{MEND}schedule run {name}" + f" --due {lost.due.isoformat()}" * (not lost.is_for_now)
     return warning(f"schedule {name}", text).named(lost.how, lost.due_unix_ms, lost.number)
 
@@ -52,5 +54,4 @@ def _schedule(health: ScheduleHealth, now_unix_ms: int) -> Iterator[Finding]:
     if state.last_skipped_unix_ms and now_unix_ms - state.last_skipped_unix_ms < RECENT_MS:
         yield note(about, f"has skipped due times: {state.skipped} so far, the last was {last}")
     if health.backfill is not None:
-        finding = warning if health.backfill.paused else note
-        yield finding(about, backfill_text(health.backfill)).named("backfill_paused")
+        yield note(about, backfill_text(health.backfill))

@@ -78,7 +78,7 @@ class RunHealth:
         living: all living pipelines by id, oldest first.
         shut: what each gate that is shut waits for.
         open: the gates that are open.
-        lost: of each schedule, the last due time that was missed, or whose run has expired.
+        lost: of each schedule, the due times that were missed, and those whose runs have expired.
     """
 
     schedules: tuple[ScheduleHealth, ...] = ()

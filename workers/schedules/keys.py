@@ -9,7 +9,9 @@ schedule/backfill/NAME       past due times to fire again                value: 
 schedule/deadline/MS/DUE/KIND/NAME   a deadline to check at MS           value: Deadline
 schedule/late/NAME           the last deadline that it has missed        value: MissedDeadline
 schedule/missed/NAME         the last due time missed, until it is run   value: Interval
-schedule/expired/NAME        likewise, the last whose run has expired    value: Unix ms
+schedule/misses/NAME/MS      due times missed in a row, up to MS         value: Misses
+schedule/misses/NAME/MS/run  a run was requested for this due time since
+schedule/expired/NAME/MS     a due time whose run has expired, until it is run again
 schedule/action/record/ID    an action on many schedules                 value: ScheduleAction
 schedule/action/names/ID/N   some of its schedules                       value: their runs, by name
 schedule/action/open/mark/ID    it has not ended                    value: "all or nothing", or ""
@@ -89,6 +91,23 @@ class SchedulePlaces:
     def missed_due(self, name: str) -> bytes:
         """Return the key of that due time of one schedule."""
         return self.missed_dues + name.encode()
+
+    @property
+    def all_misses(self) -> bytes:
+        """The prefix of all missed due times, and of the runs that make up for them."""
+        return self.space.schedules + b"misses/"
+
+    def misses(self, name: str) -> bytes:
+        """Return the prefix of those of one schedule, earliest first."""
+        return self.all_misses + name.encode() + b"/"
+
+    def miss(self, name: str, last_unix_ms: int) -> bytes:
+        """Return the key of some due times that were missed in a row."""
+        return self.misses(name) + b"%016x" % max(last_unix_ms, 0)
+
+    def made_up(self, name: str, due_unix_ms: int) -> bytes:
+        """Return the key which tells that a run was requested for a due time."""
+        return self.miss(name, due_unix_ms) + b"/run"
 
     @property
     def all_of_actions(self) -> bytes:

@@ -6,7 +6,7 @@ function, and the last expiries, are written along with the counts, and stay.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import islice
 
 import msgspec
@@ -14,15 +14,15 @@ import structlog
 
 from coord.client import ops
 from coord.errors import CoordError
-from coord.protocol.requests import Put
+from coord.protocol.requests import Put, TxnReply
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
-from coord.workers.jobs.lifecycle.expiries import expiry_marks
+from coord.workers.jobs.lifecycle.expiries import Expiries
+from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.statistics.counts import (
     KEPT_MS,
     PERIOD_MS,
@@ -55,7 +55,7 @@ class StatisticsWriter:
         self._marks: dict[bytes, bytes] = {}
         self._longest_ms: dict[str, int] = {}
         self._succeeded_unix_ms: dict[str, int] = {}  # these two until they are written
-        self._expired: dict[tuple[str, str], tuple[Job, int]] = {}
+        self._expiries = Expiries()
 
     def attempt(
         self, queue: str, job: Job, started_unix_ms: int, ended_unix_ms: int, count: int = 1
@@ -86,7 +86,7 @@ class StatisticsWriter:
 
     def expired(self, queue: str, job: Job, unix_ms: int) -> None:
         """Note that a job was claimed too late."""
-        self._expired[queue, job.headers.get(RUN, "")] = job, unix_ms
+        self._expiries.add(queue, job, unix_ms)
         self._has_news.set()
 
     async def run(self, places: Places) -> None:
@@ -100,15 +100,12 @@ class StatisticsWriter:
         """Store what has changed; after an error, that is logged and left for the next call."""
         self._has_news.clear()
         succeeded, self._succeeded_unix_ms = self._succeeded_unix_ms, {}
-        expired, self._expired = self._expired, {}
         marks = {
             places.last_successes + name.encode(): msgspec.json.encode(
                 LastSuccess(unix_ms, self._longest_ms.get(name, 0))
             )
             for name, unix_ms in succeeded.items()
         }
-        for (queue, _), (job, unix_ms) in expired.items():
-            marks |= expiry_marks(places, queue, job, unix_ms)
         self._marks |= marks
         for period in sorted(self._unwritten):
             is_written = False
@@ -128,6 +125,7 @@ class StatisticsWriter:
         try:
             while self._marks:
                 await self._put()
+            await self._expiries.write(self._client, places, self._make)
         except CoordError as error:
             self._has_news.set()
             log.warning("cannot write statistics", error=str(error))
@@ -136,6 +134,10 @@ class StatisticsWriter:
         marks = dict(islice(self._marks.items(), _MARKS_MAX))
         await self._client.txn(success=[*counts, *(ops.put(*each) for each in marks.items())])
         self._marks = {key: it for key, it in self._marks.items() if marks.get(key) != it}
+
+    async def _make(self, moves: Sequence[Move]) -> list[bool]:
+        reply = await self._client.txn(success=[ops.txn(it.compare, it.ops) for it in moves])
+        return [isinstance(each, TxnReply) and each.succeeded for each in reply.replies]
 
     def _begin(self, period: int) -> None:
         self._periods.setdefault(period, {})

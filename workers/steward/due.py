@@ -8,6 +8,7 @@ process decides what is due.
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from itertools import compress
 
 import structlog
@@ -23,7 +24,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
-from coord.workers.jobs.lifecycle.expiries import expiry_marks
+from coord.workers.jobs.lifecycle.expiries import Expiries
 from coord.workers.jobs.lifecycle.transitions import (
     Due,
     DueKind,
@@ -51,9 +52,11 @@ log = structlog.get_logger("steward")
 
 @frozen
 class _Expiring(Move):
-    """The step of a job that expires, with the marks to write once that has happened."""
+    """The step of a job that expires, with what its mark needs once that has happened."""
 
-    marks: dict[bytes, bytes]
+    queue: str
+    job: Job
+    unix_ms: int
 
 
 class DueSteps:
@@ -133,8 +136,7 @@ class DueSteps:
         )
         lease = await self._leases.lease_for(job.kept_ms) if job.kept_ms else 0
         move = end_waiting(self._tenure.places, due.job, kv, job, ending, lease)
-        marks = expiry_marks(self._tenure.places, due.job.queue, job, ending.ended_unix_ms)
-        return _Expiring(move.compare, move.ops, marks)
+        return _Expiring(move.compare, move.ops, due.job.queue, job, ending.ended_unix_ms)
 
 
 class DueChore:
@@ -227,10 +229,12 @@ class _Swept:
 
 async def _carry_out(tenure: Tenure, moves: Sequence[Move]) -> list[bool]:
     taken = await make_moves(tenure, moves)
-    expired = (each for each in compress(moves, taken) if isinstance(each, _Expiring))
-    if marks := {key: value for each in expired for key, value in each.marks.items()}:
-        with if_permitted():
-            await make_moves(tenure, [Move((), (ops.put(*each),)) for each in marks.items()])
+    expiries = Expiries()
+    for each in compress(moves, taken):
+        if isinstance(each, _Expiring):
+            expiries.add(each.queue, each.job, each.unix_ms)
+    with if_permitted():
+        await expiries.write(tenure.client, tenure.places, partial(make_moves, tenure))
     return taken
 
 

@@ -11,6 +11,7 @@ import pytest
 from coord.diagnostics.finding import warning
 from coord.errors import Misuse
 from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll
+from coord.testing.local import LocalCluster
 from coord.workers import (
     AnyOf,
     App,
@@ -27,7 +28,7 @@ from coord.workers import (
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle.expiries import expiry_marks
+from coord.workers.jobs.lifecycle.expiries import Expiries
 from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS
@@ -35,7 +36,9 @@ from coord.workers.overview.acknowledgements import Acknowledgement
 from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.findings import Severity, findings
 from coord.workers.overview.reader import read_overview
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Cron
+from coord.workers.schedules.starting.misses import noting
 from coord.workers.statistics.counts import LastSuccess
 from coord.workers.timetable.intervals import Cause, Interval
 
@@ -138,9 +141,10 @@ async def test_a_push_that_expired_unsent_is_a_problem_until_it_is_made_up(shop)
     assert await shop.words() == ["expired"]
     await shop.kit.advance(days=1)
     assert (await shop.words(), len(shop.sent)) == (["expired"], 1)
-    await shop.kit.schedules.run("morning", due=shop.offers["Run it late"].body["due"])
-    await shop.kit.run()
-    assert (await shop.words(), len(shop.sent)) == ([], 2)
+    for left, sent in ((["expired"], 2), ([], 3)):  # both days
+        await shop.kit.schedules.run("morning", due=shop.offers["Run it late"].body["due"])
+        await shop.kit.run()
+        assert (await shop.words(), len(shop.sent)) == (left, sent)
 
 
 @in_shop
@@ -206,10 +210,21 @@ def test_the_stored_records_stay_readable():
     assert [msgspec.json.encode(each) for each in records] == lines
 
 
-def test_the_marks_of_successes_and_expiries_stay_readable():
+def test_the_marks_of_successes_and_losses_stay_readable():
     at, run = Places(), RunInfo(7, 3, schedule="morning", cause="due")
     pushed = Job("push", headers={SCHEDULE_RULE: "{}", **run_headers(run)})
     marks = {at.last_successes + b"push": msgspec.json.encode(LastSuccess(9, 2))}
-    marks |= expiry_marks(at, "mail", Job("push"), 9) | expiry_marks(at, "mail", pushed, 9)
+    expiries = Expiries()
+
+    async def make(moves):
+        marks.update((op.key, op.value) for move in moves for op in move.ops)
+        return [True] * len(moves)
+
+    for job in (Job("push"), Job("push"), pushed):
+        expiries.add("mail", job, 9)
+    asyncio.run(expiries.write(LocalCluster().client(), at, make))
+    keys, morning = SchedulePlaces(at), Schedule("morning", Job("push"), Cron("0 9 * * *"))
+    missed: Any = noting(keys, morning, 0, 48 * HOUR_MS, 2)[-1]
+    marks |= {missed.key: missed.value, keys.made_up("morning", 9 * HOUR_MS): b""}
     stored = GOLDEN.with_name("marks-level-3.txt").read_bytes().splitlines()
-    assert [b"%s %s" % each for each in marks.items()] == stored
+    assert [(b"%s %s" % each).strip() for each in marks.items()] == stored

@@ -81,14 +81,14 @@ async def test_a_failed_night_is_named_until_it_is_dealt_with(
 
 
 @_in_kit
-async def test_a_paused_backfill_is_named_but_no_wait_for_a_time(
+async def test_neither_a_paused_backfill_nor_a_wait_for_a_time_is_a_problem(
     kit: AsyncKit, nightly: Nightly
 ) -> None:
     await nightly.app.schedule_async("nightly", "0 3 1 * *", nightly.pipeline(RunTime("90d")))
     await kit.schedules.start_backfill("nightly", "2025-11-01")
     await kit.advance(days=2)
     await kit.schedules.pause_backfill("nightly")
-    assert await _doctor(kit) == ["a backfill is paused: 1 of 3 runs started, 1 at a time"]
+    assert await _doctor(kit) == []
     assert await _metrics(kit) == {"schedule_backfill_remaining": 2}
 
 

@@ -2,6 +2,9 @@
 
 Each row is a generator. It makes its state, and yields the problems that doctor, console and
 metrics must all name. A broken one then mends the state, and yields none.
+
+Builds that hang or fail are in test_builds.py. Members have metrics and alerts of their own, which
+tests/house/test_alerts.py checks.
 """
 
 import asyncio
@@ -17,7 +20,8 @@ from coord.celery.stored_message import StoredMessage, encode_message
 from coord.diagnostics.finding import Severity
 from coord.diagnostics.members import Member
 from coord.monitoring.metrics import read_metrics
-from coord.protocol.requests import BackupStatus
+from coord.protocol.requests import BackupStatus, MachineStatus
+from coord.recipes import Build
 from coord.recipes.parts.line import lease_name
 from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.simulation.jobs.harness.samples import status
@@ -59,6 +63,7 @@ from coord.workers.overview.findings import findings
 from coord.workers.overview.reader import read_overview
 from coord.workers.overview.relays import RelayReport, expect_reports, write_report
 from coord.workers.schedules.schedule import Cron
+from coord.workers.testing.kit_flows import NotDeterministic
 from coord.workers.worker_registry import CurrentJob, WorkerEntry
 
 pytest.importorskip("starlette")
@@ -102,11 +107,17 @@ class Shop:
             if self.is_down:
                 raise Snooze(after=after, pause=limit or "")
 
+        @app.job(queue="mail")
+        def buggy(flow: Flow) -> None:
+            if self.is_down:
+                raise NameError("shipp")
+
         @app.on_event("job.cancelled", queue="pager", **STUBBORN)
         async def page(event: LifecycleEvent) -> None:
             provider()
 
         self.send, self.charge, self.load, self.call = send, charge, load, call
+        self.buggy = buggy
         self.kit = AsyncKit(app, start="2026-01-07T08:00")
 
     @property
@@ -489,6 +500,38 @@ async def a_queue_of_celery_has_no_worker(shop):
 
 
 @state
+async def the_beat_of_celery_has_stopped(shop):
+    await shop.plan(line="5 8 * * *")  # its entries are schedules, and it is their only worker
+    shop.queues = None
+    shop.wait(minutes=20)
+    yield "schedule late", "steward other"
+    await shop.kit.run()
+    yield ()
+
+
+@state
+async def a_function_is_suspended(shop):
+    shop.is_down = True
+    await shop.buggy.enqueue_async()
+    with pytest.raises(NotDeterministic):
+        await shop.kit.run()
+    yield ("queue suspended",)
+    shop.is_down = False
+    await shop.kit.advance(minutes=5)
+    yield ()
+
+
+@state
+async def a_build_is_wanted_and_nobody_builds(shop):
+    build = Build(shop.store.client, "index/")
+    await build.rebuild()
+    yield ("build unbuilt",)
+    async with build.follow(lambda _: "built") as view:
+        await view.wait()
+    yield ()
+
+
+@state
 async def a_declared_relay_has_never_reported(shop):
     await write_report(shop.store, RelayReport("other", 1), is_single=True)
     await expect_reports(shop.store, ["jobs@shop"])
@@ -549,6 +592,9 @@ of_members("a_disk_is_full", ("member other",), "no space", alarms=("no space on
 of_members(
     "a_certificate_ends", ("member other",), "expires in 1 d", certificates=(("a", 101 * DAY_MS),)
 )
+of_members(
+    "memory_is_full", ("member other",), "more memory", machine=MachineStatus(memory_alarm=1)
+)
 of_backup("a_backup_has_never_saved", "has saved nothing")
 of_backup("a_backup_has_stopped", "behind", saved_unix_ms=NOW_MS - HOUR_MS)
 of_backup("a_backup_was_never_checked", "no check", saved_unix_ms=NOW_MS)
@@ -570,6 +616,7 @@ async def jobs_expire(shop):
         await shop.kit.advance(days=8)
         await shop.store.resume("mail")
         yield ("queue expired",)
+        shop.says("3 jobs have expired")  # since the acknowledgement
         await shop.acknowledge()
         yield ()
 
@@ -596,6 +643,53 @@ async def a_run_expires_and_later_ones_succeed(shop):
     yield ("schedule expired",)
     await shop.kit.schedules.run("morning", due="2026-01-07")
     await shop.kit.advance(days=1)
+    yield ()
+
+
+@state
+async def two_outages_miss_several_due_times(shop):
+    await shop.plan()
+    for days in (3, 2):  # from the 7th to the 9th, and the 11th and 12th
+        shop.wait(days=days)
+        await shop.kit.advance(days=1)
+    yield ("schedule missed",)
+    shop.says("run of 2026-01-12", "earlier ones: 4")
+    for day, left in ((12, 11), (11, 9), (8, 9), (9, 7)):
+        await shop.kit.schedules.run("morning", due=f"2026-01-{day:02}")
+        await shop.kit.run()
+        yield ("schedule missed",)
+        shop.says(f"--due 2026-01-{left:02}")
+    await shop.kit.schedules.mark_done("morning", "2026-01-07", reason="a holiday")
+    yield ()
+
+
+@state
+async def a_backfill_makes_up_for_an_outage(shop):
+    await shop.plan(line="0 * * * *")
+    shop.wait(hours=40, minutes=30)
+    await shop.kit.run()
+    yield ("schedule missed",)
+    shop.says("earlier ones: 38")
+    await shop.kit.schedules.start_backfill("morning", "2026-01-07T09:00", missing=True)
+    await shop.kit.run()
+    yield ()
+
+
+@state
+async def several_runs_expire_and_so_does_a_repair(shop):
+    await shop.plan(expires_ms=MINUTE_MS)
+    await shop.store.pause("mail")
+    await shop.kit.advance(days=3)
+    await shop.kit.schedules.run("morning", due="2026-01-07")
+    await shop.kit.advance(minutes=5)
+    await shop.store.resume("mail")
+    yield ("schedule expired",)
+    shop.says("earlier ones: 2")
+    for day in (9, 8, 7):
+        yield ("schedule expired",)
+        shop.says(f"--due 2026-01-{day:02}")
+        await shop.kit.schedules.run("morning", due=f"2026-01-{day:02}")
+        await shop.kit.run()
     yield ()
 
 
@@ -731,6 +825,15 @@ async def a_gate_is_signalled_each_week(shop):
 
 
 @state
+async def a_signalled_gate_declares_its_week(shop):
+    either = AnyOf((Signal("go"), Waited("mail", duration=timedelta(days=8))))
+    await shop.of(GateStore).set(Gate("batch", either, "mail", "empty"))
+    await shop.enqueue()
+    await shop.kit.advance(days=7)
+    yield ()
+
+
+@state
 async def a_batch_gathers_for_its_declared_time(shop):
     either = AnyOf((QueueSize("mail", 1000), Waited("mail", duration=timedelta(days=7))))
     await shop.of(GateStore).set(Gate("batch", either, "mail", "empty"))
@@ -774,6 +877,17 @@ async def a_schedule_is_paused_for_two_months(shop):
     yield ()
     notes = [each.text for each in findings(await find_facts(shop.store))]
     assert "1 paused; morning for at least 60 d" in notes
+
+
+@state
+async def a_backfill_is_paused(shop):
+    await shop.plan()
+    await shop.kit.schedules.start_backfill("morning", "2026-01-04")
+    await shop.kit.schedules.pause_backfill("morning")
+    await shop.kit.advance(days=3)
+    yield ()
+    notes = [each.text for each in findings(await find_facts(shop.store))]
+    assert any(each.startswith("a backfill is paused") for each in notes)
 
 
 @pytest.mark.parametrize("row", STATES, ids=lambda row: row.__name__)

@@ -24,13 +24,14 @@ from coord.workers.schedules.changes.manual_runs import (
     span,
 )
 from coord.workers.schedules.schedule import encode
-from coord.workers.schedules.starting.firing import ScheduleSnapshot, making_up, unchanged
+from coord.workers.schedules.starting.firing import ScheduleSnapshot, unchanged
 from coord.workers.schedules.starting.intervals import IntervalRecord
+from coord.workers.schedules.starting.misses import making_up
 from coord.workers.schedules.starting.stored_form import encode_state
 from coord.workers.timetable.intervals import KEPT_MS, NO_PIPELINE, Cause, Interval
 from coord.workers.timetable.times import dues, iso, next_due, unpaused
 
-MARKED_AT_ONCE = 200  # each takes four operations
+MARKED_AT_ONCE = 128  # each takes seven operations
 
 
 async def signal(

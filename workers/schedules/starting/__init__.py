@@ -5,6 +5,7 @@ chore, firing                    the steward's loop, and the transaction for eac
 stored_form                      the state of a schedule as it is stored and shown
 runs, intervals                  the history of runs, and the record of each interval
 repairs, outdated                how an interval runs again; the runs that a repair has outdated
+misses                           the due times that are lost, until they are run
 deadlines, expiry                reports late runs; deletes a schedule after its last run
 unended                          finds and cancels the runs that are under way
 requested_runs                   what the steward does for a role that may not write to queues

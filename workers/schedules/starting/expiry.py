@@ -20,10 +20,10 @@ def deleting(at: SchedulePlaces, name: str) -> list[TxnOp]:
         at.backfill(name),
         at.missed_deadline(name),
         at.missed_due(name),
-        at.space.expired_dues + name.encode(),
     )
     folders: tuple[bytes, ...] = (at.history(name), at.firings(name), at.space.run_outcomes(name))
     folders += (at.space.openings(name), at.space.day_signals(name))
+    folders += (at.misses(name), at.space.expired_dues_of(name))
     return [*map(ops.delete, single), *(ops.delete(each, prefix=True) for each in folders)]
 
 

@@ -43,6 +43,7 @@ from coord.workers.schedules.schedule import (
     encode,
     rule_header,
 )
+from coord.workers.schedules.starting.misses import making_up, noting, trimming
 from coord.workers.schedules.starting.owed import is_owed, owed_dues
 from coord.workers.schedules.starting.plan import Plan, new_deadlines
 from coord.workers.schedules.starting.stored_form import (
@@ -210,6 +211,13 @@ def take(
         steps += move.ops
     steps += _trim_history(places, schedule, state) if plan.fires else []
     steps += _note_miss(places, known, plan) or making_up(places, schedule.name, plan.fires)
+    before = known.state or state
+    until_unix_ms, missed = (
+        plan.missed_unix_ms or state.settled_unix_ms,
+        state.missed - before.missed,
+    )
+    steps += noting(places, schedule, before.settled_unix_ms, until_unix_ms, missed)
+    steps += trimming(places, schedule, now_unix_ms) if plan.fires else []
     steps.append(ops.put(places.state(schedule.name), encode_state(state)))
     return Move(tuple(compare), tuple(steps)), state
 
@@ -225,15 +233,6 @@ def _note_miss(places: SchedulePlaces, known: ScheduleSnapshot, plan: Plan) -> l
     if due is None or due == state.last_skipped_unix_ms or is_owed(state, due):
         return []
     return [ops.put(places.missed_due(known.schedule.name), encode(Interval(due, Cause.DUE)))]
-
-
-def making_up(places: SchedulePlaces, name: str, fires: Iterable[Interval]) -> list[TxnOp]:
-    """Return the operations that forget a lost due time, if one of `fires` is for it."""
-    missed, expired = places.missed_due(name), places.space.expired_dues + name.encode()
-    dues = [each.due_unix_ms for each in fires if each.is_for_the_past and each.is_decisive]
-    marks = [(missed, encode(Interval(due, Cause.DUE))) for due in dues]
-    marks += [(expired, b"%d" % due) for due in dues]
-    return [ops.txn([ops.value(key, "==", value)], [ops.delete(key)]) for key, value in marks]
 
 
 def skip_events(

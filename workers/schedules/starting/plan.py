@@ -10,7 +10,7 @@ they wait for it, and for the runs that it has delayed, until the schedule has c
 from itertools import islice
 
 import msgspec
-from attrs import evolve, frozen
+from attrs import evolve, field, frozen
 
 from coord.errors import Refused
 from coord.old_names.renamed import add_old_names
@@ -63,12 +63,14 @@ class Plan:
         cancel: whether to cancel the previous job, which has not ended.
         backfill: the rest of the current backfill, None if it is done; unchanged if this step is
             not part of it.
+        missed_unix_ms: the due times that it decides are missed up to this time; 0 if none is.
     """
 
     state: ScheduleState
     fires: tuple[Interval, ...] = ()
     cancel: bool = False
     backfill: Backfill | None = None
+    missed_unix_ms: int = field(default=0, eq=False)
 
 
 def plan(
@@ -124,7 +126,7 @@ def _regular(
     )
     if cancel:
         after = msgspec.structs.replace(after, asked_to_end=str(standing))
-    return Plan(after, decided.fires, cancel) if after != state else None
+    return evolve(decided, state=after, cancel=cancel) if after != state else None
 
 
 def wake_unix_ms(schedule: Schedule, state: ScheduleState) -> int | None:
@@ -303,7 +305,7 @@ def _decide(
 ) -> "Plan":
     """Decide the due times up to now, or the first ones of them."""
     # First, so that a long outage with thousands of due times costs a single step.
-    state = _miss_what_is_long_past(schedule, state, now_unix_ms)
+    before, state = state, _miss_what_is_long_past(schedule, state, now_unix_ms)
     times = _ripe(schedule, state, now_unix_ms)
     if schedule.catch_up is CatchUp.LATEST and len(times) > 1:
         state = msgspec.structs.replace(
@@ -311,6 +313,7 @@ def _decide(
         )
         # If there may be more due times than were read, the last of these may not be the latest.
         times = times[-1:] if len(times) < DUES_MAX else []
+    missed_unix_ms = state.settled_unix_ms if state.missed > before.missed else 0
     fires: list[Interval] = []
     occupied = standing is not None
     overlap = schedule.overlap
@@ -325,6 +328,7 @@ def _decide(
         is_in_the_way = 0 < schedule.expires_ms < late_ms and due != times[-1]
         if late_ms > schedule.catch_up_ms or (is_in_the_way and overlap is not Overlap.ALLOW):
             state = msgspec.structs.replace(state, missed=state.missed + 1)
+            missed_unix_ms = due
         elif schedule.overlap is Overlap.ALLOW or not occupied:
             fires.append(interval_of(state, schedule.rule, due, Cause.DUE))
             occupied = True
@@ -335,7 +339,7 @@ def _decide(
             holder = state.holder if state.is_last_run_for_the_past else None
             state = msgspec.structs.replace(state, holder=holder)
             state = _give_way(overlap, state, schedule.rule, due)
-    return Plan(state, tuple(fires))
+    return Plan(state, tuple(fires), missed_unix_ms=missed_unix_ms)
 
 
 def _is_held_up_by_the_past(schedule: Schedule, state: ScheduleState, due_unix_ms: int) -> bool:
