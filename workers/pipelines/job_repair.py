@@ -22,7 +22,7 @@ from coord.workers.jobs.states import State
 from coord.workers.pipelines.journals import forget_stopped
 from coord.workers.pipelines.keys import PipelinePlaces, group_of, stage_of
 from coord.workers.pipelines.missing_inputs import missing_inputs
-from coord.workers.pipelines.repair import carry_out, tell, warnings_of
+from coord.workers.pipelines.repair import carry_out, stop_warnings, tell, warnings_of
 from coord.workers.pipelines.results import failures
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
@@ -67,6 +67,7 @@ async def retry_job(site: Site, found: JobStatus, noted: tuple[TxnOp, ...]) -> b
         await check_not_replaced(site, pipeline, run)
     at = run.stages[stage]
     if await _is_joining(site, pipeline, run, stage):
+        tell(await stop_warnings(site, run), set())
         move = await reviving(site, found.id, found.kv, found.job, at.changes)
         guards = [ops.modified(kv.key, "==", kv.mod_revision), *move.compare]
         return (await send(site.client, site.places, guards, [*move.ops, *noted])).succeeded

@@ -3,11 +3,14 @@
 import logging
 from collections.abc import Iterable
 
+import msgspec
+
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.errors import NotEnded
+from coord.workers.gates.run_reads import read_schedule_as
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move
@@ -17,7 +20,8 @@ from coord.workers.jobs.site import Site
 from coord.workers.pipelines.dependents import outdating
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.retries import PreparedRetry
-from coord.workers.pipelines.run import StageState
+from coord.workers.pipelines.run import Run, StageState
+from coord.workers.timetable.rules import Rule
 
 PAGE_KEYS = 2_000
 
@@ -68,12 +72,38 @@ def tell(warnings: Iterable[str], said: set[str]) -> None:
 
 
 async def warnings_of(site: Site, retry: PreparedRetry) -> list[str]:
-    """Return what a retry repeats or leaves alone, and which schedules it outdates."""
+    """Return what a retry overrides, repeats or leaves alone, and which schedules it outdates."""
     info = retry.run.info
     if info is None or not info.schedule:
         return retry.warnings
     changing = {it.stage for it in retry.plan if it.action != "keep"}
-    return retry.warnings + await outdating(site, info.schedule, [info.due_unix_ms], changing)
+    outdated = await outdating(site, info.schedule, [info.due_unix_ms], changing)
+    return await stop_warnings(site, retry.run) + retry.warnings + outdated
+
+
+class _Stops(msgspec.Struct, frozen=True):
+    rule: Rule
+    paused: bool = False
+    note: str = ""
+
+
+async def stop_warnings(site: Site, run: Run) -> list[str]:
+    """Return a warning if the schedule of a run is paused or removed.
+
+    That is no reason to refuse a repair, because operators pause a schedule in order to make one.
+    """
+    if not run.schedule:
+        return []
+    with if_permitted():
+        found = await read_schedule_as(site.client, site.places, run.schedule, _Stops)
+        if found is None:
+            return [f"it runs although its schedule {run.schedule} was removed"]
+        gaps = found.rule.calendar.gaps if found.rule.calendar else ()
+        now_unix_ms = site.timer.now_unix_ms()
+        if found.paused or any(it.kind == "pause" and it.last_unix_ms > now_unix_ms for it in gaps):
+            note = found.note and f" ({found.note})"
+            return [f"it runs although its schedule {run.schedule} is paused{note}"]
+    return []
 
 
 async def check_alone(site: Site, retry: PreparedRetry) -> None:

@@ -42,7 +42,7 @@ from coord.workers.pipelines.cleanup import clear, removal, tombstone
 from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.job_repair import give_up
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.repair import carry_out, check_alone, decision
+from coord.workers.pipelines.repair import carry_out, check_alone, decision, stop_warnings
 from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import (
@@ -301,7 +301,13 @@ class PipelineStore:
         retry = await self._prepare_retry(pipeline, request, definition)
         if not overlap:
             await check_alone(self.site, retry)
-        return retry.plan
+        plan, stops = [*retry.plan], await stop_warnings(self.site, retry.run)
+        for at, step in enumerate(plan):
+            if stops and step.action != "keep":
+                why = "; ".join(filter(None, (step.why, *stops)))
+                plan[at] = StageRetry(step.stage, step.action, why)
+                break
+        return tuple(plan)
 
     @recorded("pipeline", is_rare=True)
     async def retry(
@@ -318,6 +324,7 @@ class PipelineStore:
 
         They get the current options of their functions. Other branches may still be running. The
         run of a schedule takes its current definition, also if it only waits; finished work stays.
+        If that schedule is paused or removed, a warning and `plan_retry` say so.
 
         Args:
             pipeline: the id of the pipeline.

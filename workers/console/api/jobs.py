@@ -42,7 +42,7 @@ from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import why_in_short
 from coord.workers.pipelines.job_explanation import explain_job
-from coord.workers.schedules.changes.retries import objection
+from coord.workers.schedules.changes.retries import objection, replay_unseen
 from coord.workers.views.job_text import attempts_of, job_json
 from coord.workers.views.pipeline_text import explanation_json
 from coord.workers.views.redaction import redacted, redacted_pipeline
@@ -197,7 +197,7 @@ async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, An
         started_unix_ms = await running_since(console, found)
         progress = await AsyncJobHandle[object](console.jobs, job_id).progress()
     waits = await explain_job(console.pipelines, job_id)
-    is_retriable = found.state is State.DEAD and not waits.pipeline
+    is_dead = found.state is State.DEAD
     return {
         **details,
         "attempts": as_json(attempts_of(found)),
@@ -208,7 +208,7 @@ async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, An
         "is_cut": is_cut,
         "stage": waits.stage,
         "pipeline": waits.pipeline and redacted_pipeline(explanation_json(waits.pipeline)),
-        "objection": (await objection(console.jobs.site, found))[0] if is_retriable else "",
+        "objection": (await objection(console.jobs.site, found))[0] if is_dead else "",
         "can": [action for action, states in APPLIES.items() if found.state in states],
     }
 
@@ -287,7 +287,7 @@ async def change_jobs(
             if action == "delete":
                 await console.jobs.delete(job_id, only_dead=only_dead, warn=warnings.append)
             elif action == "retry":
-                await console.jobs.replay(job_id, by=console.user, force=force)
+                await replay_unseen(console.jobs, job_id, by=console.user, force=force)
             else:
                 await _change_job(console, action, job_id, reason)
         except Refused as error:

@@ -5,10 +5,13 @@ from collections.abc import Sequence
 from coord.client import ops
 from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.job import enqueued_revision
-from coord.workers.jobs.queries.lookup import JobStatus
+from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.job import JobId, enqueued_revision
+from coord.workers.jobs.queries.lookup import JobStatus, find_moved
 from coord.workers.jobs.run_info import RunInfo, run_of
 from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.schedules.changes.history import Version, read_history
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
@@ -60,3 +63,22 @@ def _is_moved(run: RunInfo, old: Rule, new: Rule, history: Sequence[Version]) ->
         edited_unix_ms = each.edit.at_unix_ms
     ran = [Interval(run.due_unix_ms, Cause.DUE)]
     return bool(edited_unix_ms and repeat_of(old, new, ran, edited_unix_ms))
+
+
+async def replay_unseen(
+    store: JobStore, job_id: JobId, *, by: str = "", force: bool = False
+) -> None:
+    """Like `JobStore.replay`, for one of many jobs: that of a stage also needs `force`.
+
+    Whoever names a single job of a stage means to repair its pipeline, and only gets a warning.
+    """
+    if not force:
+        found = await find_moved(store.site, job_id)
+        if found.state is State.DEAD and found.job and found.job.is_staged:
+            why, _ = await objection(store.site, found)
+            if why:
+                raise NotReplayable(
+                    f"job {found.id} is not retried, unless you force it or retry its pipeline: "
+                    f"{why}"
+                )
+    await store.replay(job_id, by=by, force=force)

@@ -15,6 +15,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.queries.error_groups import checked_groups, jobs_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.schedules.changes.retries import replay_unseen
 from coord.workers.views.job_text import when
 
 PAGE_JOBS = 1_000
@@ -76,7 +77,11 @@ async def errors(
     if discard:
         verb, past, change = "delete", "deleted", partial(store.delete, only_dead=True)
     else:
-        verb, past, change = "retry", "retried", store.wake if wake else store.replay
+        verb, past, change = (
+            "retry",
+            "retried",
+            store.wake if wake else partial(replay_unseen, store),
+        )
     confirm(f"{verb} {total} {adjective} jobs of {group.name}", yes)
     count, left, after = 0, 0, ""
     while after or not count:

@@ -21,6 +21,7 @@ from coord.workers.jobs.queries.lookup import JobStatus, find
 from coord.workers.jobs.queries.queues import QueueView, views
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import LIST_JOBS, JobStore
+from coord.workers.schedules.changes.retries import replay_unseen
 from coord.workers.views.job_text import job_json, when
 
 COUNTED = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)
@@ -231,7 +232,7 @@ async def replay(
     if all_:
         wanted = [found.id async for found in store.every(name, State.DEAD)]
         confirm(f"replay {len(wanted)} dead jobs of {name}", yes)
-    left = await for_all_possible(wanted, partial(store.replay, force=force))
+    left = await for_all_possible(wanted, partial(replay_unseen, store, force=force))
     click.echo(f"replayed {len(wanted) - left} jobs of {name}")
     if left:
         raise Refused(f"{left} jobs were not replayed")

@@ -1,13 +1,17 @@
 """A run belongs to its schedule until it has been sent: also when it is dead, or late."""
 
+import asyncio
+import re
 from collections.abc import Iterator
 from contextlib import nullcontext
 from datetime import timedelta
 
 import pytest
 
-from coord.workers import App, Cron, Job, Kit, Overlap, Schedule, State
+from coord.workers import App, AsyncKit, Cron, Job, Kit, Overlap, Pipeline, Schedule, Stage, State
 from coord.workers.jobs.errors import NotReplayable
+from coord.workers.pipelines.spec import JobTemplate
+from coord.workers.schedules.changes.retries import replay_unseen
 from coord.workers.schedules.schedule import Cause, ScheduleState
 from coord.workers.schedules.starting.firing import ScheduleSnapshot, job_of
 from coord.workers.schedules.starting.plan import plan
@@ -69,6 +73,49 @@ def test_other_edits_and_an_ended_pause_leave_a_retry_free(shop):
     shop.app.jobs.replay(store.runs("offer")[0].id)
     shop.kit.advance(minutes=1)
     assert shop.sent == ["1 euro"]
+
+
+@pytest.mark.parametrize("way", ["pipeline", "job", "forced"])
+@pytest.mark.parametrize(
+    ("stop", "reason"),
+    [
+        (lambda store: store.pause("night", why="wrong"), "night is paused (wrong)"),
+        (lambda store: store.pause("night", until="2031-03-05"), "night is paused"),
+        (lambda store: store.remove("night"), "night was removed"),
+    ],
+)
+def test_a_repair_tells_of_a_stop_and_a_retry_of_many_leaves_its_jobs(stop, reason, way, caplog):
+    shop = Shop()
+    night = Pipeline(
+        "night", (Stage("send", (JobTemplate("push", {"text": "hi"}, max_attempts=1),)),)
+    )
+
+    async def work() -> None:
+        async with AsyncKit(shop.app, start="2031-03-03T08:59:00Z") as kit:
+            await kit.schedules.set(Schedule.of_pipeline("night", night, Cron("0 9 * * *")))
+            await kit.advance(minutes=2)
+            shop.is_down = False
+            (dead,) = (await kit.store.list("default", State.DEAD)).jobs
+            run = (await kit.schedules.runs("night"))[0].id
+            assert "although" not in (await kit.pipelines.plan_retry(run))[0].why
+            await stop(kit.schedules)
+            with pytest.raises(NotReplayable, match=re.escape(reason)):
+                await replay_unseen(kit.store, dead.id)
+            assert reason in (await kit.pipelines.plan_retry(run))[0].why
+            await kit.advance(minutes=1)
+            assert not shop.sent
+            caplog.clear()
+            if way == "pipeline":
+                await kit.pipelines.retry(run)
+            elif way == "job":
+                await kit.store.replay(dead.id)
+            else:
+                await replay_unseen(kit.store, dead.id, force=True)
+            assert reason in caplog.text
+            await kit.advance(minutes=1)
+            assert shop.sent == ["hi"]
+
+    asyncio.run(work())
 
 
 def test_stopping_cancels_a_dead_run_and_keeps_its_error(shop):
