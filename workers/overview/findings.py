@@ -42,7 +42,7 @@ def findings(facts: Facts) -> list[Finding]:
     """Return all findings, the most severe first, and effects after their cause."""
     found = [*cluster_findings(facts.members, facts.cluster), *_store(facts)]
     for action in facts.abandoned:
-        text = "an import or action on many was cut off, and is in effect only in part; undo it"
+        text = "an import or action on many was cut off, and can hold up its schedules; undo it"
         found.append(error("schedules", f"{text} with coord schedule undo --action {action}"))
     if facts.overview is not None:
         found += [error("hold", f"no worker may enter: {it}").named("held") for it in facts.holds]

@@ -35,6 +35,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.keys import unique_of as unique_of
 
 FIRINGS_KEPT = 10  # at least; so many are shown with a schedule
+ALL_OR_NOTHING = b"all or nothing"  # the value of the mark of an action
 
 
 @frozen

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
 from coord.process.lazy_log import LazyLog
-from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore
@@ -21,13 +20,13 @@ from coord.workers.schedules.changes.manual_runs import site_of
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.many.action_plans import Planner, why_set_back
 from coord.workers.schedules.many.action_records import (
-    ALL_OR_NOTHING,
     ActionState,
     find_action,
     read_names,
     storing,
 )
 from coord.workers.schedules.many.action_work import ActionWork
+from coord.workers.schedules.starting.half_done import abandoned
 from coord.workers.steward.chore import Tenure
 
 log = LazyLog("schedules")
@@ -81,21 +80,6 @@ async def _erase(context: EditContext, name: str, action: str) -> None:
             await client.txn(untouched, [ops.delete(at.history(name), prefix=True)])
 
 
-def abandoned(at: SchedulePlaces, keys: Mapping[bytes, KeyValue]) -> dict[str, int | None]:
-    """Return the actions among the open ones whose processes have died, each with `since`."""
-    marks = {
-        key.removeprefix(at.action_marks).decode(errors="replace"): mark
-        for key, mark in keys.items()
-        if key.startswith(at.action_marks)
-    }
-    # A mark that is written later, by anybody, takes back no earlier edit.
-    return {
-        action: mark.mod_revision if mark.value == ALL_OR_NOTHING else None
-        for action, mark in marks.items()
-        if at.living_action(action) not in keys
-    }
-
-
 async def read_abandoned(client: KeyStore, at: SchedulePlaces) -> dict[str, int | None]:
     """Return `abandoned` for the present keys."""
     return abandoned(at, (await read_all(client, at.open_actions, prefix=True))[0])
@@ -105,6 +89,18 @@ async def settle_abandoned(context: EditContext, planner: Planner) -> None:
     """Settle the actions whose processes have died, as far as the role allows."""
     for action, since in (await read_abandoned(context.client, context.places)).items():
         await settle(context, planner, action, since)
+
+
+async def settle_new(
+    context: EditContext, found: Mapping[str, int | None], tried: set[str]
+) -> None:
+    """Settle those abandoned actions that are not yet `tried`; keep that set up to date."""
+    for action, since in found.items():
+        if action not in tried:
+            with if_permitted():
+                await settle(context, Planner(context, ScheduleKind(context)), action, since)
+            tried.add(action)
+    tried.intersection_update(found)
 
 
 class AbandonedActionChore:
@@ -124,11 +120,5 @@ class AbandonedActionChore:
         tried: set[str] = set()
         async with Mirror(tenure.client, at.open_actions) as mirror:
             while True:
-                for action, since in abandoned(at, mirror.keys).items():
-                    if action not in tried:
-                        tried.add(action)
-                        await settle(
-                            context, Planner(context, ScheduleKind(context)), action, since
-                        )
-                tried &= abandoned(at, mirror.keys).keys()
+                await settle_new(context, abandoned(at, mirror.keys), tried)
                 await mirror.change()

@@ -27,11 +27,10 @@ from coord.workers.errors import NothingToUndo
 from coord.workers.jobs.activity import KEPT_MS, NAMES_MAX
 from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
 from coord.workers.jobs.site import Site
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ALL_OR_NOTHING, SchedulePlaces
 
 ALIVE_MS = 30_000
 NAMES_IN_A_KEY = 2_000
-ALL_OR_NOTHING = b"all or nothing"  # the value of a mark
 ActionState = Literal["running", "done", "interrupted", "rolled back"]
 
 

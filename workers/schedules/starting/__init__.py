@@ -2,6 +2,7 @@
 
 plan, owed                       decide the next step, and which due times wait (no I/O)
 chore, firing                    the steward's loop, and the transaction for each decision
+half_done                        keeps the edits of a killed import from taking effect
 stored_form                      the state of a schedule as it is stored and shown
 runs, intervals                  the history of runs, and the record of each interval
 repairs, outdated                how an interval runs again; the runs that a repair has outdated

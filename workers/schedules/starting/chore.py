@@ -55,6 +55,7 @@ from coord.workers.schedules.starting.firing import (
     skip_events,
     take,
 )
+from coord.workers.schedules.starting.half_done import abandoned, without_half_done
 from coord.workers.schedules.starting.plan import Plan, plan, wake_unix_ms
 from coord.workers.schedules.starting.repairs import check_alone, continuing, superseding
 from coord.workers.schedules.starting.stored_form import encode_state
@@ -176,7 +177,7 @@ class _Scheduler:
             self._awaiting[name] = known.revision
 
     async def _knowing(self, names: Sequence[str]) -> list[ScheduleSnapshot]:
-        """Return the schedules with their data, read from the store if necessary."""
+        """Return the schedules that may run with their data, read from the store if necessary."""
         queues = {
             name: queue for name in names if (queue := self._cache.queue_of(name)) is not None
         }
@@ -186,7 +187,12 @@ class _Scheduler:
         if queues:
             read = await read_schedules(self._tenure.client, self._places, queues)
             known += read.values()
-        return known
+        if not (actions := self._cache.half_done):
+            return known
+        client, places = self._tenure.client, self._places
+        return [
+            it for each in known if (it := await without_half_done(client, places, each, actions))
+        ]
 
     async def _without_ended_pipeline(self, known: ScheduleSnapshot) -> ScheduleSnapshot:
         """Free the unique key of a pipeline that has ended under a steward of an older version."""
@@ -401,6 +407,8 @@ class ScheduleCache:
         self._waiting: set[str] = set()
         self._known: dict[str, ScheduleSnapshot] = {}
         self._standing: dict[str, set[str]] = {}
+        self.half_done: dict[str, int] = {}
+        """The actions that are yet to be set back, each with the revision at which it began."""
 
     async def follow(self) -> None:
         """Read all schedules and follow their changes, until cancelled.
@@ -410,10 +418,12 @@ class ScheduleCache:
         """
         client, places = self._client, self._places
         async with (
+            Mirror(client, places.open_actions) as actions,
             Mirror(client, places.standings) as standings,
             Mirror(client, places.backfills) as backfills,
             Mirror(client, places.specs) as specs,
         ):
+            self._take_actions(actions)
             for kv in standings.keys.values():
                 self._stands(kv)
             for number, kv in enumerate(list(specs.keys.values()), 1):
@@ -421,6 +431,7 @@ class ScheduleCache:
                 if number % YIELD_EVERY == 0:
                     await asyncio.sleep(0)
             await first_of(
+                _follow(actions, lambda _: self._take_actions(actions)),
                 _follow(standings, self._on_active_run),
                 _follow(backfills, self._take_backfill),
                 _follow(specs, self._take_spec_event),
@@ -446,6 +457,7 @@ class ScheduleCache:
         name = known.schedule.name
         if (
             name in self._queues
+            and not known.is_earlier
             and known.revision >= self._spec_revisions[name]
             and known.backfill_revision >= self._backfill_revisions.get(name, 0)
         ):
@@ -455,6 +467,14 @@ class ScheduleCache:
     def forget(self, name: str) -> bool:
         """Delete the data of a schedule, so that it is read again; return whether there was any."""
         return self._known.pop(name, None) is not None
+
+    def _take_actions(self, actions: Mirror) -> None:
+        found, before = abandoned(self._places, actions.keys), self.half_done
+        self.half_done = {action: since for action, since in found.items() if since is not None}
+        if ended := [since for action, since in before.items() if action not in self.half_done]:
+            for name, revision in self._spec_revisions.items():
+                if revision > min(ended):  # it may have waited
+                    self._look(name)
 
     def _take_spec_event(self, event: Event) -> None:
         if event.kind is EventKind.PUT:

@@ -78,6 +78,7 @@ class ScheduleSnapshot:
         backfill_revision: the revision of the last change of `backfill`; 0 if there is none.
         queue_limited: whether its whole queue is under a limit.
         running: the number of runs like `standing`; a backfill can have several.
+        is_earlier: whether `schedule` is the version before that revision; see `half_done`.
     """
 
     schedule: Schedule
@@ -89,6 +90,7 @@ class ScheduleSnapshot:
     backfill_revision: int = 0
     queue_limited: bool = False
     running: int = 0
+    is_earlier: bool = False
 
 
 async def read_schedules(

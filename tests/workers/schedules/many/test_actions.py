@@ -14,10 +14,12 @@ from coord.errors import Misuse, Refused, Unavailable
 from coord.simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld, in_world
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import settle
+from coord.workers.console.overview_cache import OverviewCache
 from coord.workers.errors import NothingToUndo, ScheduleChanged
 from coord.workers.jobs.job import Job
+from coord.workers.schedules.keys import ALL_OR_NOTHING
 from coord.workers.schedules.many.abandoned_actions import AbandonedActionChore
-from coord.workers.schedules.many.action_records import ALIVE_MS, ALL_OR_NOTHING
+from coord.workers.schedules.many.action_records import ALIVE_MS
 from coord.workers.schedules.schedule import Cron, Schedule, encode
 from coord.workers.schedules.starting.requested_runs import StopRequest
 from coord.workers.schedules.starting.unended import StoppedRuns
@@ -271,6 +273,54 @@ async def test_the_steward_sets_back_what_a_dead_process_has_begun(world: Schedu
     await run_steward(world)
     assert await prices(world) == {}
     assert [it async for it in world.schedules.actions()] == [replace(action, state="rolled back")]
+
+
+async def killed(world: ScheduleWorld, *schedules: Schedule) -> None:
+    def die(done: int, total: int) -> None:
+        raise asyncio.CancelledError
+
+    changes: dict[str, Callable[..., Schedule]] = {it.name: lambda _, it=it: it for it in schedules}
+    with pytest.raises(asyncio.CancelledError):
+        await world.schedules.update_many(changes, progress=die)
+    await world.client.delete(world.places.living_actions, prefix=True)
+
+
+async def sent(world: ScheduleWorld) -> list[str]:
+    await settle()
+    return sorted(f"{job.tags[0][9:]} {job.args['price']}" for job in await world.waiting())
+
+
+@in_world
+async def test_nothing_of_a_killed_import_goes_out_before_it_is_set_back(
+    world: ScheduleWorld,
+) -> None:
+    await created(world)
+    await world.steward()  # which only fires, as if it had the role worker
+    earlier = replace(push("b", 1), rule=Cron("0 11 * * *"))
+    await killed(world, push("a", 1), earlier, push("c", 1), push("new", 1))
+    await world.schedules.edit("c", title="edited since")
+    await world.schedules.set(push("other"))
+    await world.advance_to("2026-11-22T11:00:10")
+    assert await sent(world) == []
+    await world.kill_all()
+    await world.steward()
+    await world.advance_to("2026-11-22T12:00:10")
+    assert await sent(world) == ["a 10", "other 10"]
+    await OverviewCache(world.jobs).read()
+    assert await sent(world) == ["a 10", "c 10", "other 10"]
+    assert await prices(world) == dict.fromkeys([*NAMES, "other"], 10)
+
+
+@in_world
+async def test_a_schedule_goes_on_if_its_action_is_closed_without_an_undo(
+    world: ScheduleWorld,
+) -> None:
+    await world.steward()
+    await killed(world, push("new", 1))
+    await world.advance_to("2026-11-22T12:00:10")
+    assert await sent(world) == []
+    await world.client.delete(world.places.action_marks, prefix=True)
+    assert await sent(world) == ["new 1"]
 
 
 @in_world

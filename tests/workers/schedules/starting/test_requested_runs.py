@@ -17,6 +17,7 @@ from coord.simulation.cluster.actors.users import user_ops, users_on
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local_cluster import started_cluster
 from coord.workers import Cron, Job, Pipeline, QueueSize, Schedule, Stage, roles
+from coord.workers.console.overview_cache import OverviewCache
 from coord.workers.errors import NotEnded
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
@@ -263,15 +264,17 @@ def test_the_role_has_only_its_own_records_and_previews(endpoints: str) -> None:
     asyncio.run(work())
 
 
-@pytest.mark.parametrize("user", ["mia", "operator"])
+@pytest.mark.parametrize(
+    ("user", "way"), [("mia", "undo"), ("mia", "console"), ("operator", "import")]
+)
 def test_a_killed_import_waits_for_an_editor_if_the_steward_is_none(
-    endpoints: str, user: str
+    endpoints: str, user: str, way: str
 ) -> None:
     def die(done: int, total: int) -> None:
         raise asyncio.CancelledError
 
     async def work() -> None:
-        name = f"push-killed-{user}"
+        name = f"push-killed-{way}"
         file = f"name,job,cron\n{name},push,0 9 1 1 *".encode()
         async with acting(endpoints, user) as store, acting(endpoints, "worker") as worker:
             removed = (await store.removed()).count
@@ -282,11 +285,15 @@ def test_a_killed_import_waits_for_an_editor_if_the_steward_is_none(
             await store.client.txn(success=[ops.delete(store.places.living_action(action.id))])
             await settle_abandoned(worker._context, worker._actions("undo").planner)
             assert (await anext(store.actions())).state == "interrupted"
+            await OverviewCache(JobStore(worker.client)).read()  # type: ignore[arg-type]
             jobs = JobStore(store.client)  # type: ignore[arg-type]
             found = findings(await quick_facts(jobs, await read_overview(jobs)))
             assert [it.severity.value for it in found if action.id in it.text] == ["error"]
-            if user == "mia":
+            if way == "undo":
                 assert (await store.undo_action(action.id)).done == (name,)
+            elif way == "console":
+                await OverviewCache(jobs).read()
+                assert await store.get(name) is None
             assert [it.is_new for it in (await store.plan_import(file)).changes] == [True]
             assert (await anext(store.actions())).state == "rolled back"
             assert (await store.get(name), (await store.removed()).count) == (None, removed)
