@@ -128,7 +128,10 @@ class Authenticator:
         dialogue.moved_ms = math.inf
         if self._hashes.get(salt) is not None:
             self._prove(address, dialogue, now_ms)
-        elif salt not in self._hashes:
+            return
+        # An earlier refusal was of another hash, and a busy machine takes seconds for this one.
+        self._routes.forget_refusal(address)
+        if salt not in self._hashes:
             self._hashes[salt] = None
             self._wire.hash_password(*salt)
 
@@ -180,12 +183,16 @@ class Authenticator:
             self._give_up(address, LogInRefused(ErrorCode.LOG_IN_FAILED, detail), now_ms)
 
     def _refuse(self, address: str, frame: LogInRefused, now_ms: float) -> None:
-        dialogue = self._dialogues.pop(address, None)
+        dialogue = self._dialogues.get(address)
         if dialogue is None:
             return
+        is_wrong = frame.code == ErrorCode.LOG_IN_FAILED
+        if is_wrong and not dialogue.is_proved and not self._credentials.token:
+            return  # of an abandoned log-in, because only a token is refused before its proof
+        del self._dialogues[address]
         if frame.code == ErrorCode.NOT_SUPPORTED:
             self._routes.greet(address, now_ms)  # the users were deleted meanwhile
-        elif frame.code == ErrorCode.LOG_IN_FAILED and dialogue.is_proved:
+        elif is_wrong and dialogue.is_proved:
             self._refused[address] = (dialogue.salt, frame)
             self._begin(address, now_ms)
         else:

@@ -258,6 +258,12 @@ class Routes:
             for other in self._endpoints.values():
                 self._dial(other)
 
+    def forget_refusal(self, address: str) -> None:
+        """Let requests wait for `address` again, where a log-in with another proof has begun."""
+        endpoint = self._endpoints.get(address)
+        if endpoint is not None:
+            endpoint.refusal = None
+
     def refusal(self, address: str, now_ms: float) -> tuple[int, str] | None:
         """Return why the node at `address`, or with "" every node, refuses this client.
 

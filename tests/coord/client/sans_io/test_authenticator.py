@@ -61,13 +61,17 @@ class Talk:
     def stamp(self) -> int:
         return self.node.node.store.mod_revision(STAMP)
 
-    def hear(self) -> None:
-        """Let both say and hear everything, and the password be hashed."""
+    def converse(self) -> None:
+        """Let both say and hear everything."""
         self._take(self.node.clients.take(self.route))
         while frames := self.bench.wire.take():
             for _, frame in frames:
                 self.sent.append(frame)
                 self._take(self.node.ask_from(self.route, frame))
+
+    def hear(self) -> None:
+        """Converse, and let the password be hashed."""
+        self.converse()
         if salts := self.bench.wire.salts:
             self.bench.wire.salts = []
             for salt, iterations in salts:
@@ -308,6 +312,29 @@ def test_each_write_is_done_once_whatever_happens_to_users_and_connections(seed)
     assert Counter(event.kv.key for event in sink.events) == {
         b"k%d" % at: 1 for at in range(len(answers))
     }
+
+
+@pytest.mark.parametrize("is_refused_first", [False, True])
+def test_a_slow_hash_of_a_new_password_is_waited_for(is_refused_first: bool) -> None:
+    talk = Talk(ANN)
+    bench, salt = talk.bench, b"s" * 16
+    talk.hear()
+    talk.change(users_on(talk.stamp, *user_ops("ann", "new", ALL, edition=2, salt=salt)))
+    (answer,) = bench.write(Put(b"k"))
+    talk.converse()
+    (asked,) = bench.wire.salts
+    bench.wire.salts = []
+    bench.core.hashed(*asked, scram.salted("anns", *asked), bench.now_ms)
+    if is_refused_first:
+        talk.converse()
+    bench.core.log_ins.retry(bench.now_ms)  # the file has changed
+    for _ in range(200):  # longer than a refusal takes to become final
+        talk.converse()
+        bench.pass_ms(20)
+    assert answer.error is None
+    bench.core.hashed(*asked, scram.salted("new", *asked), bench.now_ms)
+    talk.converse()
+    assert isinstance(answer.reply, PutReply)
 
 
 # --- tokens -------------------------------------------------------------------------------------
