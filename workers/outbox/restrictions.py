@@ -1,8 +1,12 @@
 """Which rows an outbox accepts. `Outbox.add` and every relay ask the same question."""
 
+from collections.abc import Iterator
+from itertools import chain, islice, product
+
 from msgspec.structs import replace
 
 from coord.errors import CoordError
+from coord.workers.app.arguments import to_plain
 from coord.workers.app.call import unique_hash
 from coord.workers.facade.app import App
 from coord.workers.jobs.calls.isolation import shared_name
@@ -12,6 +16,8 @@ from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.job import Job, own_args
 from coord.workers.jobs.operations.ids import is_row_id
 from coord.workers.jobs.queries.queue_patterns import best_match
+
+FORMS_MAX = 256
 
 
 def refusal(app: App, row: str, new: NewJob) -> str:
@@ -41,11 +47,53 @@ def _without_declared(app: App, new: NewJob) -> Job:
     if (declared := app._declared_options(job.name)) is None:
         return job
     args = own_args(job.args) if codecs is None else codecs.decode_args(job.name, job.args)
-    unique = declared.unique and unique_hash(job.name, new.queue, declared.unique, args, codecs)
-    order = limit_names(job.name, with_order((), declared.order), args)
-    return replace(
-        job,
-        unique="" if job.unique == unique else job.unique,
-        limits=tuple(each for each in job.limits if each not in order),
-        group="" if job.group == declared.group else job.group,
-    )
+    job = replace(job, group="" if job.group == declared.group else job.group)
+    errors: list[Exception] = []
+    tried = 0
+    for form in _given_forms(app, job.name, args):
+        tried += 1
+        try:
+            key = declared.unique and unique_hash(
+                job.name, new.queue, declared.unique, form, codecs
+            )
+            order = limit_names(job.name, with_order((), declared.order), form)
+        except Exception as error:  # noqa: BLE001 - raised below, unless another form suits the key
+            errors.append(error)
+            continue
+        limits = tuple(each for each in job.limits if each not in order)
+        job = replace(job, unique="" if job.unique == key else job.unique, limits=limits)
+        if not shared_name(new.queue, job):
+            break
+    if len(errors) == tried:
+        raise errors[0]
+    return job
+
+
+def _given_forms(app: App, name: str, args: dict[str, object]) -> Iterator[dict[str, object]]:
+    """Yield the plain forms that stored arguments may have had when their keys were made.
+
+    A tuple is stored as a list, but gives another key. Annotations tell where one is likely.
+    """
+    yield args
+    function = app._jobs.get(name)
+    forms = [
+        (
+            to_plain(function.signature.typed(each, value)) if function else value,
+            *(_with_tuples(value, depths) for depths in (-1, 0b01, 0b10)),
+            value,
+        )
+        for each, value in args.items()
+    ]
+    distinct = ({repr(form): form for form in each}.values() for each in forms)
+    for values in islice(chain(zip(*forms, strict=True), product(*distinct)), FORMS_MAX):
+        yield dict(zip(args, values, strict=True))
+
+
+def _with_tuples(value: object, depths: int) -> object:
+    """Turn lists into tuples; `depths` has a bit for each level of lists, the outermost lowest."""
+    if isinstance(value, dict):
+        return {key: _with_tuples(each, depths) for key, each in value.items()}
+    if not isinstance(value, list):
+        return value
+    items = [_with_tuples(each, depths >> 1) for each in value]
+    return tuple(items) if depths & 1 else items

@@ -2,6 +2,7 @@
 
 import sqlite3
 from contextlib import closing
+from dataclasses import dataclass
 
 import pytest
 
@@ -85,3 +86,38 @@ def test_the_id_of_a_row_cannot_name_another_key(db, relay):
     db.commit()
     assert relay.run_once() == 0
     assert "hexadecimal" in relay.waiting()[0].reason
+
+
+@dataclass
+class Seat:
+    place: tuple[int, int]
+    guests: list[str]
+
+
+@pytest.mark.parametrize("codecs", [[], [Encryption({1: bytes(32)})]])
+@pytest.mark.parametrize(
+    "key",
+    [
+        "{pair}",
+        "{seat}",
+        "{pair}.{seat}.{loose}",
+        lambda pair, **_: {(1, 2): "found"}[pair],
+        lambda seat, **_: str(seat["place"]),
+    ],
+)
+def test_a_key_from_a_tuple_is_the_same_as_without_the_outbox(tmp_path, codecs, key):
+    strict = App(strict=True, codecs=codecs)
+
+    @strict.job(unique=Unique(key=key, policy="keep"), order="pair.{pair}", delay=60)
+    def book(pair: tuple[int, int], seat: Seat, loose) -> None: ...
+
+    own = Outbox(strict, database=f"sqlite:///{tmp_path}/db")
+    given = (1, 2), Seat((3, 4), ["ann"]), [(5, 6)]
+    with Kit(strict) as kit, closing(sqlite3.connect(tmp_path / "db")) as db:
+        own.create_table(db)
+        with pytest.raises(Misuse, match="or declare it on the function"):
+            own.add(db, book.options(order="pair.(1, 3)").call(*given))
+        row = own.add(db, book.call(*given))
+        db.commit()
+        kit.run()
+        assert own.find(row.id) == book.enqueue(*given).id
