@@ -300,7 +300,7 @@ class LimitStore:
         """Return all limits that have a rule or jobs, by name."""
     def show(self, name: str) -> LimitView:
         """Return one limit, which may have no rule."""
-    def explain(self, job_id: JobId) -> Sequence[LimitStatus]:
+    def explain(self, job_id: JobId | str) -> Sequence[LimitStatus]:
         """Return each limit that a parked job is under, with the jobs ahead of it."""
 
 class PipelineStore:

@@ -363,6 +363,10 @@ class LocalClient:
         """See Client.revoke."""
         return self._write(LeaseRevoke(lease), LeaseRevokeReply)
 
+    async def time_to_live(self, lease: int, keys: bool = False) -> LeaseTimeToLiveReply:
+        """See Client.time_to_live."""
+        return self._read(LeaseTimeToLive(lease, keys), LeaseTimeToLiveReply)
+
     async def keep_alive(self, lease: int) -> LeaseKeepAliveReply:
         """See Client.keep_alive."""
         return self._write(LeaseKeepAlive(lease), LeaseKeepAliveReply)

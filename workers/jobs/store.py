@@ -7,6 +7,7 @@ key: with `WhenTaken.KEEP`, the second call returns the id of the first job.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from contextlib import aclosing
 from datetime import timedelta
 from functools import cache, partial
 
@@ -20,7 +21,7 @@ from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId, JobOutcome
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.operations import cancellation, enqueue, moves, purge, signals, wakeup
-from coord.workers.jobs.operations.ids import parsed, resolved
+from coord.workers.jobs.operations.ids import is_row_id, parsed, resolved
 from coord.workers.jobs.queries import listing, lookup, queues, waits
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.lookup import JobStatus
@@ -179,7 +180,27 @@ class JobStore:
             CoordError: during the iteration, if the cluster cannot be asked.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
-        return collect(self._waits, [*map(parsed, job_ids)], timeout_s)
+        given = [each if is_row_id(each) else parsed(each) for each in job_ids]
+        if all(isinstance(each, JobId) for each in given):
+            return collect(self._waits, [*map(parsed, given)], timeout_s)
+        return self._endings_of_any(given, timeout_s)
+
+    async def _endings_of_any(
+        self, given: list[str], timeout_s: float | None
+    ) -> AsyncGenerator[list[Told], None]:
+        known: dict[int, JobId] = {}
+        unknown: list[Told] = []
+        for number, each in enumerate(given):
+            try:
+                known[number] = await resolved(self.site, each)
+            except UnknownJob as error:
+                unknown.append((number, error))
+        if unknown:
+            yield unknown
+        numbers = list(known)
+        async with aclosing(collect(self._waits, list(known.values()), timeout_s)) as batches:
+            async for told in batches:
+                yield [(numbers[at], end) for at, end in told]
 
     @recorded("job")
     async def cancel(

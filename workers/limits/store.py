@@ -12,6 +12,7 @@ from coord.errors import MaybeDone, Misuse, Unavailable
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp, TxnReply
+from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.key_counts import count_by_folder
 from coord.recipes.parts.paging import Pages, read_each, read_keys
@@ -25,7 +26,9 @@ from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import read_admission
+from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.site import Site
 from coord.workers.limits.bucket import Bucket, charged, decode_bucket
 from coord.workers.limits.fifo import Line, order
 from coord.workers.limits.kind import LimitKind
@@ -412,12 +415,17 @@ class LimitStore:
         name = check_rule_name(name)
         return (await self._views([name]))[name]
 
-    async def explain(self, job_id: JobId) -> Sequence[LimitStatus]:
+    async def explain(self, job_id: JobId | str) -> Sequence[LimitStatus]:
         """Return each limit that a parked job is under, with the jobs ahead of it.
 
         Returns:
             () if the job is not parked.
+
+        Raises:
+            UnknownJob: the text is no id, or that of a row which has no job.
         """
+        leases = ExpiryLeases(self._client, self._timer)
+        job_id = await resolved(Site(self._client, self._places, self._timer, leases), job_id)
         key = self._places.queue(job_id.queue).parked + job_id.item.encode()
         kv = only(await self._client.get(key))
         job = decode_job(kv.value) if kv else None

@@ -33,6 +33,7 @@ from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.queries.waits import time_limit
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
@@ -400,7 +401,7 @@ class PipelineStore:
             Misuse: there is no reason.
         """
         said = await decision(self.site, "given up", reason, by)
-        await give_up(self.site, JobId.parse(job), said)
+        await give_up(self.site, await resolved(self.site, job), said)
 
     async def _repair(
         self, pipeline: str, request: RetryRequest, definition: Pipeline | None, *, overlap: bool

@@ -3,4 +3,5 @@
 steward      the election, and running the chores during a term
 chore        what chores are built from, also those of limits, gates, pipelines and schedules
 due, spawns  the chores for due times and for pending spawns
+receipts     the chore that keeps the ids of outbox rows valid
 """

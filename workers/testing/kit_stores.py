@@ -2,12 +2,13 @@
 
 import functools
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any, Protocol, TypeVar
 
 from coord.workers.app.driven import DrivenStore, driven
+from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.job import JobId, JobOutcome
-from coord.workers.jobs.operations.ids import parsed, resolved
+from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.queries.waits import Told
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.kit_failures import Failures
@@ -62,15 +63,17 @@ class KitStore(DrivenStore):
         self, job_ids: Iterable[JobId | str], *args: Any, **kwargs: Any
     ) -> AsyncGenerator[list[Told], None]:
         """See JobStore."""
-        ids = [*map(parsed, job_ids)]
+        ids: list[str] = list(job_ids)
         return self._noted(ids, driven(self, super().endings(ids, *args, **kwargs)))
 
     async def _noted(
-        self, ids: list[JobId], batches: AsyncGenerator[list[Told], None]
+        self, ids: list[str], batches: AsyncGenerator[list[Told], None]
     ) -> AsyncGenerator[list[Told], None]:
         async with aclosing(batches):
             async for told in batches:
-                self.world.failures.note_seen(ids[number] for number, _ in told)
+                for number, _ in told:
+                    with suppress(UnknownJob):  # a row without a job
+                        self.world.failures.note_seen([await resolved(self.site, ids[number])])
                 yield told
 
 

@@ -5,11 +5,12 @@ from collections.abc import Iterator
 from contextlib import closing
 from datetime import timedelta
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from coord.errors import Misuse
-from coord.workers import App, Flow, Kit, Outbox, State, UnknownJob
+from coord.errors import Misuse, Refused
+from coord.workers import App, Call, Flow, JobOutcome, Kit, Limit, Outbox, State, UnknownJob
 
 
 @pytest.fixture
@@ -47,6 +48,57 @@ def test_the_id_of_a_row_cancels_a_job_that_is_due_next_week(tmp_path: Path) -> 
             row = outbox.add(db, remind.call()).id
         kit.advance(days=6)
         assert app.handle(row).cancel() is State.CANCELLED
+
+
+def added(app: App, path: Path, *calls: Call[Any]) -> list[str]:
+    outbox = Outbox(app, database=f"sqlite:///{path}")
+    with closing(sqlite3.connect(path)) as db, db:
+        outbox.create_table(db)
+        return [outbox.add(db, call).id for call in calls]
+
+
+def test_the_id_of_a_row_lasts_as_long_as_its_job_is_known(tmp_path: Path) -> None:
+    app = App(strict=True)
+
+    @app.job
+    def order(flow: Flow) -> int:
+        return flow.wait("paid", int)
+
+    @app.job
+    def mail() -> None: ...
+
+    with Kit(app) as kit:
+        kit.advance(days=2)  # the steward has found no receipt
+        calls = order.call(), mail.options(result_ttl=timedelta(days=4)).call(), mail.call()
+        waiting, kept, brief = added(app, tmp_path / "db", *calls)
+        kit.advance(days=3, hours=23)
+        assert app.handle(kept).status().state is State.DONE
+        assert Outbox(app).find(brief) is None
+        kit.advance(days=16)
+        app.handle(waiting).signal("paid", 7)
+        assert app.handle(waiting).result() == 7
+        kit.advance(days=10)
+        assert not kit.client.get(app.places.outbox, prefix=True).kvs
+
+
+def test_the_stores_take_the_id_of_a_row(tmp_path: Path) -> None:
+    app = App(strict=True)
+    app.declare_limit("bank", Limit(rate=1, burst=1))
+
+    @app.job(limits=["bank"])
+    def pay() -> None: ...
+
+    async def endings(*ids: str) -> dict[int, type]:
+        batches = (await app.store()).endings(ids)
+        return {number: type(end) async for told in batches for number, end in told}
+
+    with Kit(app) as kit:
+        first, second = added(app, tmp_path / "db", pay.call(), pay.call())
+        kit.run()
+        assert app.wait(endings("0" * 32, first)) == {0: UnknownJob, 1: JobOutcome}
+        assert len(kit.limits.explain(second)) == 1
+        with pytest.raises(Refused, match=app.handle(first).id):
+            kit.pipelines.give_up(first, "it is in no pipeline")
 
 
 @pytest.mark.parametrize("text", ["abc", "", "a b:" + "0" * 21, "0" * 32, "x" * 9_999])

@@ -89,8 +89,8 @@ def test_a_row_is_enqueued_once_although_the_relay_fails_in_between(kit, db, url
     kit.advance(days=60)
     assert Relay(outbox, url).run_once() == 1
     assert orders(kit) == [1]
-    kit.advance(days=2)
-    assert kit.client.get(app.places.outbox, prefix=True).count == 0
+    (receipt,) = kit.client.get(app.places.outbox, prefix=True).kvs
+    assert kit.client.time_to_live(receipt.lease).remaining_ms < 2 * 86_400_000
 
 
 def test_a_restored_row_and_one_enqueued_after_the_commit_are_not_enqueued_again(kit, db, url):
