@@ -203,7 +203,10 @@ class JobType(Generic[P, R]):
         store = await self._app.store()
         if (found := await find_by_key(store.site, unique)) is None:
             return None
-        return AsyncJobHandle(store, found.id, self.signature.returns, codecs=codecs)
+        handle = AsyncJobHandle[R](store, found.id, self.signature.returns, codecs=codecs)
+        if checking := getattr(self._app, "_checking", None):
+            checking(handle)
+        return handle
 
 
 if TYPE_CHECKING:

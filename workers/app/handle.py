@@ -1,6 +1,7 @@
 """Handles of jobs: their state and result, of one or of many, and cancelling them."""
 
 import sys
+import warnings
 from collections.abc import (
     AsyncGenerator,
     Awaitable,
@@ -50,6 +51,9 @@ Reach = Callable[[], Awaitable["JobStore"]]
 
 class AsyncJobHandle(Generic[R]):
     """One job, for asyncio. `JobHandle` is the same, blocking."""
+
+    _doubt_signal: Callable[[JobId, str], Coroutine[Any, Any, str]] | None = None
+    """Set by a strict application; returns why the name of a signal looks wrong, or ""."""
 
     def __init__(
         self,
@@ -143,10 +147,17 @@ class AsyncJobHandle(Generic[R]):
     ) -> None:
         """Send a signal to a durable function; see `JobStore.signal`.
 
+        A strict application warns if the code of the function has no wait for this name.
+
         Raises:
             Misuse: also in the body of a durable function, where each replay would send it again.
         """
         refuse_in_body("this signal")
+        if self._doubt_signal and (doubt := await self._doubt_signal(self.id, name)):
+            warnings.warn(doubt, stacklevel=2)
+        await self._signal(name, value, by, idempotency_key)
+
+    async def _signal(self, name: str, value: object, by: str, idempotency_key: str | None) -> None:
         store, plain = await self._reached(), plain_signal(name, value)
         await store.signal(self.id, name, plain, by=by, idempotency_key=idempotency_key)
 
@@ -336,7 +347,9 @@ class JobHandle(Generic[R]):
     ) -> None:
         """See AsyncJobHandle.signal."""
         refuse_in_body("this signal")
-        self._wait(self._handle.signal(name, value, by=by, idempotency_key=idempotency_key))
+        if (ask := self._handle._doubt_signal) and (doubt := self._wait(ask(self.id, name))):
+            warnings.warn(doubt, stacklevel=2)  # in this thread, which has the caller's line
+        self._wait(self._handle._signal(name, value, by, idempotency_key))
 
     def get_state(self, name: str, kind: Any = Any, *, default: object = None) -> Any:
         """See AsyncJobHandle.get_state."""

@@ -27,7 +27,17 @@ def meant(name: str, declared: Collection[str]) -> str:
     """Return the declared rule of which a name looks like a misspelling; "" if there is none."""
     if not name or is_declared(name, declared):
         return ""
-    return next(iter(difflib.get_close_matches(name, declared, 1, SIMILAR)), "")
+    close = difflib.get_close_matches(name, declared, 1, SIMILAR)
+    return next(iter(close or [each for each in declared if _is_slip(name, each)]), "")
+
+
+def _is_slip(name: str, other: str) -> bool:
+    """Tell whether two letters are swapped or one is wrong, which a short name's ratio hides."""
+    if len(name) != len(other):
+        return False
+    wrong = "".join(a + b for a, b in zip(name, other, strict=True) if a != b)
+    is_swap = len(wrong) == 4 and wrong == wrong[::-1]
+    return wrong.isalpha() and (is_swap or (len(wrong) == 2 and len(name) > 3))
 
 
 def complaint(about: str, name: str, similar: str) -> str:

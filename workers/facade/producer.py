@@ -266,7 +266,7 @@ class Producer(AppBase):
             job_id = await ids.resolved(site, job_id)
         own = ids.parsed(job_id)
         store = self.store if body_here.get() else await self.store()
-        return AsyncJobHandle(store, own, codecs=self.codecs)
+        return self._checking(AsyncJobHandle[Any](store, own, codecs=self.codecs))
 
     def handle(self, job_id: JobId | str) -> JobHandle[Any]:
         """Return a blocking handle for any job id; see `handle_async`."""
@@ -324,7 +324,30 @@ class Producer(AppBase):
         unique = call.options.unique
         is_own = unique is None or unique.policy is not WhenTaken.KEEP
         is_kept = call.options.result_ttl_ms != 0 or not is_own
-        return AsyncJobHandle(store, job_id, call.returns, is_kept=is_kept, codecs=self.codecs)
+        return self._checking(
+            AsyncJobHandle(store, job_id, call.returns, is_kept=is_kept, codecs=self.codecs)
+        )
+
+    def _checking(self, handle: AsyncJobHandle[R]) -> AsyncJobHandle[R]:
+        """With `strict`, let a handle check the names of its signals."""
+        if self.strict:
+            handle._doubt_signal = self._doubt_signal
+        return handle
+
+    async def _doubt_signal(self, job_id: JobId, name: str) -> str:
+        """Return a warning if the code of a job has waits, but none for a signal; else ""."""
+        from coord.workers.flows.foreseen_waits import signal_names  # which is slow to import
+        from coord.workers.flows.plaintext import find_if_allowed
+
+        found = await find_if_allowed((await self.store()).site, job_id)
+        known = None if found is None else self._jobs.get(found.name)
+        if found is None or found.job is None or known is None or known.signature.flow is None:
+            return ""
+        names = signal_names(known.function, getattr(known.function, "__module__", ""))
+        if not names or name in names or name in found.job.signals:
+            return ""
+        waits = ", ".join(map(repr, sorted(names)))
+        return f"job {found.name} has no wait for the signal {name!r}; it waits for {waits}"
 
     def _children(self, ids: list[JobId], calls: list[Call[Any]]) -> list[AsyncJobHandle[Any]]:
         """Return handles that connect only when they are asked for more than the result."""

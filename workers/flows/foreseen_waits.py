@@ -25,6 +25,7 @@ def foreseen_waits(function: Callable[..., object], module: str) -> list[SignalW
     return [wait for wait in _all_waits(function, module) if wait[0]]
 
 
+@functools.lru_cache(maxsize=256)
 def signal_names(function: Callable[..., object], module: str) -> set[str] | None:
     """Return the signals for which a function and its helpers wait; None if one has any name."""
     names = {name for name, _, _ in _all_waits(function, module)}

@@ -13,11 +13,13 @@ def shop(limit: str, *, strict: bool = True) -> App:
 
     app.declare_limit("provider", Limit(concurrency=1))
     app.declare_limit("tenant.*", Limit(concurrency=1))
+    app.declare_limit("bank", Limit(concurrency=1))
     return app
 
 
 @pytest.mark.parametrize(
-    ("limit", "meant"), [("provder", "provider"), ("tenat.{tenant}", "tenant")]
+    ("limit", "meant"),
+    [("provder", "provider"), ("tenat.{tenant}", "tenant"), ("bnak", "bank"), ("bamk", "bank")],
 )
 def test_a_misspelling_is_named_with_its_line(limit: str, meant: str) -> None:
     said = rf"send at test_limit_names.py:\d+ names the limit .* did you mean '{meant}"

@@ -1,0 +1,51 @@
+"""A strict application reports a misspelt signal, in the line that sends it."""
+
+import pytest
+
+from coord.testing.local import in_loop
+from coord.workers import App, AsyncKit, Flow, Kit, Unique
+
+
+def order(flow: Flow, number: int) -> int:
+    return flow.wait("paid", int) + flow.wait("returned", int)
+
+
+def any_name(flow: Flow, number: int) -> int:
+    return flow.wait("paid", int) + flow.wait(f"part.{number}", int)
+
+
+def test_each_handle_warns() -> None:
+    app = App(strict=True)
+    job = app.job(unique=Unique(key="{number}"))(order)
+    with Kit(app):
+        first = job.enqueue(1)
+        for handle in (first, app.handle(first.id), job.find(number=1)):
+            assert handle is not None
+            with pytest.warns(UserWarning, match="'retruned'; it waits for 'paid', 'ret") as warned:
+                handle.signal("retruned", 1)
+            assert warned[0].filename == __file__
+        first.signal("returned", 1)  # ahead of its wait; a warning would be an error
+        first.signal("paid", 2)
+        assert first.result() == 3
+
+
+@in_loop
+async def test_an_async_handle_warns_too() -> None:
+    app = App(strict=True)
+    job = app.job(order)
+    async with AsyncKit(app):
+        handle = await job.enqueue_async(1)
+        with pytest.warns(UserWarning, match="no wait for the signal 'piad'") as warned:
+            await handle.signal("piad", 1)
+    assert warned[0].filename == __file__
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_computed_names_and_other_applications_are_not_checked(strict: bool) -> None:
+    app = App(strict=strict)
+    job = app.job(any_name if strict else order)
+    with Kit(app):
+        handle = job.enqueue(1)
+        for name in ("part.1", "returned", "paid"):
+            handle.signal(name, 1)
+        assert handle.result() == 2
