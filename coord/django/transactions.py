@@ -9,6 +9,8 @@ from coord.django import framework
 from coord.django.backend import Backend
 from coord.django.rollbacks import unless_undone
 from coord.django.shortcut import take_shortcut
+from coord.errors import ErrorCode, Misuse
+from coord.workers.app.call import Call
 from coord.workers.app.function import JobType
 from coord.workers.facade.app import App
 from coord.workers.jobs.admission.quota_guard import accepted_work
@@ -25,7 +27,9 @@ def enqueue_on_commit(task: Any, /, *args: Any, using: str | None = None, **kwar
 
     Raises:
         BadArguments, TypeError: the arguments do not fit; this is raised now.
+        Misuse: it is neither a task nor a job function.
     """
+    _check_task(task, "enqueue_on_commit")
     if isinstance(task, JobType):
         enqueue = partial(task.app.enqueue, task.call(*args, **kwargs))
     else:  # with a copy of the arguments as they are now
@@ -50,6 +54,7 @@ def enqueue_in_transaction(
     Raises:
         BadArguments, TypeError, Misuse: the job could never be enqueued; nothing was written.
     """
+    _check_task(task, "enqueue_in_transaction")
     using = using or DEFAULT_DB_ALIAS
     if isinstance(task, JobType):
         app, call = cast("App", task.app), task.call(*args, **kwargs)
@@ -61,6 +66,13 @@ def enqueue_in_transaction(
         return backend.add_to_outbox(task, args, kwargs, using)[0]
     enqueue_on_commit(task, *args, using=using, **kwargs)
     return None
+
+
+def _check_task(task: object, method: str) -> None:
+    if not isinstance(task, JobType) and not hasattr(task, "get_backend"):
+        name = task.name if isinstance(task, Call) else "function"
+        detail = f"{method} takes a task or a job function, not a {type(task).__name__}"
+        raise Misuse(f"{detail}; write {method}({name}, *arguments)", ErrorCode.INVALID_OPTION)
 
 
 def create_outbox(table: str = TABLE) -> Any:
