@@ -143,9 +143,22 @@ def _is_session(connection: Any) -> bool:
     return hasattr(connection, "get_bind")
 
 
-def _bind_arguments(session: Any, table: str) -> dict[str, Any]:
+def _plain_session(session: Any) -> Any:
     session = session() if callable(session) else session  # a scoped_session
-    session = getattr(session, "sync_session", session)
+    return getattr(session, "sync_session", session)
+
+
+def joined_session(given: Any, connection: Any) -> Any:
+    """Return a session that is bound to its connection, and so may not own the transaction."""
+    if not _is_session(given):
+        return None
+    session = _plain_session(given)
+    binds = (session.bind, *foreign(session, "binds", "_Session__binds").values())
+    return session if getattr(connection, "sync_connection", connection) in binds else None
+
+
+def _bind_arguments(session: Any, table: str) -> dict[str, Any]:
+    session = _plain_session(session)
     binds = foreign(session, "binds", "_Session__binds")  # public since SQLAlchemy 2.1
     named = {bind for key, bind in binds.items() if getattr(key, "fullname", "") == table}
     if not named and (session.bind is not None or not binds):

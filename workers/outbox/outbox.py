@@ -59,7 +59,7 @@ class Pending(Generic[R]):
     """A job in an outbox.
 
     Attributes:
-        id: the id of its row. It stands for the job until a day after that was first due.
+        id: the id of its row. It stands for the job as long as that is known.
     """
 
     id: str
@@ -146,7 +146,7 @@ class Pending(Generic[R]):
                 f"no relay has enqueued the row {self.id}, and its connection does not tell where "
                 "to read it; use enqueue(url), or read_row=False if you know that it was committed"
             )
-        return AsyncJobHandle(store, found, self._returns, codecs=self._app.codecs)
+        return self._handle(store, found)
 
     async def _enqueue(self, row: Row | None) -> AsyncJobHandle[R]:
         store = await self._app.store()
@@ -154,7 +154,11 @@ class Pending(Generic[R]):
         if not isinstance(found, JobId):
             detail = found or f"the row {self.id} was rolled back, or is not committed yet"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
-        return AsyncJobHandle(store, found, self._returns, codecs=self._app.codecs)
+        return self._handle(store, found)
+
+    def _handle(self, store: JobStore, job_id: JobId) -> AsyncJobHandle[R]:
+        app = self._app
+        return app._checking(AsyncJobHandle(store, job_id, self._returns, codecs=app.codecs))
 
 
 async def enqueue_ahead(store: JobStore, rows: Mapping[str, Row | None]) -> dict[str, JobId | str]:
@@ -248,17 +252,18 @@ class Outbox:
             Exception: whatever a hook or the database raises.
         """
         refuse_in_body("this row of an outbox")
-        connection = bound(_of_kind(connection, "add"), self.table.name)
+        given, connection = connection, bound(_of_kind(connection, "add"), self.table.name)
         with Sending([call]).within(self.app.hooks) as calls:
             (new,), clock = self.app.new_jobs(calls), self.table.clock(dialect_of(connection))
             now = execute(connection, clock) if keys_of(new) else []
             pending, values = self._row(new, call, now, row_id)
             execute(connection, self.table.insert, values)
-        return self._added(pending, connection, database_of(connection))
+        return self._added(pending, given, connection, database_of(connection))
 
     async def add_async(self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
         """Add a job to the transaction of an async connection; see `add`."""
         refuse_in_body("this row of an outbox")
+        given = connection
         connection = await bound_async(_of_kind(connection, "add_async"), self.table.name)
         with Sending([call]).within(self.app.hooks) as calls:
             (new,) = await self.app.new_jobs_async(calls)
@@ -268,7 +273,7 @@ class Outbox:
             codecs = self.app.codecs if keys_of(new) and not self.app.is_borrowed else None
             pending, values = await unblocking(codecs, partial(self._row, new, call, now, row_id))
             await execute_async(connection, self.table.insert, values)
-        return self._added(pending, connection, await database_of_async(connection))
+        return self._added(pending, given, connection, await database_of_async(connection))
 
     async def find_async(self, row: str) -> JobId | None:
         """Return the job for the id of a row; None before it is enqueued; see `Pending`."""
@@ -278,9 +283,9 @@ class Outbox:
         """Return the job for the id of a row, blocking; see `find_async`."""
         return self.app.wait(self.find_async(row))
 
-    def _added(self, pending: Pending[R], connection: Any, database: Any) -> Pending[R]:
+    def _added(self, pending: Pending[R], given: Any, connection: Any, database: Any) -> Pending[R]:
         if (kit := self.app._kit_outboxes) is not None:
-            kit.note_row(self, connection, database, pending.id)
+            kit.note_row(self, given, connection, database, pending.id)
         return evolve(pending, database=database)
 
     def _row(

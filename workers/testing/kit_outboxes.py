@@ -13,16 +13,21 @@ from typing import Any
 
 from attrs import Factory, define
 
+from coord.errors import ErrorCode, Misuse
 from coord.workers.facade.app import App
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.connection import TimedConnection
-from coord.workers.outbox.databases import dialect_of, library_of
+from coord.workers.outbox.databases import dialect_of, is_async, joined_session, library_of
 from coord.workers.outbox.outbox import Outbox
 from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
 from coord.workers.outbox.relay import Relay
 from coord.workers.outbox.rows import BATCH_ROWS, Table
 
 _ALL_ROWS = 2**31 - 1
+_WRAPPED = (
+    "the kit cannot read the rows that an async session has added within an outer transaction, "
+    "so their jobs would never run; let the test commit, to a database of its own"
+)
 
 log = logging.getLogger("coord.workers")
 
@@ -35,12 +40,35 @@ class _Written:
         database: where it is; None if the connection does not tell.
         django: the connection, if it is one of Django.
         ids: the rows that have not been relayed; some may be rolled back.
+        outer: the transaction of SQLAlchemy that the sessions of these rows have joined, if any.
+        connection: the connection of that transaction.
+        released: the rows whose session has committed, which does not end that transaction.
+        blocks: for Django, the `atomic` in which each row was added; see `_atomic_of`.
     """
 
     outbox: Outbox
     database: Any
     django: Any
+    outer: Any = None
+    connection: Any = None
     ids: set[str] = Factory(set)
+    released: set[str] = Factory(set)
+    blocks: dict[str, object] = Factory(dict)
+
+    @property
+    def is_wrapped(self) -> bool:
+        """Whether only the test's own connection of SQLAlchemy sees the rows."""
+        return self.outer is not None and bool(self.outer.is_active)
+
+    def ready(self) -> set[str]:
+        """Return the rows whose transaction has ended, if that of a test does not count."""
+        if self.is_wrapped:
+            return self.ids & self.released
+        if (block := _atomic_of(self.django)) is None:
+            return self.ids
+        if self.django.needs_rollback:
+            return set()
+        return {row for row in self.ids if self.blocks[row] != block}
 
 
 class KitOutboxes:
@@ -63,13 +91,35 @@ class KitOutboxes:
         """Stand in for a relay that the test starts."""
         self._started[table] = database
 
-    def note_row(self, outbox: Outbox, connection: Any, database: Any, row: str) -> None:
-        """Note a row that the test or a job has added, and may yet commit."""
+    def note_row(
+        self, outbox: Outbox, given: Any, connection: Any, database: Any, row: str
+    ) -> None:
+        """Note a row that was added to `given`, through `connection`, and may yet be committed."""
         django = connection if library_of(connection) == "django" else None
         place = repr(database.args) if isinstance(database, partial) else django or database
         written = _Written(outbox, database, django)
-        self._written.setdefault((outbox.table, place), written).ids.add(row)
+        if (session := joined_session(given, connection)) is not None:
+            written.outer = getattr(connection, "sync_connection", connection).get_transaction()
+            written.connection = connection
+        written = self._written.setdefault((outbox.table, place, written.outer), written)
+        written.ids.add(row)
+        if django is not None:
+            written.blocks[row] = _atomic_of(django)
+        if session is not None:
+            self._release_at_commit(session, written, row)
         self.has_news = True
+
+    def _release_at_commit(self, session: Any, written: _Written, row: str) -> None:
+        from sqlalchemy import event
+
+        own = session.get_transaction()
+
+        def committed(_: object) -> None:
+            if session.get_transaction() is own and not session.in_nested_transaction():
+                written.released.add(row)
+                self.has_news = True
+
+        event.listen(session, "after_commit", committed)
 
     def wake(self) -> None:
         """After a commit, run an eager kit; not in a coroutine, which cannot wait here."""
@@ -80,13 +130,14 @@ class KitOutboxes:
         """Enqueue the committed rows and delete them; return whether there were any.
 
         Raises:
+            Misuse: only an async connection of the test could read them.
             Exception: whatever the database raises.
         """
         named = {each.table: each._database for each in self._app._outboxes} | self._started
         async with self._taking:
             self.has_news, taken = False, 0
             for each in list(self._written.values()):
-                if each.ids and each.outbox.table in named and not _is_in_atomic(each.django):
+                if each.outbox.table in named and each.ready():
                     relay = _KitRelay(each, named[each.outbox.table])
                     await relay.run_on(self._store)
                     taken += relay.relayed
@@ -115,20 +166,27 @@ class _KitRelay(Relay):
                 jobs = self._settle(connection, rows, await enqueue_rows(store, rows))
                 connection.commit()
                 self.relayed += len(jobs)
-                self._written.ids -= {row.id for row, _ in jobs}
+                # Otherwise a rollback may bring them back, and they must be deleted again.
+                if not self._written.is_wrapped and _atomic_of(self._written.django) is None:
+                    self._written.ids -= {row.id for row, _ in jobs}
                 await shorten_receipts(store, jobs, self._receipts_ms)
         finally:
             connection.close()
 
     def _oldest(self, connection: TimedConnection, dialect: str, now_us: int) -> list[Any]:
         due = connection.execute(self._table.take(dialect, _ALL_ROWS), [now_us, self._space])
-        return [each for each in due if each[0] in self._written.ids][:BATCH_ROWS]
+        ready = self._written.ready()
+        return [each for each in due if each[0] in ready][:BATCH_ROWS]
 
     def _now_us(self) -> int:
         return self._app.timer.now_unix_ms() * 1000
 
     def _new_connection(self) -> TimedConnection:
         django, limits = self._written.django, (self._timeout_s, self._stopping)
+        if self._written.is_wrapped:
+            if is_async(self._written.connection):
+                raise Misuse(_WRAPPED, ErrorCode.INVALID_OPTION)
+            return _Lent(lambda: self._written.connection, *limits, in_place=True)
         if django is None:
             return TimedConnection(self._connect, *limits, in_place=True)
         if django.connection is not None and (django.in_atomic_block or django.autocommit):
@@ -137,7 +195,7 @@ class _KitRelay(Relay):
 
 
 class _Lent(TimedConnection):
-    """The connection of a test of Django, whose transaction must go on; only it sees its rows."""
+    """The connection of a test, whose transaction must go on; only it sees its rows."""
 
     def call(self, work: Callable[[Any], Any]) -> Any:
         """See TimedConnection."""
@@ -154,6 +212,9 @@ class _Lent(TimedConnection):
         """Leave that to the test."""
 
 
-def _is_in_atomic(django: Any) -> bool:
-    """Tell whether a connection is in another `atomic` than that with which Django wraps a test."""
-    return django is not None and not all(each._from_testcase for each in django.atomic_blocks)
+def _atomic_of(django: Any) -> object:
+    """Identify the outermost `atomic` that is not one with which Django wraps a test; or None."""
+    for depth, block in enumerate(django.atomic_blocks if django is not None else ()):
+        if not block._from_testcase:
+            return block, django.savepoint_ids[:depth]  # a decorator uses its block again
+    return None

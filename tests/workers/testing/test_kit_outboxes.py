@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from coord.errors import Misuse
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import App, AsyncKit, Kit, Outbox, Quota, Relay, State
 
@@ -150,3 +151,39 @@ async def test_an_async_engine_in_memory_keeps_its_rows(shop: Shop) -> None:
             await kit.run()
     await engine.dispose()
     assert shop.shipped == [1, 2]
+
+
+@pytest.mark.parametrize("mode", ["create_savepoint", "rollback_only"])
+def test_a_session_commits_within_the_transaction_of_a_test(
+    shop: Shop, kit: Kit, mode: str
+) -> None:
+    engine = pytest.importorskip("sqlalchemy").create_engine(shop.url)
+    sessions = pytest.importorskip("sqlalchemy.orm").sessionmaker(join_transaction_mode=mode)
+    with engine.connect() as connection:
+        connection.exec_driver_sql("BEGIN")
+        with sessions(bind=connection) as session:
+            with session.begin_nested():
+                shop.outbox.add(session, shop.ship.call(1))
+            kit.run()
+            assert shop.shipped == []
+            session.commit()
+            shop.outbox.add(session, shop.ship.call(2))  # and its commit is forgotten
+            kit.run()
+        kit.run()
+    engine.dispose()
+    assert (shop.shipped, shop.rows()) == ([1], 0)
+
+
+@in_loop
+async def test_an_async_session_within_the_transaction_of_a_test_fails_it(shop: Shop) -> None:
+    pytest.importorskip("aiosqlite")
+    library = pytest.importorskip("sqlalchemy.ext.asyncio")
+    engine = library.create_async_engine(f"sqlite+aiosqlite:///{shop.path}")
+    async with AsyncKit(shop.app) as kit, engine.connect() as connection:
+        await connection.begin()
+        async with library.AsyncSession(connection) as session:
+            await shop.outbox.add_async(session, shop.ship.call(1))
+            await session.commit()
+        with pytest.raises(Misuse, match="within an outer transaction"):
+            await kit.run()
+    await engine.dispose()

@@ -574,7 +574,23 @@ class StrictInKit(TestCase):
             assert tasks.echo.get_result(result.id).status == "SUCCESSFUL"
             assert get_app().handle(result.id).status().state is State.DONE
 
+    def test_a_view_finds_the_job_of_an_earlier_request(self):
+        with Kit(app := get_app()) as kit:
+            request = transaction.atomic()  # as with ATOMIC_REQUESTS
+            with request:
+                earlier = tasks.echo.enqueue("earlier")
+            with request:
+                tasks.echo.enqueue("never")
+                assert app.handle(earlier.id).status().name == "shop.tasks.echo"
+                transaction.set_rollback(True)
+            tasks.echo.enqueue("later")
+            kit.run()
+            assert (tasks.ran, OutboxRow.objects.count()) == ([("earlier",), ("later",)], 0)
+
     def test_a_call_that_cannot_fit_is_refused_in_its_line(self):
+        for send in (enqueue_on_commit, enqueue_in_transaction):
+            with self.assertRaisesMessage(Misuse, f"write {send.__name__}(shop.tasks.echo, "):
+                send(call_of(tasks.echo))
         for send in (type(tasks.fail).enqueue, enqueue_on_commit, enqueue_in_transaction, call_of):
             with self.assertRaisesMessage(BadArguments, "shop.tasks.fail: "):
                 send(tasks.fail, hwo="own")
