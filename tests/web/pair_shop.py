@@ -140,11 +140,11 @@ class Fast(Plain):
 
         @web.post("/False/{name}/{number}")
         def send(name: str, number: int) -> str:
-            return self.send(name, number)
+            return str(self.send(name, number))
 
         @web.post("/True/{name}/{number}")
         async def send_async(name: str, number: int) -> str:
-            return await self.send_async(name, number)
+            return str(await self.send_async(name, number))
 
         self.client = stack.enter_context(TestClient(web))
 
@@ -231,7 +231,7 @@ class Django(Plain):
 
 shop = {"plain": Plain, "fastapi": Fast, "django": Django}[FRAMEWORK]()
 app = shop.app
-urlpatterns = shop.urls() if FRAMEWORK == "django" else []
+urlpatterns = shop.urls() if isinstance(shop, Django) else []
 jobs.update({name: shop.declare(name, pair) for name, pair in PAIRS.items()})
 app.declare_limit("provider", Limit(concurrency=1))
 

@@ -1,6 +1,7 @@
 """What the pages tell first after an incident, in a browser, with and without an application."""
 
 import time
+from typing import Any
 
 import msgspec
 import pytest
@@ -63,7 +64,9 @@ async def fill(jobs, due):
 def shop(request, endpoints, tmp_path_factory):
     """Yield the address of a console, and the day of the incident."""
     has_app, folder = request.param == "with one", tmp_path_factory.mktemp("glance")
-    given = {"space": "glance/", "options": ["-A", f"{__name__}:app"]} if has_app else {}
+    given: dict[str, Any] = (
+        {"space": "glance/", "options": ["-A", f"{__name__}:app"]} if has_app else {}
+    )
     due = (int(time.time() * 1000) // DAY_MS - 1) * DAY_MS + 9 * HOUR_MS
     with serving(endpoints, folder, **given) as served:
         served.do(lambda jobs: fill(jobs, due))

@@ -12,7 +12,8 @@ from coord.workers.timetable.times import iso, parse_time
 @pytest.fixture
 def kit():
     app = App()
-    sent, outages = [], []
+    sent = []
+    outages: list[object] = []
 
     @app.job(name="push", max_attempts=1)
     def push(text: str, audience: str = "all", api_key: str = "") -> None:
