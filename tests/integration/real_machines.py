@@ -137,7 +137,8 @@ class RealMachine:
                     *("setpriv", "--pdeathsig=TERM", "unshare", "--mount"),
                     *("sh", "-ec", "\n".join(script), "sh", "systemd-nspawn", "--boot", "--quiet"),
                     *("-D", root, "-M", self.name, "--register=no", "--keep-unit"),
-                    *("--console=passive", "--resolv-conf=off", "--timezone=off"),
+                    # A console that nobody reads fills up, and then blocks systemd.
+                    *("--console=read-only", "--resolv-conf=off", "--timezone=off"),
                     *("--link-journal=no", f"--network-namespace-path=/run/netns/{self.name}"),
                     *(f"--bind-ro={CHECKOUT}:/src", f"--bind-ro={PROGRAMS}/wheels:/wheels"),
                     f"--bind={self._lab.shared}:/lab",
