@@ -638,7 +638,7 @@ def _become_ready(supervisor: Supervisor, worker: Worker, relays: Sequence[Relay
 
 
 def _restart(worker: Worker, relays: Sequence[RelayProcess]) -> None:
-    structlog.get_logger("workers").info("a file has changed; reloading the application")
+    structlog.get_logger("workers").info("reloading the application")
     worker.restart_children()
     for each in relays:
         each.restart()
