@@ -67,6 +67,13 @@ class Release:
                 return lease
         return 0
 
+    async def announced(self) -> int:
+        """Return the revision of its last announcement, or 0."""
+        with if_permitted():
+            if self.digest and (kvs := (await self.client.get(self._key("seen", self.digest))).kvs):
+                return kvs[0].mod_revision
+        return 0
+
     async def obstacle(self, worker: str, functions: Collection[str]) -> str:
         """Return why a worker with some job functions must not store it now; "" if it may."""
         with if_permitted():

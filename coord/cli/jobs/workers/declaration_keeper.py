@@ -37,6 +37,11 @@ class TaggedWorker(Worker):
 
     release_tags: tuple[str, ...] = ()
 
+    @property
+    def lease(self) -> int:
+        """The lease of its last session; a restore of the cluster ends every session."""
+        return self._lease
+
     def entry(self) -> WorkerEntry:
         """See Worker."""
         entry = super().entry()
@@ -63,6 +68,10 @@ class DeclarationKeeper:
         self._ttl_ms = ttl_ms
         self._release: Release | None = None
         self._lease = 0
+        self._announced = 0
+        """The revision of its release's announcement; a store with an earlier one has gone back."""
+        self._checked_lease = 0
+        """The worker's lease when that was last compared."""
         self._held_up_s: float | None = None
         """When another release was last seen in the way; None unless this one waits for that."""
 
@@ -72,12 +81,13 @@ class DeclarationKeeper:
             await until_answered(self._step, _log_outage)
 
     async def run(self, *, follows_reloads: bool) -> None:
-        """Do what is left: remove the last declarations, or take over as after a rollback."""
+        """Do what is left: remove the last declarations, or store after a rollback or restore."""
+        await until_answered(self._step, self._note_outage)
         while True:
-            await until_answered(self._step, self._note_outage)
-            if self._held_up_s is None and not follows_reloads:
-                return
             await asyncio.sleep(LOOK_S)
+            await until_answered(self._notice_restore, self._note_outage)
+            if follows_reloads or self._release is None or self._held_up_s is not None:
+                await until_answered(self._step, self._note_outage)
 
     async def leave(self) -> None:
         """Stop standing for a starting worker of its release; else that ends by itself."""
@@ -86,6 +96,14 @@ class DeclarationKeeper:
             async with asyncio.timeout(LEAVE_S):
                 if lease:
                     await self._client.revoke(lease)
+
+    async def _notice_restore(self) -> None:
+        """Begin anew if the store has forgotten the release, and so what it has declared."""
+        if self._release is None or (lease := self._worker.lease) == self._checked_lease:
+            return
+        if await self._release.announced() < self._announced:
+            self._release = None
+        self._checked_lease = lease
 
     async def _step(self) -> None:
         loaded, now_s = self._pool.application, asyncio.get_running_loop().time
@@ -98,6 +116,7 @@ class DeclarationKeeper:
             except Unavailable as error:
                 if error.code is not ErrorCode.NO_SPACE:  # a full cluster needs workers most
                     raise
+            self._announced = await release.announced()
             if await release.has_work():
                 await self._store(release)
             self._release = release

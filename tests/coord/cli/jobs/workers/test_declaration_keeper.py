@@ -1,0 +1,48 @@
+"""When a running worker stores the declarations of its release again."""
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from coord.cli.jobs.workers import declaration_keeper
+from coord.cli.jobs.workers.declaration_keeper import DeclarationKeeper
+from coord.testing.local import LocalCluster
+from coord.workers.jobs.keys import Places
+from coord.workers.manifest.releases import Release
+
+
+@pytest.mark.parametrize("follows_reloads", [False, True])
+def test_a_restore_to_before_the_release_is_made_up_for(monkeypatch, follows_reloads):
+    stored: list[str] = []
+
+    async def store(_keeper: DeclarationKeeper, release: Release) -> int:
+        stored.append(release.digest)
+        return 0
+
+    async def stored_under(lease: int) -> list[str]:
+        worker.lease = lease
+        for _ in range(200):
+            await asyncio.sleep(0)
+        return stored
+
+    async def live() -> None:
+        client, places = LocalCluster().client(), Places()
+        keeper = DeclarationKeeper(client, places, worker, pool, (), 10_000)
+        await keeper.start()
+        running = asyncio.create_task(keeper.run(follows_reloads=follows_reloads))
+        assert await stored_under(1) == ["new"]
+        assert await stored_under(2) == ["new"]  # an outage alone changes nothing
+        await client.delete(places.space, prefix=True)
+        assert await stored_under(3) == ["new", "new"]
+        assert await stored_under(4) == ["new", "new"]
+        running.cancel()
+
+    monkeypatch.setattr(declaration_keeper, "LOOK_S", 0)
+    monkeypatch.setattr(DeclarationKeeper, "_run_program", store)
+    worker: Any = SimpleNamespace(lease=0, entry=lambda: SimpleNamespace(name="w"))
+    pool: Any = SimpleNamespace(
+        application=SimpleNamespace(source="shop", digest="new"), functions=()
+    )
+    asyncio.run(live())
