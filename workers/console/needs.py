@@ -6,6 +6,7 @@ These are the findings of `coord doctor`, and gates and pipelines that wait for 
 import re
 from collections import defaultdict
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import Annotated
 
 import msgspec
@@ -167,7 +168,7 @@ class _Subjects:
         cause = some[0].cause if all(each.cause for each in some) else ""
         # The details keep their numbers, because status 503 is not status 402.
         shape = (
-            "".join(_VARYING.sub("", " ".join(texts)).split()),
+            _shape(texts),
             _COUNTED.sub("", "\n".join(details)),
         )
         return Need(
@@ -202,6 +203,11 @@ class _Subjects:
             yield from map(make_up_offer, sorted(lost, key=lambda it: it.due_unix_ms)[-1:])
         if "held_open" in problems:
             yield shut_offer(self._open[name])
+
+
+@lru_cache(maxsize=1024)  # in an outage, thousands of subjects have the same texts
+def _shape(texts: tuple[str, ...]) -> str:
+    return "".join(_VARYING.sub("", " ".join(texts)).split())
 
 
 def _detail(finding: Finding, queue: QueueView | None) -> str:

@@ -46,7 +46,9 @@ class _Suspects:
         for pipeline, run in (*facts.runs.stalled, *facts.runs.failed):
             self._runs[f"schedule {run.schedule}"].append(f"pipeline {pipeline}")
         listed = facts.overview.schedules if facts.overview and self._standing else ()
-        self._schedules = {f"schedule {each.schedule.name}": each.schedule for each in listed}
+        names = {it.removeprefix("schedule ") for it in self._troubled}
+        held_up = (each.schedule for each in listed if each.schedule.name in names)
+        self._schedules = {f"schedule {each.name}": each for each in held_up}
 
     def of(self, effect: Finding) -> Iterator[str]:
         """Yield the subjects with a problem that explains a finding."""

@@ -7,7 +7,7 @@ from itertools import filterfalse, islice
 from attrs import frozen
 
 from coord.recipes.mirror import read_all
-from coord.recipes.parts.paging import read_keys
+from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.app.catalog import Catalog
 from coord.workers.errors import UnknownGate
 from coord.workers.gates.evaluation import STILL_FILLING, GateExplanation
@@ -38,6 +38,7 @@ from coord.workers.schedules.starting.stored_form import decode_backfill
 from coord.workers.schedules.store import Listed, ScheduleStore
 
 PIPELINES_MAX = 200  # per read
+KEYS_MAX = 10_000  # likewise
 
 
 @frozen
@@ -169,8 +170,14 @@ async def _unreadable(site: Site, schedules: Sequence[Listed]) -> tuple[str, ...
     specs = SchedulePlaces(site.places).specs
     if (await site.client.get(specs, prefix=True, count_only=True)).count == len(schedules):
         return ()
-    stored = await _by_name(site, specs)
-    return tuple(name for name, value in stored.items() if decode_schedule(value) is None)
+    known = {specs + each.schedule.name.encode() for each in schedules}
+    pages = Pages(site.client, specs, limit=KEYS_MAX, keys_only=True)
+    keys = [kv.key async for page in pages for kv in page.kvs if kv.key not in known]
+    return tuple(
+        kv.key.removeprefix(specs).decode(errors="replace")
+        for kv in await read_keys(site.client, keys)
+        if kv and decode_schedule(kv.value) is None
+    )
 
 
 async def _is_overdue(site: Site, schedule: Schedule, missed: MissedDeadline) -> bool:

@@ -1,7 +1,7 @@
 """The successes by which debts are judged, from the statistics of workers."""
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
@@ -25,6 +25,11 @@ class Successes:
         self._site, self._now_unix_ms = site, now_unix_ms
         self._read_ms = 0
         self._counts = defaultdict[str, list[tuple[int, Counts]]](list)
+
+    @property
+    def queues(self) -> Set[str]:
+        """The queues in which an attempt has ended, as far as that was read."""
+        return self._counts.keys()
 
     def usual_ms(self, name: str) -> int:
         """Return for how long a job of a function may run without a sign of progress."""

@@ -72,16 +72,20 @@ async def read_waiting_debts(
     counts = {place: view.counts[State.PARKED] for place, view in views.items()}
     for place, kvs in (await read_heads(site, counts)).items():
         heads += [(views[place], State.PARKED, kv) for kv in kvs]
-    hiding = [kv for _, _, kv in heads if _has_returned(kv, overview.unix_ms)]
-    longest = dict(zip((kv.key for kv in hiding), await _longest(site, hiding), strict=True))
+    hiding = []
     for view, state, kv in heads:
-        reader.add(view, state, longest.get(kv.key, kv))
+        if _has_returned(job := decode_job(kv.value) or Job(""), overview.unix_ms):
+            hiding.append((view, state, kv))
+        else:
+            reader.add(view, state, kv, job)
+    longest = await _longest(site, [kv for _, _, kv in hiding])
+    for (view, state, _), kv in zip(hiding, longest, strict=True):
+        reader.add(view, state, kv, decode_job(kv.value) or Job(""))
     return await reader.debts()
 
 
-def _has_returned(head: KeyValue, now_unix_ms: int) -> bool:
+def _has_returned(job: Job, now_unix_ms: int) -> bool:
     """Tell whether an old job has taken its place after a snooze, a retry or a delay."""
-    job = decode_job(head.value) or Job("")
     return job.created_unix_ms < min(owed_since(job), now_unix_ms - PATIENCE_MS + 1)
 
 
@@ -131,17 +135,19 @@ class _Reader:
         self._gated: dict[str, tuple[int, KeyValue]] = {}
         self._final = list[Debt]()
 
-    def add(self, view: QueueView, state: State, kv: KeyValue) -> None:
+    def add(self, view: QueueView, state: State, kv: KeyValue, job: Job) -> None:
         """Note the first job of a line, if it is overdue."""
-        job, queue = decode_job(kv.value) or Job(""), view.name
-        since = owed_since(job) or self._now_unix_ms
+        queue, told = view.name, owed_since(job)
+        since = told or self._now_unix_ms
         is_new = not self._served_by[queue] and self._was_never_served(view, job)
         # A job without a time has no claim to patience, where nothing can take it.
-        is_timeless = not owed_since(job) and (view.shut or not self._served_by[queue])
+        is_timeless = not told and (view.shut or not self._served_by[queue])
         if self._now_unix_ms - since < PATIENCE_MS and not (is_new or is_timeless):
             return
         count = view.counts[State.READY] + view.counts[State.PARKED]
-        debt = Debt(f"queue {queue}", "waiting", waiting_text(count), since, count=count)
+        job_id = JobId(queue, kv.key.rpartition(b"/")[2].decode(errors="replace"))
+        what, advice = waiting_text(count), f"{SEE}job show {job_id}"
+        debt = Debt(f"queue {queue}", "waiting", what, since, count=count, advice=advice)
         if pauses := sorted(why for why in view.shut if not why.startswith(GATE)):
             advice = f"{MEND}queue resume {queue}" if PAUSE.decode() in pauses else ""
             why, said = f"it is closed by {', '.join(pauses)}", view.shut[pauses[0]]
@@ -157,7 +163,6 @@ class _Reader:
             elif not at.is_open and since <= self._gated.get(gate.name, (since,))[0]:
                 self._gated[gate.name] = since, kv
         if not closing:
-            job_id = JobId(queue, kv.key.rpartition(b"/")[2].decode(errors="replace"))
             self._add_unheld(JobStatus(job_id, state, kv, job), job, debt, is_new=is_new)
 
     def _add_unheld(self, found: JobStatus, job: Job, debt: Debt, *, is_new: bool) -> None:
@@ -170,8 +175,7 @@ class _Reader:
             debt = evolve(debt, patience_ms=0) if is_new or not owed_since(job) else debt
         elif found.state is State.PARKED and (unrun := self._unrun.get(debt.about)):
             why = unrun_text(unrun.name, unrun.why)
-            what, advice = waiting_text(unrun.jobs), f"{SEE}job show {found.id}"
-            debt = evolve(debt, problem="unrunnable", what=what, why=why, advice=advice)
+            debt = evolve(debt, problem="unrunnable", what=waiting_text(unrun.jobs), why=why)
             self._final.append(debt)
             return
         elif found.state is State.PARKED:
@@ -196,7 +200,11 @@ class _Reader:
         now = self._now_unix_ms
         await self._successes.read(max(map(self._window_ms, self._heads), default=0))
         standing: dict[str, _Head] = {}
-        for head in sorted(await with_each(self._heads, self._measured), key=_since):
+        # Where nothing runs or has succeeded, there is nothing to measure.
+        busy = self._running.keys() | self._successes.queues
+        heads = [each for each in self._heads if each.found.id.queue not in busy]
+        moving = [each for each in self._heads if each.found.id.queue in busy]
+        for head in sorted(heads + await with_each(moving, self._measured), key=_since):
             if head.debt.stands_still(now):
                 standing.setdefault(head.debt.about, head)
         unexplained = (each for each in standing.values() if not each.debt.why)
@@ -222,9 +230,7 @@ class _Reader:
             debt = evolve(debt, paid=paid, added=added)
         elif is_next:
             debt = evolve(debt, since_unix_ms=now, patience_ms=PATIENCE_MS)
-        return evolve(
-            head, debt=evolve(debt, advice=debt.advice or f"{SEE}job show {head.found.id}")
-        )
+        return evolve(head, debt=debt)
 
     async def _added(self, head: KeyValue, age_ms: int) -> float:
         """Return how many jobs have joined a line in each millisecond of the later half of a wait.

@@ -28,6 +28,9 @@ class _Wrapped(msgspec.Struct, frozen=True):
 
 def with_old_fields(state: ScheduleState) -> ScheduleState:
     """Return a state as it is stored and shown."""
+    has_old = state.buffered_unix_ms or state.is_backfilling or state.interval_starts
+    if not (state.owed or state.holder or state.coming or has_old):
+        return state  # as nearly all are, in a list of thousands
     known = (*(span.first for span in state.owed[:1]), *filter(None, [state.coming]))
     return replace(
         state,
