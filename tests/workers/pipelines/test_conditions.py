@@ -148,6 +148,9 @@ def test_a_stage_fails_if_the_pipeline_it_waits_for_is_deleted(shop: Shop, kit: 
     made = _start(shop, "report", PipelineDone(etl))
     other = _start(shop, "other", AnyOf((PipelineDone(etl), Signal("go"))))
     kit.advance(days=8)
+    assert not kit.pipelines.status(made).ended_unix_ms, "a failed one is kept for its repair"
+    shop.app.pipelines.remove(etl)
+    kit.run()
     assert shop.states(made) == "failed failed"
     assert "no such pipeline, or it was deleted" in kit.pipelines.status(made).cause
     assert not kit.pipelines.status(other).ended_unix_ms
