@@ -70,13 +70,16 @@ def test_a_queue_under_a_limit_parks_what_is_enqueued(coord_command: JobCommands
         ("set", "a*", "--rate", "1"),
         ("set", "queue.", "--rate", "1"),
         ("set", "api", "--rate", "1", "--per", "0"),
-        ("explain", "mail"),
     ],
 )
 def test_what_can_never_work_ends_with_2(
     coord_command: JobCommands, options: tuple[str, ...]
 ) -> None:
     assert coord_command("limit", *options).exit_code == 2
+
+
+def test_a_malformed_id_is_an_unknown_job(coord_command: JobCommands) -> None:
+    assert coord_command("limit", "explain", "mail").exit_code == 1
 
 
 def test_a_job_that_is_not_parked_waits_for_no_limit(coord_command: JobCommands) -> None:
