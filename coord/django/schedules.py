@@ -114,13 +114,12 @@ class TaskApp(App):
         self._followed = followed  # the databases for whose commits its tasks wait
         self._warned_of: set[str] = set()
 
-    def _warn_in_a_transaction(self, calls: Sequence[Call[Any]]) -> None:
+    def _warn_in_a_transaction(self, calls: Sequence[object]) -> None:
         """Say once for each function that it does not wait for the commit, as the tasks do."""
         if open_transaction(self._followed, skip_tests=True) is None:
             return
-        for name in sorted(
-            {each.name for each in calls if isinstance(each, Call)} - self._warned_of
-        ):
+        names = {each.name for each in calls if isinstance(each, Call)}  # others are refused later
+        for name in sorted(names - self._warned_of):
             self._warned_of.add(name)
             log.warning(
                 "job %s is enqueued within `atomic`, but runs even if that is rolled back; "
