@@ -227,9 +227,12 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         databases = () if shared.mode == "immediate" else shared.databases
         using = open_transaction(databases, skip_tests=app.is_borrowed)
         is_recorded = using is None and body_here.get() is not None  # or each replay adds a row
-        if shared.mode == "outbox" and not is_recorded:
+        is_row = shared.mode == "outbox" and not is_recorded
+        if is_row and not (app.is_borrowed and using is None and _is_barred(databases[0])):
             return self.add_to_outbox(task, args, kwargs, using or databases[0])[1]
         call = self._dated_call(task, args, kwargs)
+        if is_row:  # a test without a database has no transaction, so only the checks matter
+            Outbox(app)._row(app.new_jobs([call])[0], call, [], "")
         if using is None:
             return self.enqueued(task, call, app.enqueue(call).id)
         row_id = uuid.uuid4().hex
@@ -517,3 +520,12 @@ def job_id_of(result: Any) -> JobId | None:
     """
     app = get_app(result.backend)
     return app.wait(_job_id(app, result.id))
+
+
+def _is_barred(alias: str) -> bool:
+    """Whether a test may not use a database, as a `SimpleTestCase` or one without `django_db`."""
+    try:
+        connections[alias].cursor().close()
+    except (AssertionError, RuntimeError):  # of Django, and of pytest-django
+        return True
+    return False
