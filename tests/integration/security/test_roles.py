@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -110,7 +111,7 @@ def test_an_enqueuer_enqueues_and_reads_results_and_edits_no_schedule(run, clust
     assert [each.result(timeout_s=60) for each in many] == [2, 4]
     refused = run("enqueuer", "schedule set report --space shop/ --every 60 --job fail")
     assert refused.exit_code == 1
-    assert "permission denied: enqueuer needs write of" in refused.stderr
+    assert "permission denied: your role may not change schedule report" in refused.stderr
 
 
 def test_an_operator_edits_and_it_is_said_who_did(run: Callable[..., Result]) -> None:
@@ -140,7 +141,7 @@ def test_an_operator_edits_and_it_is_said_who_did(run: Callable[..., Result]) ->
     edit(f"worker inspect {worker['name']}")
     edit("schedule run nightly")
     wait_for(lambda: " dead" in edit("job list --state dead -w table").stdout, 30, lambda: "")
-    edit("queue replay default --all --yes")
+    edit("queue replay default --all --yes --force")  # the schedule is paused
     assert run("operator", "user list").exit_code == 1
 
 
@@ -173,7 +174,8 @@ def test_a_viewer_sees_all_and_changes_nothing(run, cluster):
         for line in WRITES:
             result = run("viewer", f"{line} --space shop/")
             assert result.exit_code == 1, (line, result.output)
-            assert "permission denied: viewer needs write of" in result.stderr, line
+            why = "viewer needs write of|your role may not change schedule"
+            assert re.search(f"permission denied: ({why})", result.stderr), line
         for line in ("put shop/x 1", "del --prefix shop/", "member remove n1", "compact 1"):
             assert "permission denied: viewer needs" in run("viewer", line).stderr
         assert [root.get(place, prefix=True).kvs for place in kept] == before

@@ -89,7 +89,8 @@ class Bucket:
             is_changed = "HTTP_IF_MATCH" in request
             start("412 Precondition Failed" if is_changed else "404 Not Found", [])
             code = "PreconditionFailed" if is_changed else "NoSuchKey"
-            return [f"<Error><Code>{code}</Code><Message>no</Message></Error>".encode()]
+            body = f"<Error><Code>{code}</Code><Message>no</Message></Error>".encode()
+            return [] if request["REQUEST_METHOD"] == "HEAD" else [body]
         if fault == "deleted":
             return self._moto(request, start)
         if fault == "time-out":
