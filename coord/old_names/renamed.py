@@ -149,6 +149,11 @@ RENAMED: dict[str, str] = {
         "AdmissionChore.run(term)=tenure park_ready(term)=tenure Attention=WorkQueue"
     ),
     "coord.workers.limits.store": "Standing=LimitStatus",
+    "coord.workers.overview.facts": "UNMOVED_MS=coord.workers.retired.thresholds:UNMOVED_MS",
+    "coord.workers.overview.findings": (
+        "LATE_MS=coord.workers.retired.thresholds:LATE_MS "
+        "WAITED_MS=coord.workers.retired.thresholds:WAITED_MS"
+    ),
     "coord.workers.overview.reader": "look=read_overview",
     "coord.workers.overview.unrun": "look_for_unrun=find_unrunnable",
     "coord.workers.pipelines.cache": "PipelineCache.look_again=mark_changed",

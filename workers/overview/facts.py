@@ -11,6 +11,7 @@ from coord.diagnostics.cluster_facts import ClusterFacts, find_cluster_facts
 from coord.diagnostics.finding import Finding
 from coord.diagnostics.members import Member, statuses_of
 from coord.errors import CoordError
+from coord.old_names.renamed import add_old_names
 from coord.recipes.mirror import read_all
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.tracebacks import headline
@@ -288,3 +289,6 @@ async def _counts(store: JobStore) -> dict[str, int]:
         *(store.client.get(prefix, prefix=True, count_only=True) for prefix in prefixes.values())
     )
     return {name: reply.count for name, reply in zip(prefixes, replies, strict=True)}
+
+
+add_old_names(__name__)

@@ -14,6 +14,7 @@ from coord.diagnostics.cluster_findings import SLOW_TURN_MS as SLOW_TURN_MS
 from coord.diagnostics.cluster_findings import cluster_findings, off_text, version_findings
 from coord.diagnostics.finding import Finding, Severity, error, note, warning
 from coord.durations import span_text
+from coord.old_names.renamed import add_old_names
 from coord.workers.jobs.queries.error_groups import ErrorGroup
 from coord.workers.jobs.queries.queues import PAUSE
 from coord.workers.jobs.quota import QUEUE_PREFIX
@@ -234,3 +235,6 @@ def gate_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
             text = f"was opened by hand {since} ago, and lets every job pass until it is shut"
             found = warning(f"gate {gate.name}", f"{text}{MEND}gate shut {gate.name}")
             yield found.named("held_open", state.openings)
+
+
+add_old_names(__name__)
