@@ -277,3 +277,4 @@ def test_many_new_keys_open_no_block_and_a_packed_one_among_them_is_found() -> N
     for existing in (DONE + b"00000", DONE + b"00050", DONE + b"00639", b"newest"):
         assert space.has_any([*after, existing])
         assert space.has_any([*between, existing])
+    assert space.has_any([b"a%d" % n for n in range(100)] + [DONE + b"00000"]), "as the greatest"
