@@ -39,6 +39,9 @@ def test_no_wrong_price_goes_out_unless_the_question_says_so(endpoints, tmp_path
         page.wait_for(".changes h2 + .bad", "bob has edited it (price) since the export")
         page.wait_for(".changes td .bad", "a run has not ended")
         page.click("[name=stop_runs]")
+        page.run("document.querySelector('.changes').dataset.stale = ''")
+        page.run("dispatchEvent(new PopStateEvent('popstate'))")  # drawn again, as after any news
+        page.until("!document.querySelector('[data-stale]')")
         page.click("button", "Apply to 1 schedule")
         page.wait_for(".changes h2", "1 changed")
         assert (counts(), do(served, lambda it: it.names("3.90"))) == ((1, 0), ("coffee",))

@@ -45,7 +45,7 @@ export function formValues(form) {
 
 /** Change the children of `old` to those of `fresh`, and keep existing elements where possible.
  *
- * `data-key` identifies the elements of a list. Fields with `data-own` keep what the user typed. */
+ * `data-key` identifies the elements of a list. Fields with `data-own` keep what the user typed or ticked. */
 export function morph(old, fresh) {
   const wanted = isAimedAt(old) ? inOldOrder(old, fresh) : [...fresh.childNodes];
   wanted.forEach((next, at) => {
@@ -117,7 +117,7 @@ function update(now, next) {
     else now.setAttribute(name, value);
   }
   for (const name of HANDLERS) now[name] = next[name];
-  if ("checked" in now) now.checked = next.checked;
+  if ("checked" in now && !("own" in now.dataset)) now.checked = next.checked;
   if (now.nodeName === "TEXTAREA" && "own" in now.dataset) return;
   morph(now, next);
   if ("value" in now && !("own" in now.dataset) && now !== document.activeElement) {
