@@ -43,13 +43,13 @@ const PERIODS = [
 const PAGE_JOBS = 50;
 
 const selected = new Set();
-let pages = []; // the `after` parameters of the previous pages
+const earlier = new Map(); // for the `after` parameter of a page, that of the page before it
 
 export const topic = "jobs";
 export const title = () => "Jobs";
 export const enter = () => {
   selected.clear();
-  pages = [];
+  earlier.clear();
 };
 
 /** Search until a page is full or no job is left. A search that needs several requests is not repeated by itself. */
@@ -84,7 +84,7 @@ export function view(data, { query }, tools) {
   const shown = new Set(data.jobs.map((job) => job.id));
   for (const id of selected) if (!shown.has(id)) selected.delete(id);
   const states = query.getAll("state").filter(Boolean);
-  if (!query.has("after")) pages = [];
+  const back = earlier.get(query.get("after"));
   return [
     pageHeader("Jobs"),
     stateTabs(data, query),
@@ -99,14 +99,14 @@ export function view(data, { query }, tools) {
     h(
       "div",
       { class: "acts" },
-      pages.length ? h("button", { type: "button", onclick: () => turn(query, tools, pages.pop()) }, "← Back") : null,
+      back === undefined ? null : h("button", { type: "button", onclick: () => turn(query, tools, back) }, "← Back"),
       data.after && !data.searching
         ? h(
             "button",
             {
               type: "button",
               onclick: () => {
-                pages.push(query.get("after") ?? "");
+                earlier.set(data.after, query.get("after") ?? "");
                 turn(query, tools, data.after);
               },
             },
