@@ -118,8 +118,9 @@ def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
 def is_newer_than_0_4(given: Permission, space: bytes) -> bool:
     """Tell whether 0.4.0 left out a permission, so that its roles are recognized without it."""
     at = Places(space)
+    keys = SchedulePlaces(at)
     records = (record_key(at, "limit"), record_key(at, "schedule"))
-    newer = (*records, at.acknowledgements, SchedulePlaces(at).all_of_actions)
+    newer = (*records, at.acknowledgements, keys.all_of_actions, keys.all_misses)
     return given.range_end in (b"", prefix_end(given.key)) and given.key.startswith(newer)
 
 
@@ -169,7 +170,7 @@ def _editing(at: Places, pattern: str) -> Iterator[Permission]:
     declared = record_key(at, "schedule", name)
     for key in (keys.spec(name), keys.state(name), keys.backfill(name), declared):
         yield permission("write", key, prefix=is_prefix)
-    for folder in (keys.receipts, at.acknowledgements + b"schedule/"):
+    for folder in (keys.receipts, keys.all_misses, at.acknowledgements + b"schedule/"):
         yield permission(
             "write", folder + name.encode() + (b"" if is_prefix else b"/"), prefix=True
         )

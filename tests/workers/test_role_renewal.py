@@ -45,7 +45,7 @@ def test_a_role_of_0_4_gets_the_recipe_that_made_it_and_loses_nothing(name: str)
     words[2:2] = [] if "--space" in words else ["--space", "coord/"]
     assert shlex.split(found.after.recipe.options) == words
     assert found.removed == []
-    newer = (b"declared/", b"acknowledged/", b"schedule/action/")
+    newer = (b"declared/", b"acknowledged/", b"schedule/action/", b"schedule/misses/")
     assert all(each.key.partition(b"/")[2].startswith(newer) for each in found.added)
     assert len(found.after.recipe.granted) == (name == "extended")
     assert renewal(found.after, SPACES).standing is Standing.CURRENT

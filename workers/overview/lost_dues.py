@@ -16,14 +16,13 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.key_counts import count_by_folder
 from coord.recipes.parts.paging import read_each, read_keys
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.run_info import RunOutcome, local_time
 from coord.workers.jobs.site import Site
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import CatchUp, decode
-from coord.workers.schedules.starting.misses import Misses
+from coord.workers.schedules.starting.misses import decode_missed
 from coord.workers.schedules.store import Listed
-from coord.workers.timetable.intervals import Fired, Interval, decode_fired, read_fired
+from coord.workers.timetable.intervals import Fired, decode_fired, read_fired
 from coord.workers.timetable.times import next_due
 
 
@@ -53,37 +52,28 @@ class LostDue:
 async def read_lost_dues(site: Site, schedules: Sequence[Listed]) -> tuple[LostDue, ...]:
     """Return the lost due times of some schedules; one that cannot have any costs no read."""
     places = SchedulePlaces(site.places)
-    stored, _ = await read_all(site.client, places.missed_dues, prefix=True)
-    misses, expired = await _misses(site), await _expired(site)
-
-    def missed_unix_ms(listed: Listed) -> int:
-        kv = stored.get(places.missed_due(listed.schedule.name)) if listed.state.missed else None
-        return found.due_unix_ms if kv and (found := decode(kv.value, Interval)) else 0
-
+    marks = [
+        kv
+        for prefix in (places.all_misses, places.missed_dues)
+        for kv in (await read_all(site.client, prefix, prefix=True))[0].values()
+    ]
+    misses, expired = decode_missed(places, marks), await _expired(site)
     lost: dict[tuple[str, str], LostDue] = {}
     expirable = list[tuple[Listed, Fired]]()
     marked = misses.keys() | expired.keys()
-    suspects = [
-        it
-        for it in schedules
-        if it.schedule.name in marked or missed_unix_ms(it) or _may_expire(it)
-    ]
+    suspects = [it for it in schedules if it.schedule.name in marked or _may_expire(it)]
     for listed, run in zip(suspects, await _latest_runs(site, suspects), strict=True):
         name, latest = listed.schedule.name, run.firing.due_unix_ms if run else 0
         if run and _may_expire(listed):
             expirable.append((listed, run))
-        due = missed_unix_ms(listed)
+        # 0.6.0 leaves no mark when it makes up for a due time.
+        count, due = misses[name].left(latest) if name in misses and listed.state.missed else (0, 0)
         if listed.schedule.catch_up is CatchUp.LATEST:  # any later run makes up for all
             if due > latest:
                 lost[name, "missed"] = LostDue(listed, due, "missed")
             continue
-        # 0.6.0 keeps only the last miss, and leaves no mark when it makes up for it.
-        rows, made_up = misses.get(name, ([], set()))
-        left = [each.left(made_up | {latest}) for each in rows]
-        if due not in (0, latest) and not any(it.covers(due) for it in rows):
-            left.append((1, due))
-        if count := sum(count for count, _ in left):
-            lost[name, "missed"] = LostDue(listed, max(at for _, at in left), "missed", count=count)
+        if count:
+            lost[name, "missed"] = LostDue(listed, due, "missed", count=count)
         count, lasts = expired.get(name, (0, []))
         if earlier := [each for each in lasts if each != latest]:  # whose outcome tells
             count -= latest in lasts
@@ -97,21 +87,6 @@ async def read_lost_dues(site: Site, schedules: Sequence[Listed]) -> tuple[LostD
             found = LostDue(listed, due_unix_ms, "expired", run.number, is_for_now, count)
             lost[listed.schedule.name, "expired"] = found
     return tuple(lost.values())
-
-
-async def _misses(site: Site) -> dict[str, tuple[list[Misses], set[int]]]:
-    """Return by schedule what it has missed, and the due times that were run since."""
-    prefix = SchedulePlaces(site.places).all_misses
-    found: dict[str, tuple[list[Misses], set[int]]] = {}
-    for key, kv in (await read_all(site.client, prefix, prefix=True))[0].items():
-        with suppress(ValueError):  # not a key of ours
-            name, due, *mark = key.removeprefix(prefix).decode().split("/")
-            rows, made_up = found.setdefault(name, ([], set()))
-            if mark:
-                made_up.add(int(due, 16))
-            elif row := decode_as(kv.value, Misses):
-                rows.append(row)
-    return found
 
 
 async def _expired(site: Site) -> dict[str, tuple[int, list[int]]]:

@@ -8,7 +8,7 @@ schedule/fired/NAME/N/ID     its last jobs, N is their number            value: 
 schedule/backfill/NAME       past due times to fire again                value: Backfill
 schedule/deadline/MS/DUE/KIND/NAME   a deadline to check at MS           value: Deadline
 schedule/late/NAME           the last deadline that it has missed        value: MissedDeadline
-schedule/missed/NAME         the last due time missed, until it is run   value: Interval
+schedule/missed/NAME         the last due time that 0.6.0 has missed     value: Interval
 schedule/misses/NAME/MS      due times missed in a row, up to MS         value: Misses
 schedule/misses/NAME/MS/run  a run was requested for this due time since
 schedule/expired/NAME/MS     a due time whose run has expired, until it is run again
@@ -86,7 +86,7 @@ class SchedulePlaces:
 
     @property
     def missed_dues(self) -> bytes:
-        """The prefix of the due time that each schedule has last missed as its latest one."""
+        """The prefix of the last due time of each schedule that a steward of 0.6.0 has missed."""
         return self.space.schedules + b"missed/"
 
     def missed_due(self, name: str) -> bytes:

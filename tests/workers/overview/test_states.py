@@ -8,7 +8,7 @@ tests/house/test_alerts.py checks.
 """
 
 import asyncio
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import msgspec
@@ -62,8 +62,9 @@ from coord.workers.overview.facts import find_facts
 from coord.workers.overview.findings import findings
 from coord.workers.overview.reader import read_overview
 from coord.workers.overview.relays import RelayReport, expect_reports, write_report
-from coord.workers.schedules.schedule import Cron
+from coord.workers.schedules.schedule import CatchUp, Cron
 from coord.workers.testing.kit_flows import NotDeterministic
+from coord.workers.timetable.times import parse_time
 from coord.workers.worker_registry import CurrentJob, WorkerEntry
 
 pytest.importorskip("starlette")
@@ -633,6 +634,49 @@ async def a_due_time_is_missed_and_later_ones_run(shop):
     yield ()
 
 
+async def _edited_in_an_outage(shop, edit, **settings):
+    await shop.plan(**settings)
+    shop.wait(days=2, hours=1, minutes=5)
+    await edit()
+    yield ("schedule missed",)
+    (listed,) = (await shop.kit.schedules.search()).schedules
+    assert listed.missed_unix_ms == parse_time(shop.found[0].text.rpartition(" ")[2])
+    while shop.found:  # by its advice, although the rule may have no such time any more
+        await shop.kit.schedules.run("morning", due=shop.found[0].text.rpartition(" ")[2])
+        await shop.kit.run()
+        await shop.problems()
+
+
+@state
+async def a_time_is_moved_while_no_steward_runs(shop):
+    async for expected in _edited_in_an_outage(shop, lambda: shop.plan(line="30 8 * * *")):
+        yield expected
+        shop.says("run of 2026-01-09 09:00", "earlier ones: 2")
+    assert len(await shop.kit.schedules.runs("morning")) == 3
+
+
+@state
+async def a_pause_in_an_outage_wants_only_what_could_still_run(shop):
+    async for expected in _edited_in_an_outage(shop, lambda: shop.kit.schedules.pause("morning")):
+        yield expected
+        shop.says("run of 2026-01-08 09:00", "earlier ones: 1")
+
+
+@state
+async def only_the_latest_due_time_counts(shop):
+    await shop.plan(catch_up=CatchUp.LATEST)
+    for is_edited in (False, True):
+        shop.wait(days=2, hours=3)
+        await (
+            shop.plan(line="1 9 * * *", catch_up=CatchUp.LATEST) if is_edited else shop.kit.run()
+        )
+        yield ("schedule missed",)
+        await shop.kit.advance(days=1)
+        yield ()
+    await shop.plan(line="1 9 * * *")  # what was made up for stays so
+    yield ()
+
+
 @state
 async def a_run_expires_and_later_ones_succeed(shop):
     await shop.plan(expires_ms=MINUTE_MS)
@@ -761,6 +805,15 @@ async def the_only_worker_restarts(shop):
     await shop.enqueue()
     await shop.enqueue(due_unix_ms=shop.kit.now_unix_ms + 1000)
     shop.wait(minutes=5)
+    yield ()
+
+
+@state
+async def a_single_date_is_moved_in_an_outage(shop):
+    await shop.app.schedule_async("sale", datetime(2026, 1, 7, 9, tzinfo=UTC), shop.send.call())
+    shop.wait(hours=3)
+    await shop.app.schedule_async("sale", datetime(2026, 1, 7, 12, tzinfo=UTC), shop.send.call())
+    await shop.kit.advance(hours=2)
     yield ()
 
 

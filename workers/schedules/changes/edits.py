@@ -48,6 +48,7 @@ from coord.workers.schedules.schedule import (
     encode,
 )
 from coord.workers.schedules.starting.firing import edit_skip_event
+from coord.workers.schedules.starting.misses import noting_edit
 from coord.workers.schedules.starting.plan import after_edit, is_settled_ahead
 from coord.workers.schedules.starting.runs import read_firings
 from coord.workers.schedules.starting.stored_form import decode_state, encode_state
@@ -318,6 +319,8 @@ class EditContext:
         ]
         if old and before and (event := edit_skip_event(old, before, state, now)):
             steps += await self._emitting(event)
+        if old and before and state.missed > before.missed:
+            steps += await self._noting_misses(old, new, before, now)
         if new is None:
             steps += [ops.delete(places.spec(name)), ops.delete(places.backfill(name))]
         else:
@@ -340,6 +343,17 @@ class EditContext:
         if await self._is_permitted(event.name, steps):
             return steps
         log.warning("%s; no event can tell of this", event)
+        return []
+
+    async def _noting_misses(
+        self, old: Schedule, new: Schedule | None, before: ScheduleState, now_unix_ms: int
+    ) -> list[TxnOp]:
+        """Return the operations that record what an edit misses, if the role allows them."""
+        steps = noting_edit(self.places, old, new, before, now_unix_ms)
+        if not steps or await self._is_permitted(old.name, steps):
+            return steps
+        text = "the doctor cannot count its missed due times; as root, run coord role renew"
+        log.warning("schedule %s: %s", old.name, text)
         return []
 
     def _counting(self, old: Schedule | None, new: Schedule) -> list[TxnOp]:

@@ -19,6 +19,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused, Unavailable
 from coord.protocol.requests import PutReply, RangeReply
 from coord.recipes.errors import Contended
+from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.params import readable_params, stored_params
@@ -70,6 +71,7 @@ from coord.workers.schedules.starting.intervals import (
     complete_since,
     read_intervals,
 )
+from coord.workers.schedules.starting.misses import Missed, decode_missed
 from coord.workers.schedules.starting.outdated import with_outdated
 from coord.workers.schedules.starting.owed import requested
 from coord.workers.schedules.starting.repairs import (
@@ -352,6 +354,9 @@ async def _only_interval(
     starts = (await _timeline(context, schedule, firings)).interval_starts(after, last, 2)
     # A day may have been added to the rule afterwards, in order to run it.
     found = list(starts or islice(dues(rule, after, last), 2))
+    if not found:  # the timeline leaves out a rule that was replaced before its first run
+        starts = await _missed_starts(context, schedule.name, after, last)
+        found = list(starts)
     if not found:
         following = next_due(rule, max(last, 0))
         hint = "" if following is None else f"; the next due time is {iso(following, rule.zone)}"
@@ -364,6 +369,18 @@ async def _only_interval(
     if found[0] > now_unix_ms:
         raise _invalid(f"{about}: the due time {example} is in the future")
     return starts.get(found[0]) or interval_start(rule, found[0]), found[0]
+
+
+async def _missed_starts(
+    context: EditContext, name: str, after_unix_ms: int, until_unix_ms: int
+) -> dict[int, int]:
+    """Return the first missed due times of a period, each with the start of its interval."""
+    kvs, _ = await read_all(context.client, context.places.misses(name), prefix=True)
+    starts: dict[int, int] = {}
+    for row in decode_missed(context.places, kvs.values()).get(name, Missed()).rows:
+        within = max(after_unix_ms, row.after_unix_ms), min(until_unix_ms, row.last_unix_ms)
+        starts |= {due: interval_start(row.rule, due) for due in islice(dues(row.rule, *within), 2)}
+    return starts
 
 
 def _overrides(

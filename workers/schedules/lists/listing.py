@@ -11,8 +11,8 @@ from coord.client import ops
 from coord.errors import ErrorCode, Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.mirror import read_all
-from coord.recipes.parts.interfaces import only
-from coord.recipes.parts.paging import read_keys, read_page
+from coord.recipes.parts.key_counts import count_by_folder
+from coord.recipes.parts.paging import Pages, read_keys, read_page
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.run_info import RunOutcome
@@ -22,10 +22,11 @@ from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.message import searched_text
 from coord.workers.schedules.pauses.gaps import paused_until
 from coord.workers.schedules.schedule import Schedule, ScheduleState, decode
+from coord.workers.schedules.starting.misses import Missed, decode_missed
 from coord.workers.schedules.starting.runs import RunRecord, read_firings, read_runs
-from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.times import next_due
 
+PAGE_MISSES = 100
 PAGE_SCHEDULES = 50
 IN_A_TURN = 1_000  # schedules handled before other tasks get a turn
 SortBy: TypeAlias = Literal["name", "title", "next", "edited"]
@@ -97,21 +98,25 @@ async def last_run(site: Site, schedule: Schedule, state: ScheduleState) -> RunR
 
 async def missed_since(site: Site, name: str, run: RunRecord | None) -> int | None:
     """Return the due time that a schedule has missed since its last run; None if it has not."""
-    kv = only(await site.client.get(SchedulePlaces(site.places).missed_due(name)))
-    return _missed_since(kv, run) if kv else None
-
-
-def _missed_since(miss: KeyValue, run: RunRecord | None) -> int | None:
-    missed = decode(miss.value, Interval)
-    is_last = missed and (run is None or run.fired_unix_ms < missed.due_unix_ms)
-    return missed.due_unix_ms if missed and is_last else None
+    at, fired_unix_ms = SchedulePlaces(site.places), run.fired_unix_ms if run else 0
+    later = Pages(
+        site.client,
+        at.miss(name, fired_unix_ms),
+        ops.prefix_end(at.misses(name)),
+        limit=PAGE_MISSES,
+    )
+    kvs = [kv async for page in later for kv in page.kvs]
+    kvs += (await site.client.get(at.missed_due(name))).kvs
+    _, due = decode_missed(at, kvs).get(name, Missed()).left()
+    return due if due > fired_unix_ms else None
 
 
 async def _failing(site: Site, schedules: Sequence[Schedule]) -> set[str]:
     """Return those whose last run has failed or expired, or that have missed a due time since."""
     client, at = site.client, SchedulePlaces(site.places)
     stored, _ = await read_all(client, at.states, prefix=True)
-    misses, _ = await read_all(client, at.missed_dues, prefix=True)
+    older, _ = await read_all(client, at.missed_dues, prefix=True)
+    misses = await count_by_folder(client, at.all_misses)
     states = {
         each.name: state
         for each in schedules
@@ -127,10 +132,13 @@ async def _failing(site: Site, schedules: Sequence[Schedule]) -> set[str]:
 
     async def check_miss(schedule: Schedule) -> None:
         run = await last_run(site, schedule, states[schedule.name])
-        if _missed_since(misses[at.missed_due(schedule.name)], run):
+        if await missed_since(site, schedule.name, run):
             failing.add(schedule.name)
 
-    has_missed = [it for it in schedules if it.name in states and at.missed_due(it.name) in misses]
+    marked = (
+        it for it in schedules if at.misses(it.name) in misses or at.missed_due(it.name) in older
+    )
+    has_missed = [it for it in marked if it.name in states]
     await with_each(has_missed, check_miss)
     return failing
 

@@ -43,7 +43,7 @@ from coord.workers.schedules.schedule import (
     encode,
     rule_header,
 )
-from coord.workers.schedules.starting.misses import making_up, noting, trimming
+from coord.workers.schedules.starting.misses import forgetting, making_up, noting, trimming
 from coord.workers.schedules.starting.owed import is_owed, owed_dues
 from coord.workers.schedules.starting.plan import Plan, new_deadlines
 from coord.workers.schedules.starting.stored_form import (
@@ -53,7 +53,14 @@ from coord.workers.schedules.starting.stored_form import (
     encode_state,
 )
 from coord.workers.timetable.intervals import KEPT_RUNS_MAX, Interval, started_id
-from coord.workers.timetable.times import fire_unix_ms, interval_start, iso, next_due, previous_due
+from coord.workers.timetable.times import (
+    count_dues,
+    fire_unix_ms,
+    interval_start,
+    iso,
+    next_due,
+    previous_due,
+)
 
 SCHEDULES_MAX = 160  # per read; each needs five operations, and a transaction has at most 1024
 
@@ -212,29 +219,25 @@ def take(
         compare += (each for each in move.compare if each not in compare)
         steps += move.ops
     steps += _trim_history(places, schedule, state) if plan.fires else []
-    steps += _note_miss(places, known, plan) or making_up(places, schedule.name, plan.fires)
-    before = known.state or state
-    until_unix_ms, missed = (
-        plan.missed_unix_ms or state.settled_unix_ms,
-        state.missed - before.missed,
-    )
-    steps += noting(places, schedule, before.settled_unix_ms, until_unix_ms, missed)
+    steps += making_up(places, schedule.name, plan.fires)
+    steps += _misses(places, schedule, known.state or state, plan)
     steps += trimming(places, schedule, now_unix_ms) if plan.fires else []
     steps.append(ops.put(places.state(schedule.name), encode_state(state)))
     return Move(tuple(compare), tuple(steps)), state
 
 
-def _note_miss(places: SchedulePlaces, known: ScheduleSnapshot, plan: Plan) -> list[TxnOp]:
-    """Record the last due time that a step misses. Later, a pause would look the same."""
-    state, schedule = plan.state, known.schedule
-    fired = [each.due_unix_ms for each in plan.fires if each.cause is Cause.DUE]
-    is_made_up = fired and schedule.catch_up is CatchUp.LATEST
-    if is_made_up or state.missed == (known.state or state).missed:
-        return []
-    due = previous_due(schedule.rule, min(fired, default=state.settled_unix_ms + 1))
-    if due is None or due == state.last_skipped_unix_ms or is_owed(state, due):
-        return []
-    return [ops.put(places.missed_due(known.schedule.name), encode(Interval(due, Cause.DUE)))]
+def _misses(
+    places: SchedulePlaces, schedule: Schedule, before: ScheduleState, plan: Plan
+) -> list[TxnOp]:
+    """Record the due times that a step misses. Later, a pause would look the same."""
+    settled_unix_ms, count = plan.state.settled_unix_ms, plan.state.missed - before.missed
+    until_unix_ms = plan.missed_unix_ms or settled_unix_ms
+    if schedule.catch_up is CatchUp.LATEST and plan.state.missed:  # a later one makes up for all
+        if dues := [it.due_unix_ms for it in plan.fires if not it.is_requested]:
+            return [forgetting(places, schedule.name, max(dues))]
+        if count_dues(schedule.rule, until_unix_ms, settled_unix_ms):
+            return []
+    return noting(places, schedule, before.settled_unix_ms, until_unix_ms, count)
 
 
 def skip_events(

@@ -12,6 +12,8 @@ from coord.testing.local_cluster import started_cluster
 from coord.workers import roles
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
+from coord.workers.overview.lost_dues import read_lost_dues
 from coord.workers.schedules.schedule import Every, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.testing.hand_timer import HandTimer
@@ -29,7 +31,13 @@ def test_a_role_for_one_schedule_gets_a_warning_instead_of_the_event(
             await store.set(Schedule("s", Job("f"), Every(interval_ms=1_000)))
             timer.advance(3_000)
             await store.pause("s")
-            return (await store.find("s")).state.missed
+            missed = (await store.find("s")).state.missed
+            await store.resume("s")
+            timer.advance(2_000)
+            await store.edit("s", every_ms=5_000)
+            (lost,) = await read_lost_dues(JobStore(client).site, await store.list())
+            assert lost.count == 2
+            return missed
 
     with started_cluster(tmp_path, nodes=1) as cluster:
         with coord.connect(cluster.endpoints) as client:
