@@ -91,7 +91,7 @@ class Build:
             name: shown to others as the one who computes; by default, its host and process.
             into: see `wait`.
             load: see `wait`. If it fails, `current` stays; a view that has none yet takes the
-                previous version.
+                previous version, unless that was withdrawn.
 
         Raises:
             Misuse, OSError: `into` can never be replaced, or a function is of the wrong kind.
@@ -111,18 +111,24 @@ class Build:
         await self._versions.enlist()  # there may never have been a builder to do so
         await self._client.put(self._versions.wanted_key)
 
-    async def roll_back(self) -> int:
+    async def roll_back(self, *, version: int | None = None) -> int:
         """Publish the previous version again, as the next one. Return its revision.
 
-        The version that it replaces becomes the previous one, so a second call undoes the first.
+        Args:
+            version: the number of the version to withdraw. If the newest version is its roll-back
+                already, nothing changes. Without it, the newest is withdrawn whichever that is, so
+                a second call undoes the first.
 
         Raises:
-            Refused: KEY_NOT_FOUND; no previous version was kept.
+            Refused: KEY_NOT_FOUND; no previous version was kept. With `version`, also if it was
+                itself withdrawn, or has the same content; without, the latter logs a warning.
             Undecodable, StorageUnavailable: its data cannot be read; nothing was published.
-            Contended: another version was published meanwhile.
-            MaybeDone: look at the newest version before you repeat it.
+            Contended: another version was published meanwhile, or `version` is not the newest.
+            MaybeDone: repeat it only with `version`.
         """
-        return (await self._versions.roll_back()).revision
+        if version is not None:
+            ops.natural(version=version)
+        return (await self._versions.roll_back(version)).revision
 
     async def revision(self) -> int:
         """Return the revision of the newest version without fetching it; 0 if there is none."""

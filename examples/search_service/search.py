@@ -8,7 +8,7 @@
 
     curl '127.0.0.1:8001/search?words=lease+restore'
     curl -X POST 127.0.0.1:8001/rebuild && curl 127.0.0.1:8002/progress
-    curl -X POST 127.0.0.1:8002/roll-back
+    curl -X POST '127.0.0.1:8002/roll-back?version=2'
 
 All see the folder BLOBS; each instance has an INDEX of its own. It needs fastapi, and uvicorn or
 gunicorn. The guide is docs/recipes/build.md.
@@ -27,7 +27,7 @@ from fastapi.responses import JSONResponse
 
 import coord
 from coord.errors import CoordError, Refused
-from coord.recipes import BlobStore, blocking
+from coord.recipes import BlobStore, Contended, blocking
 
 PREFIX = "search/index/"
 
@@ -105,12 +105,13 @@ def rebuild() -> None:
 
 
 @app.post("/roll-back", status_code=202)
-def roll_back() -> None:
-    """Return to the previous version."""
-    build.roll_back()
+def roll_back(version: int) -> None:
+    """Withdraw a version, and return to the one before it. A repeated request changes nothing."""
+    build.roll_back(version=version)
 
 
 @app.exception_handler(CoordError)
 def not_now(request: Request, error: Exception) -> JSONResponse:
     """Tell the caller why the cluster has not done it."""
-    return JSONResponse({"error": str(error)}, 409 if isinstance(error, Refused) else 503)
+    is_conflict = isinstance(error, Refused | Contended)
+    return JSONResponse({"error": str(error)}, 409 if is_conflict else 503)

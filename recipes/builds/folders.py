@@ -103,7 +103,7 @@ def _extract(archive: tarfile.TarFile, entry: tarfile.TarInfo, path: Path) -> No
 
 
 def replace(draft: Path, path: Path) -> None:
-    """Put a folder in the place of `path`. What was there has the draft's name afterwards."""
+    """Put a draft in the place of `path`. What was there has the draft's name afterwards."""
     if not os.path.lexists(path):
         draft.rename(path)
     elif not _exchange(draft, path):

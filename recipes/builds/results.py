@@ -73,11 +73,17 @@ class BuildResults:
         return self._store.read(blob)
 
     def save(
-        self, result: bytes | Blob, is_folder: bool, turn: Turn, given_up: threading.Event
+        self,
+        result: bytes | Blob,
+        is_folder: bool,
+        ours: Iterable[bytes | Blob],
+        turn: Turn,
+        given_up: threading.Event,
     ) -> None:
         """Replace the file or folder of a turn by a result, after that has been checked.
 
-        Nothing is fetched if it has the result already.
+        Nothing is fetched if it has the result already. A file replaces a folder only if that is
+        one of the results in `ours`: any other may have been named as the place for the file.
         """
         path = turn.path
         draft = path.with_name(f".{path.name}.draft")
@@ -88,12 +94,16 @@ class BuildResults:
                 return
             found = self._store.chunks(result) if isinstance(result, Blob) else iter((result,))
             chunks = _until(given_up, found)
-            if not is_folder:
+            if not (is_folder or any(_has(path, each, is_folder=True) for each in ours)):
                 with replacing(path, draft=draft) as file:
                     file.writelines(chunks)
                 return
             try:
-                folders.unpack(chunks, draft, path.stat().st_mode if path.is_dir() else None)
+                if is_folder:
+                    folders.unpack(chunks, draft, path.stat().st_mode if path.is_dir() else None)
+                else:
+                    with replacing(draft, draft=folders.old_name(draft)) as file:
+                        file.writelines(chunks)
                 folders.replace(draft, path)
             finally:
                 folders.remove(draft)

@@ -2,7 +2,8 @@
 
 A version is three keys of one transaction: `result`, and `blob` or `folder` if it is large or a
 folder. Before it is replaced, they are copied to `previous/VERSION/`, in a transaction of their own
-because two results do not fit into one request. `status.py` has the keys below `result/`.
+because two results do not fit into one request. A roll-back marks that copy as `withdrawn`, in the
+transaction that publishes. `status.py` has the keys below `result/`.
 """
 
 import asyncio
@@ -10,6 +11,7 @@ import logging
 import shlex
 import threading
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -51,6 +53,7 @@ from coord.recipes.parts.timer import Timer, WallTimer
 T = TypeVar("T")
 Load = Callable[[Path], Any]
 _NAMES = (b"result", b"blob", b"folder")
+_WITHDRAWN = b"withdrawn"
 _SHOWN_BYTES = 200
 _NOT_DELETED = "old results of a build were not deleted; its next leader tries again: %s"
 _NOT_LISTED = (
@@ -98,6 +101,11 @@ class Content:
         """Its blob if it is large; Undecodable if the reference is damaged."""
         return decode_blob(self.reference) if self.reference else None
 
+    def is_like(self, other: "Content") -> bool:
+        """Tell whether followers would get the same from both; Undecodable as for `blob`."""
+        mine, theirs = (each.blob.sha256 if each.blob else each.value for each in (self, other))
+        return (mine, self.is_folder) == (theirs, other.is_folder)
+
     def writes(self, prefix: bytes) -> list[TxnOp]:
         """Return the operations that store it under a prefix."""
         result, blob, folder = (prefix + name for name in _NAMES)
@@ -109,11 +117,12 @@ class Content:
 
 @frozen
 class Publication:
-    """A version in the store."""
+    """A version in the store. Only a previous one can be withdrawn."""
 
     content: Content
     revision: int
     version: int
+    is_withdrawn: bool = False
 
 
 @frozen
@@ -187,8 +196,12 @@ class Versions:
         """Read the newest version and the one before it, at one revision."""
         reads = [*self._reads(), ops.get(self._previous, prefix=True)]
         kvs = _kvs((await self.client.txn(success=reads)).replies)
-        found = _publication(self.prefix, kvs)
-        return found, found and _publication(self._slot(found.version - 1), kvs)
+        if (found := _publication(self.prefix, kvs)) is None:
+            return None, None
+        slot = self._slot(found.version - 1)
+        previous, mark = _publication(slot, kvs), kvs.get(slot + _WITHDRAWN)
+        is_withdrawn = mark is not None and mark.mod_revision == found.revision
+        return found, previous and evolve(previous, is_withdrawn=is_withdrawn)
 
     def _slot(self, version: int) -> bytes:
         return b"%s%d/" % (self._previous, version)
@@ -273,10 +286,12 @@ class Versions:
         compare = [ops.modified(self.key, "<", (old.revision if old else 0) + 1)]
         stamp = Stamp(self.timer.now_unix_ms(), took_ms)
         status: list[TxnOp] = [ops.put(self.prefix + PUBLISHED, msgspec.json.encode(stamp))]
-        if guard is not None:
+        slot = self._slot(old.version if old else 0)
+        if guard is None:
+            status.append(ops.put(slot + _WITHDRAWN))
+        else:
             compare.append(guard)
             status += [ops.delete(self.prefix + name) for name in (ATTEMPT, RUNNING)]
-        slot = self._slot(old.version if old else 0)
         if old is not None:
             await self.client.txn(compare, old.content.writes(slot))
         writes = [
@@ -289,11 +304,25 @@ class Versions:
         reply = await self.client.txn(compare, [*writes, *self._reads()], self._reads())
         return _publication(self.prefix, _kvs(reply.replies[-len(_NAMES) :]))
 
-    async def roll_back(self) -> Publication:
+    async def roll_back(self, version: int | None) -> Publication:
         """See `Build.roll_back`."""
         found, previous = await self._kept()
         if found is None or previous is None:
             raise Refused("this build has kept no previous version", ErrorCode.KEY_NOT_FOUND)
+        if version is not None:
+            if previous.is_withdrawn and version == found.version - 1:
+                return found
+            if version != found.version:
+                raise Contended(f"the newest version is {found.version}, not {version}, and stays")
+            if previous.is_withdrawn:
+                detail = f"version {version - 1} was withdrawn, and no earlier one is kept"
+                raise Refused(detail, ErrorCode.KEY_NOT_FOUND)
+        with suppress(Undecodable):  # a damaged reference is like no other
+            if found.content.is_like(previous.content):
+                detail = f"version {found.version - 1} has the same content as {found.version}"
+                if version is not None:
+                    raise Refused(f"{detail}, and no earlier one is kept", ErrorCode.KEY_NOT_FOUND)
+                log.warning("the roll-back of a build changes nothing: %s", detail)
         if (blob := previous.content.blob) is not None:
             await _transfer(partial(self._results.verify, blob))
         took_ms = (await self.newest()).status.stamp.took_ms
@@ -343,10 +372,10 @@ class Versions:
             return await loaded(built, path, load)
 
     async def receive_previous(self, path: Path, load: Load) -> Built | None:
-        """Put the version before the newest into `path` and load it; None if none was kept."""
+        """Put the previous version into `path` and load it; None if it is gone or withdrawn."""
         async with Turn(path) as turn:
             found, previous = await self._kept()
-            if found is None or previous is None:
+            if found is None or previous is None or previous.is_withdrawn:
                 return None
             await self._value(previous.content, turn)
             return await loaded(Built(b"", previous.revision, found.version - 1), path, load)
@@ -368,8 +397,12 @@ class Versions:
     async def _value(self, content: Content, turn: Turn | None) -> bytes:
         blob = content.blob
         if turn is not None:
-            saving = partial(self._results.save, blob or content.value, content.is_folder, turn)
-            await _transfer(saving)
+            result = blob or content.value
+            ours: list[bytes | Blob] = []
+            if not content.is_folder and turn.path.is_dir():
+                kept = (each.content for each in await self._kept() if each is not None)
+                ours = [each.blob or each.value for each in kept if each.is_folder]
+            await _transfer(partial(self._results.save, result, content.is_folder, ours, turn))
             return b""
         return content.value if blob is None else await asyncio.to_thread(self._results.read, blob)
 

@@ -19,10 +19,11 @@ from pathlib import Path
 from typing import Any
 
 from coord.client.ops import Text
+from coord.durations import span_text
 from coord.errors import CoordError, MaybeDone, Misuse, NotDone, Refused, Unavailable
 from coord.protocol.model import Event
 from coord.recipes.builds.builder import Builder, Candidacy, Compute, NotDue
-from coord.recipes.builds.status import Status, pause_after
+from coord.recipes.builds.status import SLOW_FACTOR, SLOW_MS_MIN, Status, pause_after
 from coord.recipes.builds.targets import has_content
 from coord.recipes.builds.turns import Turn
 from coord.recipes.builds.versions import Built, Load, VersionLost, Versions, loaded
@@ -31,6 +32,10 @@ from coord.recipes.view import View
 
 # Followers with different blob stores find each other's versions lost, and would never rest.
 REPORT_LOST_S = 300.0
+_FETCH_HANGS = (
+    "receiving the newest version seems to hang: it has waited %s for the blob store, for load, "
+    "or for another follower with the same into"
+)
 
 log = logging.getLogger("coord")
 
@@ -68,6 +73,8 @@ class BuildView(View):
         self._reported: Built | None = None
         self._received = 0  # the revision of the version that this process has loaded
         self._lost = (0, -math.inf)  # the revision last reported as lost, and when
+        self._fetching_since_ms: int | None = None
+        self._fetch_took_ms = 0
         self._receiving = self._add_duty(self._receive)
         if compute is not None:
             self._building = self._add_duty(self._build)
@@ -113,8 +120,13 @@ class BuildView(View):
     def _why_stale(self) -> CoordError | None:
         if (error := super()._why_stale()) is not None:
             return error
-        if trouble := self._status.trouble(self._versions.timer.now_unix_ms()):
+        now_ms = self._versions.timer.now_unix_ms()
+        if trouble := self._status.trouble(now_ms):
             return Unavailable(f"computing a new version {trouble}")
+        if self._current and self._fetching_since_ms is not None:
+            waited_ms = now_ms - self._fetching_since_ms
+            if waited_ms > max(SLOW_MS_MIN, SLOW_FACTOR * self._fetch_took_ms):
+                return Unavailable(_FETCH_HANGS % span_text(waited_ms))
         if self._current and not self._published:
             return Unavailable("the store has no version any more")
         return None
@@ -125,6 +137,7 @@ class BuildView(View):
 
     def _forked(self) -> None:
         self._received = 0  # connections and threads of `loaded` do not work in a child
+        self._fetching_since_ms = None
 
     # --- duties ---
 
@@ -195,6 +208,7 @@ class BuildView(View):
         newest = await versions.newest()
         if newest.found is None:
             raise Unavailable("its version was deleted")
+        began_ms = self._fetching_since_ms = versions.timer.now_unix_ms()
         try:
             built = await versions.receive(newest.found, self._path, self._load, versions.newest)
         except VersionLost as lost:
@@ -204,6 +218,9 @@ class BuildView(View):
             if self._current is None and not isinstance(error, CoordError):
                 await self._begin_with_previous()
             raise
+        finally:
+            self._fetching_since_ms = None
+        self._fetch_took_ms = versions.timer.now_unix_ms() - began_ms
         self._current, self._received = built, built.revision
         return built.revision
 
@@ -226,9 +243,15 @@ class BuildView(View):
 
     async def _fall_back(self) -> None:
         """Use the copy that an earlier run has left, if the first version cannot be had."""
+
+        def is_out_of_reach() -> bool:
+            # Trouble with the next version does not keep the published one from arriving.
+            why = View._why_stale(self) if self._published else self._why_stale()
+            return self._current is None and why is not None
+
         assert self._path is not None
         await self._first_read()
-        await self.until(lambda: self._current is None and self._why_stale() is not None)
+        await self.until(is_out_of_reach)
         try:
             async with Turn(self._path):  # a version is received in a turn too, so it comes later
                 if self._current is None and has_content(self._path):

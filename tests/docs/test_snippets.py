@@ -373,7 +373,7 @@ async def test_five_pass_the_barriers(page):
 async def test_a_build_has_versions_and_large_results(page, tmp_path):
     await recipe_client(page)
     (tmp_path / "index").mkdir()
-    page.given(**steps(build_index="small", load=None))
+    page.given(**steps(load=None), build_index=iter("abcdefgh").__next__)
     page.given(write_index=lambda path: Path(path).write_text("large"))
     await page.run_async("after=built.revision")
     page.given(session=await page.module.client.session())

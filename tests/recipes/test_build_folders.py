@@ -225,3 +225,24 @@ async def test_a_follower_searches_each_version_of_an_index_of_tantivy(tmp_path:
         await site.publish(folder)
         index = tantivy.Index.open(str((await site.build.wait(into=site.into)).path))
         assert index.searcher().search(index.parse_query("word", ["body"])).count == count
+
+
+@pytest.mark.parametrize("can_exchange", [True, False])
+@pytest.mark.parametrize("size", [10, 2_000_000])
+@in_loop
+async def test_a_file_replaces_a_folder_only_if_that_is_a_kept_version(
+    size: int, can_exchange: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not can_exchange:
+        monkeypatch.setattr(folders, "_exchange", lambda *_: False)
+    site, source = Site(tmp_path), made(tmp_path / "new", {"a": bytes(size)})
+    await site.publish(source / "a")
+    await site.publish(source)
+    await site.build.wait(into=site.into)
+    await site.build.roll_back()
+    await site.build.wait(into=site.into)
+    assert (site.into.read_bytes(), os.listdir(site.into.parent)) == (bytes(size), ["index"])
+    other = made(tmp_path / "other", {"of the user": b""})
+    with pytest.raises(IsADirectoryError):
+        await site.build.wait(into=other)
+    assert files_of(other) == {"of the user": b""}

@@ -12,9 +12,11 @@ import pytest
 
 from coord import ops
 from coord.errors import Misuse, Refused
-from coord.recipes import BlobStore, Build, Contended, Undecodable
+from coord.recipes import BlobStore, Build, Built, Contended, Undecodable
 from coord.recipes.builds import status, targets
+from coord.recipes.builds.turns import Turn
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
+from coord.workers.testing.hand_timer import HandTimer
 
 pytestmark = pytest.mark.timeout(60)
 PADDING = bytes(2**20)
@@ -155,7 +157,9 @@ async def test_one_can_go_back_and_forth(tmp_path, padding) -> None:
         assert await reaches(view, 4) == b"2"
         await site.build.roll_back()
         assert await reaches(view, 5) == b"3"
-    assert (await site.client.get("b/previous/", prefix=True)).count == 1 + (padding == PADDING)
+    kept = {kv.key for kv in (await site.client.get("b/previous/", prefix=True)).kvs}
+    names = [b"result", b"withdrawn", *[b"blob"] * (padding == PADDING)]
+    assert kept == {b"b/previous/4/" + name for name in names}
     for write in site.client.cluster.applied:
         ops.size_bytes(write)  # refuses what is too large for a request
 
@@ -319,3 +323,94 @@ async def test_the_error_of_a_computation_says_that_it_is_one(tmp_path) -> None:
     async with Site(tmp_path).build.follow(lambda _: str(1 / 0)) as view:
         await view.until(lambda: "ZeroDivisionError" in str(view.error))
         assert str(view.error).startswith("computing a new version has failed")
+
+
+@in_loop
+async def test_a_view_never_starts_with_a_withdrawn_version(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(status, "PAUSE_S", 0.001)
+    site, into, seen = Site(tmp_path), tmp_path / "index", list[bytes]()
+
+    def load(path):
+        seen.append(path.read_bytes())
+        if len(seen) == 1:
+            raise OSError("too many open files")
+
+    await site.publish()
+    await site.publish()
+    await site.build.roll_back()
+    async with site.build.follow(into=into, load=load) as view:
+        await reaches(view, 3)
+    assert set(seen) == {b"1"}
+
+
+@in_loop
+async def test_a_failing_computation_is_no_reason_to_start_with_the_old_copy(
+    tmp_path, monkeypatch
+) -> None:
+    site, into = Site(tmp_path), tmp_path / "index"
+    await site.publish()
+    await site.build.rebuild()
+    with pytest.raises(ZeroDivisionError):
+        await site.build.take_part(None, lambda _: str(1 / 0), after=await site.build.revision())
+    into.write_bytes(b"withdrawn long ago")
+    seen, txn = list[bytes](), site.client.txn
+
+    async def far_away(*args, **options):
+        await settle()
+        return await txn(*args, **options)
+
+    monkeypatch.setattr(site.client, "txn", far_away)
+    async with site.build.follow(into=into, load=lambda at: seen.append(at.read_bytes())) as view:
+        assert (await view.wait()).version == 1
+    assert seen == [b"1"]
+
+
+@in_loop
+async def test_a_named_version_is_withdrawn_once_and_no_other(tmp_path) -> None:
+    site = Site(tmp_path)
+    await site.publish()
+    await site.publish()
+    revision = await site.build.roll_back(version=2)
+    assert await site.build.roll_back(version=2) == revision
+    with pytest.raises(Refused, match="version 2 was withdrawn"):
+        await site.build.roll_back(version=3)
+    assert await site.build.result() == Built(b"1", revision, 3)
+    await site.publish()
+    revision = await site.build.revision()
+    for version in (0, 2, 3, 5):
+        with pytest.raises(Contended, match="the newest version is 4"):
+            await site.build.roll_back(version=version)
+    with pytest.raises(Misuse, match="version -1"):
+        await site.build.roll_back(version=-1)
+    assert await site.build.revision() == revision
+
+
+@pytest.mark.parametrize("padding", [b"", PADDING], ids=["small", "large"])
+@in_loop
+async def test_going_back_to_the_same_content_is_told(tmp_path, padding, caplog) -> None:
+    build = Site(tmp_path).build
+    for _ in range(2):
+        built = await build.take_part(None, lambda _: b"x" + padding, after=await build.revision())
+    with pytest.raises(Refused, match="same content"):
+        await build.roll_back(version=2)
+    assert await build.revision() == built.revision
+    await build.roll_back()
+    assert "changes nothing: version 1 has the same content as 2" in caplog.text
+
+
+@in_loop
+async def test_a_view_tells_when_a_version_does_not_arrive(tmp_path) -> None:
+    site, into, timer = Site(tmp_path), tmp_path / "index", HandTimer()
+    site.build._versions.timer = timer
+    await site.publish()
+    async with site.build.follow(into=into, load=Path.read_bytes) as view:
+        await view.wait()
+        timer.advance(600_000)
+        async with Turn(into):  # of a follower that is suspended
+            await site.publish()
+            await settle(300)
+            timer.advance(60_000)
+            assert not view.error
+            timer.advance(1_000)
+            assert "receiving the newest version seems to hang" in str(view.error)
+        await reaches(view, 2)

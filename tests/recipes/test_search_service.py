@@ -255,7 +255,8 @@ def test_through_a_killed_builder_an_outage_a_restart_in_it_and_a_restore(tmp_pa
         site.all_serve(2)
         assert site.gunicorn.found("novelty") == ["new.md"]
 
-        site.gunicorn.ask("/roll-back", "POST")
+        for each in site.servers:  # two people, who have seen the same fault
+            assert each.ask("/roll-back?version=2", "POST").status_code == 202
         site.all_serve(3)
         for each in site.servers:
             each.withdrawn.add(2)
