@@ -52,7 +52,7 @@ $(VENV)/.stamp: requirements-dev.lock pyproject.toml .ci/set-up
 	@touch $@
 
 $(FULL_VENV)/.stamp: requirements-dev.lock pyproject.toml .ci/set-up
-	@VENV=$(FULL_VENV) PYTHON="$(PYTHON)" .ci/set-up
+	@VENV=$(FULL_VENV) PYTHON="$(or $(PYTHON),$$(.ci/optimised-python))" .ci/set-up
 	$(FULL_VENV)/bin/python -m pip install --quiet --disable-pip-version-check uv
 	$(FULL_VENV)/bin/uv pip install --quiet --python $(FULL_VENV) --compile-bytecode \
 	    --requirements pyproject.toml --all-extras $(addprefix --group=,$(FULL_GROUPS))

@@ -1,7 +1,6 @@
 """Brokers for Celery, each of a comparison's own: coord on three durable nodes, Redis, RabbitMQ."""
 
 import os
-import select
 import shutil
 import signal
 import socket
@@ -16,6 +15,7 @@ from pathlib import Path
 import attrs
 
 from benchmarks.coord_cluster import pause
+from coord.process.exits import wait_for_exit
 from coord.testing.local_cluster import LocalProcesses, free_base_port, started_cluster
 
 PATIENCE_S = 120.0
@@ -151,15 +151,9 @@ def _running(command: list[str], port: int, environment: Mapping[str, str]) -> I
 
 def _end(pid: int) -> None:
     """End a process that is no child, and wait until it is gone."""
-    process = os.pidfd_open(pid)
-    try:
-        os.kill(pid, signal.SIGTERM)
-        poller = select.poll()
-        poller.register(process, select.POLLIN)
-        if not poller.poll(PATIENCE_S * 1000):
-            raise TimeoutError(f"process {pid} does not end")
-    finally:
-        os.close(process)
+    os.kill(pid, signal.SIGTERM)
+    if not wait_for_exit(pid, PATIENCE_S):
+        raise TimeoutError(f"process {pid} does not end")
 
 
 SIDES: dict[str, tuple[str, Callable[[Path], AbstractContextManager[Side]]]] = {

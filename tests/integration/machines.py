@@ -39,7 +39,7 @@ cluster-token = "shop"
 ONLY_MEMBERS = 'case "$*" in *coord@*) ;; is-active*) exit 3;; *) exit 0;; esac'
 STAND_IN = f"""#!/bin/sh
 {ONLY_MEMBERS}
-exec {sys.executable} -S {SYSTEMCTL} "$@"
+exec {sys.executable} {SYSTEMCTL} "$@"
 """
 
 

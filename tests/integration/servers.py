@@ -45,7 +45,7 @@ class Host:
             (self.root / folder).mkdir(parents=True)
         (self.root / "srv/app/shop.py").write_text(SHOP)
         (self.root / "bin/systemctl").write_text(
-            f'#!/bin/sh\nSTAND_IN_ROOT={self.root} exec {sys.executable} -S {SYSTEMCTL} "$@"\n'
+            f'#!/bin/sh\nSTAND_IN_ROOT={self.root} exec {sys.executable} {SYSTEMCTL} "$@"\n'
         )
         (self.root / "bin/systemctl").chmod(0o755)
 

@@ -5,14 +5,16 @@ Timers never fire, and no start waits until its service is ready.
 STAND_IN_ROOT holds the units, and takes their logs and process ids.
 """
 
+import contextlib
 import os
 import re
-import select
 import shlex
 import signal
 import subprocess
 import sys
 from pathlib import Path
+
+from coord.process.exits import wait_for_exit
 
 STOP_S = 15.0
 ROOT = Path(os.environ["STAND_IN_ROOT"])
@@ -78,11 +80,11 @@ def stop(unit: str) -> None:
     pid_file.unlink()
     if not is_running(pid):
         return
-    process = os.pidfd_open(pid)
     stop_s = float(dict(settings_of(unit)).get("TimeoutStopSec", STOP_S))
     for number in (signal.SIGTERM, signal.SIGKILL):
-        signal.pidfd_send_signal(process, number)
-        if select.select([process], [], [], stop_s)[0]:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, number)
+        if wait_for_exit(pid, stop_s):
             return
 
 

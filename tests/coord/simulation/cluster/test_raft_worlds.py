@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 
 from coord.simulation.cluster.raft_campaign import run_raft_seed
+from tests.tiers import sampled
 
 
 @pytest.mark.campaign
@@ -17,6 +18,6 @@ def test_thirty_rough_seeds_keep_every_rule_of_raft() -> None:
     assert all(totals.values()), totals
 
 
-def test_leaders_that_go_with_their_entries_half_way_out_lose_nothing_committed() -> None:
-    failures = [run_raft_seed(seed, trickle=True).failure for seed in range(15)]
-    assert not any(failures), failures
+@pytest.mark.parametrize("seed", sampled(range(15)))
+def test_leaders_that_go_with_their_entries_half_way_out_lose_nothing_committed(seed: int) -> None:
+    assert not run_raft_seed(seed, trickle=True).failure
