@@ -183,6 +183,7 @@ class BatchExecution(Execution):
                 return None
             found = self._variables(waiting[0][0]).run(self._call_with, items)
         except BaseException as error:
+            self._share_blame([member for member, _ in waiting])
             _go_on(waiting, [error] * len(waiting))
             raise
         if is_coroutine(found):  # an async function behind a decorator
@@ -211,9 +212,11 @@ class BatchExecution(Execution):
         self, waiting: list[tuple[_Member, Steps]], work: Coroutine[Any, Any, Sequence[object]]
     ) -> None:
         found = await _awaited(lambda: work, self._variables(waiting[0][0]))
-        _go_on(waiting, [found] * len(waiting) if isinstance(found, BaseException) else found)
         if isinstance(found, BaseException):
+            self._share_blame([member for member, _ in waiting])
+            _go_on(waiting, [found] * len(waiting))
             raise found
+        _go_on(waiting, found)
 
     # --- an `async def` ---
 
@@ -230,6 +233,8 @@ class BatchExecution(Execution):
                 return
             items = [seats[member].item.result()[0] for member in waiting]
             found = await _awaited(partial(self._call_with, items), self._variables(waiting[0]))
+            if isinstance(found, BaseException):
+                self._share_blame(waiting)
             outcomes = [found] * len(waiting) if isinstance(found, BaseException) else found
             for member, outcome in zip(waiting[::-1], outcomes[::-1], strict=True):
                 seats[member].answer(outcome)
@@ -246,6 +251,13 @@ class BatchExecution(Execution):
         """Return the variables for the function: those that the hooks have set for a job."""
         self.context.log_fields.update(first.attempt.context.log_fields)
         return first.attempt.variables.copy()
+
+    def _share_blame(self, members: Sequence[_Member]) -> None:
+        """Let the jobs of a call that has raised be retried, as the error may be that of one."""
+        if len(members) > 1:
+            self.context.no_retry_for = ()
+            for member in members:
+                member.attempt.context.no_retry_for = ()
 
     def _call_with(self, items: list[object]) -> Any:
         self.raise_interruption()

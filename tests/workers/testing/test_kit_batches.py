@@ -186,6 +186,39 @@ def test_a_job_that_fails_whole_calls_does_not_kill_its_neighbours(table: Table)
         assert "ZeroDivisionError" in cause(poison)
 
 
+@pytest.mark.parametrize(
+    ("given", "sizes"),
+    [
+        ({"no_retry_for": [ZeroDivisionError]}, [3, 3, 3, 3, 1, 1, 1]),
+        ({"total_limit": 4, "backoff": Backoff(base_ms=1000, jitter=0)}, [3, 1, 1, 1, 1]),
+    ],
+)
+def test_neighbours_also_survive_where_the_job_ends_before_its_last_attempt(
+    table: Table, given: dict[str, Any], sizes: list[int]
+) -> None:
+    put = table.declare(lambda rows: [6 // row.n for row in rows], attempts_max=9, **given)
+    with Kit(table.app) as kit:
+        poison, *others = (put.enqueue(n) for n in range(3))
+        kit.advance(minutes=1)
+        assert table.sizes == sizes
+        assert [each.result() for each in others] == [6, 3]
+        assert "ZeroDivisionError" in cause(poison)
+
+
+def test_an_error_that_is_known_to_be_that_of_a_job_is_not_retried(table: Table) -> None:
+    def work(rows: list[Row]) -> list[object]:
+        if rows[0].n:
+            raise NoRetry("none of them")
+        return [ValueError("bad"), 1, 2]
+
+    put = table.declare(work, no_retry_for=[ValueError])
+    with Kit(table.app) as kit:
+        bad, _, _, *refused = (put.enqueue(n) for n in range(6))
+        kit.advance(minutes=1)
+        assert table.sizes == [3, 3]
+        assert list(map(cause, [bad, *refused])) == ["ValueError: bad", *["none of them"] * 3]
+
+
 def test_bad_arguments_harm_only_their_job(table: Table) -> None:
     put = table.declare()
     with Kit(table.app) as kit:

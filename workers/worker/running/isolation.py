@@ -14,7 +14,7 @@ from itertools import takewhile
 
 from coord.errors import Misuse
 from coord.workers.child_protocol import Failed
-from coord.workers.jobs.job import Attempt, JobId, encode_job
+from coord.workers.jobs.job import Attempt, JobId, encode_job, wait_ms
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.worker.held_job import HeldJob, PutBack
 
@@ -31,7 +31,19 @@ def runs_alone(held: HeldJob) -> bool:
     """Tell whether a job gets a call of its own, so that no other job can fail this attempt."""
     if held.is_last_attempt:
         return held.attempt > 1 or attempts.crashes(held.job) > 0
-    return held.attempt % ALONE_EVERY == 0
+    return held.attempt % ALONE_EVERY == 0 or _may_run_out_of_time(held)
+
+
+def _may_run_out_of_time(held: HeldJob) -> bool:
+    """Tell whether the total limit of a retried job may leave it no further attempt.
+
+    The next wait counts twice, to allow for the time until this attempt has failed.
+    """
+    job = held.job
+    if held.attempt == 1 or not job.total_limit_ms:
+        return False
+    longest_ms = wait_ms(job.backoff, held.attempt, lambda: 0.0)
+    return job.due_unix_ms + 2 * longest_ms >= job.overdue_unix_ms(job.due_unix_ms)
 
 
 def spared(held: HeldJob, crash: Failed, worker: str, now_unix_ms: int) -> PutBack | None:
