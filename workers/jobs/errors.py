@@ -34,6 +34,15 @@ class DuplicateJob(Refused):
         self.job_id = job_id
 
 
+class BeingCancelled(DuplicateJob):
+    """The job `job_id` has the unique key, but was asked to stop, so it stands for no new call."""
+
+    def __init__(self, job_id: JobId) -> None:
+        super().__init__(job_id)
+        problem = f"its unique key is taken by job {job_id}, which is cancelled but still runs"
+        self.args = (f"{problem}; wait for its end, and enqueue again",)
+
+
 class QuotaExceeded(Refused):
     """A quota has no room for a job; nothing of its transaction was enqueued.
 

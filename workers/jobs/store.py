@@ -92,7 +92,8 @@ class JobStore:
 
         Raises:
             DuplicateJob: the unique key is taken; with `REPLACE`, by a job that runs or has ended;
-                with `DEBOUNCE`, by such a job that was enqueued with another policy.
+                with `DEBOUNCE`, by such a job that was enqueued with another policy; with `KEEP`,
+                by a job that is cancelled but still runs.
             QuotaExceeded: a quota has no room for it.
             Misuse: the name of the queue or the priority is invalid, or the job cannot be encoded.
             MaybeDone: the job may have been enqueued; see the module.
@@ -116,7 +117,7 @@ class JobStore:
             The ids, in the order given.
 
         Raises:
-            DuplicateJob: the unique key of a job with `WhenTaken.REJECT` is taken; no job of the
+            DuplicateJob: the unique key of a job is taken, as for `enqueue`; no job of the
                 same transaction was enqueued.
             Contended: a batch gate has waited for the end of other such calls for a minute.
             QuotaExceeded, Misuse, MaybeDone: as for `enqueue`.

@@ -18,7 +18,7 @@ from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
-from coord.workers.jobs.errors import DuplicateJob, QuotaExceeded
+from coord.workers.jobs.errors import BeingCancelled, DuplicateJob, QuotaExceeded
 from coord.workers.jobs.fields.headers import ROW_ID
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.operations.ids import row_receipt
@@ -134,7 +134,7 @@ def _coalesced(rows: Sequence[Row]) -> dict[str, list[Row]]:
 async def _after_error(
     store: JobStore, row: Row, lease: int, error: Exception
 ) -> Mapping[str, JobId | str]:
-    if isinstance(error, DuplicateJob):
+    if isinstance(error, DuplicateJob) and not isinstance(error, BeingCancelled):
         return await _count_as(store, {row.id: error.job_id}, lease)
     # Somebody else may have been faster.
     if found := await receipts_of(store, [row.id]) or await _superseding(store, [row]):

@@ -93,6 +93,31 @@ def test_a_row_is_enqueued_once_although_the_relay_fails_in_between(kit, db, url
     assert kit.client.time_to_live(receipt.lease).remaining_ms < 2 * 86_400_000
 
 
+def test_a_row_waits_while_a_cancelled_job_has_its_key(db, url):
+    own, seen = App(), []
+    box = Outbox(own)
+
+    @own.job(unique=Unique(key="one", policy="keep"))
+    def export(version: int) -> None:
+        seen.append(version)
+        if version == 1:
+            first.cancel()
+            box.add(db, export.call(2))
+            db.commit()
+            seen.append(relay.run_once())
+            raise InterruptedError
+
+    with Kit(own) as kit:
+        relay, first = Relay(box, url), export.enqueue(1)
+        kit.run()
+        assert (first.status().state, seen) == (State.CANCELLED, [1, 0])
+        db.execute("UPDATE coord_outbox SET retry_us = 0")
+        db.commit()
+        assert relay.run_once() == 1
+        kit.run()
+    assert seen == [1, 0, 2]
+
+
 def test_a_restored_row_and_one_enqueued_after_the_commit_are_not_enqueued_again(kit, db, url):
     pending = outbox.add(db, ship.call(1))
     db.commit()

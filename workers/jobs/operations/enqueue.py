@@ -40,7 +40,7 @@ from coord.workers.jobs.calls.checks import check_job
 from coord.workers.jobs.calls.isolation import explain_denial
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.calls.order import check_order, order_limit
-from coord.workers.jobs.errors import DuplicateJob, NotReplayable, QuotaExceeded
+from coord.workers.jobs.errors import BeingCancelled, DuplicateJob, NotReplayable, QuotaExceeded
 from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId, encode_job, rank
@@ -48,7 +48,7 @@ from coord.workers.jobs.keys import Places, QueueKeys
 from coord.workers.jobs.lifecycle.durable import DEAD, FlowKeys
 from coord.workers.jobs.lifecycle.transitions import DueKind, Move, due_delete, queue_limit
 from coord.workers.jobs.lifecycle.transitions import enqueue as enqueue_step
-from coord.workers.jobs.operations.cancellation import WAITING, cancelled
+from coord.workers.jobs.operations.cancellation import NO_CALL, WAITING, cancelled
 from coord.workers.jobs.operations.debounce import (
     can_join,
     can_stand_for,
@@ -243,11 +243,11 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
         DuplicateJob: neither is wanted, or the other job can no longer be replaced.
     """
     has_it = has_key(site.places.unique(new.job.unique), taken)
+    if _is_refused(new, taken):
+        raise _refusal(has_it, taken)
     if new.when_taken is WhenTaken.KEEP:
         await _record_dropped(site, [(new, has_it)])
         return has_it
-    if new.when_taken is WhenTaken.REJECT:
-        raise DuplicateJob(has_it)
     found = await find(site, has_it)
     if (origin := new.origin) is not None:
         is_debounce = new.when_taken is WhenTaken.DEBOUNCE
@@ -263,8 +263,19 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
         held_since = await site.client.get(taken.key)
         if not held_since.kvs:
             return None  # it has ended in the meantime, and its key is free
-        raise DuplicateJob(has_it)
+        raise _refusal(has_it, taken)
     return await _replace(site, new, taken, found)
+
+
+def _is_refused(new: NewJob, taken: KeyValue) -> bool:
+    """Tell whether a call may neither be left to the job that has its key, nor take its place."""
+    if new.when_taken is WhenTaken.KEEP:
+        return taken.value == NO_CALL
+    return new.when_taken is WhenTaken.REJECT
+
+
+def _refusal(has_it: JobId, taken: KeyValue) -> DuplicateJob:
+    return BeingCancelled(has_it) if taken.value == NO_CALL else DuplicateJob(has_it)
 
 
 async def _record_dropped(site: Site, dropped: Iterable[tuple[NewJob, JobId]]) -> None:
@@ -521,11 +532,10 @@ class _Batch:
             if self._has_wrong_limits(move, queues):
                 self._build_again([chunk, *self._built])
                 return False
-            places = self._site.places
             return await self._see_to_taken(
                 chunk,
                 {
-                    unique: has_key(places.unique(unique), kv)
+                    unique: kv
                     for unique, answer in zip(uniques, answers[len(queues) :], strict=True)
                     if (kv := only(answer))
                 },
@@ -608,10 +618,12 @@ class _Batch:
             *(ops.get(places.unique(unique), prefix=True, limit=1) for unique in uniques),
         ]
 
-    async def _see_to_taken(self, chunk: _Chunk, taken: dict[str, JobId]) -> bool:
+    async def _see_to_taken(self, chunk: _Chunk, entries: dict[str, KeyValue]) -> bool:
         """Apply the policies of jobs whose keys are taken; the others are the next to be sent."""
+        places = self._site.places
+        taken = {unique: has_key(places.unique(unique), kv) for unique, kv in entries.items()}
         blocked = (each.new for each in chunk.placed if each.new.job.unique in taken)
-        reached = takewhile(lambda new: new.when_taken is not WhenTaken.REJECT, blocked)
+        reached = takewhile(lambda new: not _is_refused(new, entries[new.job.unique]), blocked)
         dropped = (new for new in reached if new.when_taken is WhenTaken.KEEP)
         await _record_dropped(self._site, ((new, taken[new.job.unique]) for new in dropped))
         apart = (WhenTaken.REPLACE, WhenTaken.DEBOUNCE)
@@ -623,8 +635,8 @@ class _Batch:
             has_it, policy = taken.get(placed.new.job.unique), placed.new.when_taken
             if has_it is None:
                 free.takes(placed)
-            elif policy is WhenTaken.REJECT:
-                raise DuplicateJob(has_it)
+            elif _is_refused(placed.new, entry := entries[placed.new.job.unique]):
+                raise _refusal(has_it, entry)
             elif policy is WhenTaken.KEEP:
                 self.ids[placed.at] = has_it
             else:

@@ -9,6 +9,7 @@ from coord import ops
 from coord.errors import CoordError, MaybeDone, Misuse
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import Txn
+from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import Limit, LimitStore
 from coord.workers.errors import BadArguments, DuplicateJob
@@ -341,3 +342,35 @@ async def test_jobs_whose_limits_take_turns_each_keep_their_own() -> None:
     assert [found.job async for found in store.every("mail", State.PARKED)] == jobs
     entries = (await store.client.get(store.places.waiting("t.1"), prefix=True)).kvs
     assert [kv.key.rpartition(b"/")[2] for kv in entries] == [it.encode() for it in ids[1::3]]
+
+
+@pytest.mark.parametrize("policy", [WhenTaken.KEEP, WhenTaken.REJECT, WhenTaken.REPLACE])
+@in_loop
+async def test_no_call_is_left_to_a_job_that_is_being_cancelled(policy: WhenTaken) -> None:
+    store = store_of(LocalCluster())
+    new = NewJob("mail", unique(), 4, policy)
+    (first,) = await store.enqueue_many([new])
+    async with store.client.session() as session:
+        worker = HandWorker(store.client, session.lease)
+        (held,) = await worker.take("mail")
+        assert await store.cancel(first) is State.HELD
+        with pytest.raises(DuplicateJob, match="cancelled but still runs") as refusal:
+            await store.enqueue("mail", unique(), 4, policy)
+        assert refusal.value.job_id == first
+        with pytest.raises(DuplicateJob, match="cancelled but still runs"):
+            await store.enqueue_many([NewJob("mail", JOB), new])
+        assert await worker.end(held, State.CANCELLED)
+    (second,) = await store.enqueue_many([new])
+    assert second != first
+    assert await store.enqueue("mail", unique(), 4, WhenTaken.KEEP) == second
+
+
+@in_loop
+async def test_a_cancel_does_not_end_the_window_of_a_key() -> None:
+    store = store_of(LocalCluster())
+    job = unique(until_unix_ms=START_UNIX_MS + 1000)
+    first = await store.enqueue("mail", job)
+    async with store.client.session() as session:
+        await HandWorker(store.client, session.lease).take("mail")
+        assert await store.cancel(first) is State.HELD
+        assert await store.enqueue("mail", job, 4, WhenTaken.KEEP) == first
