@@ -396,14 +396,16 @@ class LimitStore:
     async def remove(self, name: str) -> bool:
         """Remove the rule of a limit; its waiting jobs are admitted if their other limits allow it.
 
-        If it fits a pattern, the rule of that applies from now on.
+        If it fits a pattern, the rule of that applies from now on. A pause that a job has asked for
+        ends too, also if the limit has no rule of its own.
 
         Returns:
             Whether it had a rule of its own.
         """
         name = check_rule_name(name)
         rule, steps = self._places.rule(name), self._kind.steps(name, None)
-        return (await self._client.txn([ops.exists(rule)], steps)).succeeded
+        resuming = [ops.delete(self._places.pauses(name), prefix=True)]
+        return (await self._client.txn([ops.exists(rule)], steps + resuming, resuming)).succeeded
 
     async def list(self) -> Sequence[LimitView]:
         """Return all limits that have a rule or jobs, by name."""

@@ -220,9 +220,9 @@ def _schedules(facts: Facts, overview: Overview) -> Iterator[Finding]:
 def _limits(facts: Facts) -> Iterator[Finding]:
     for limit in facts.limits:
         if limit.waiting_count and limit.room == 0:
-            yield note(
-                f"limit {limit.name}", f"is full; {_jobs(limit.waiting_count)} waiting for it"
-            )
+            state = "is paused by a job" if limit.is_paused else "is full"
+            waiting = f"{_jobs(limit.waiting_count)} waiting for it"
+            yield note(f"limit {limit.name}", f"{state}; {waiting}")
 
 
 def gate_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:

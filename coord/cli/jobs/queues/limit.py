@@ -106,18 +106,22 @@ async def set_(
 async def remove(store: JobStore, name: str) -> None:
     """Remove the limit NAME. Jobs that waited for it can run, if their other limits allow it.
 
-    The exit code is 1 if it does not exist.
+    It also ends a pause that a job has asked for. The exit code is 1 if the limit was neither set
+    nor paused.
 
     \b
     Example:
         coord limit remove queue.mail
     """
     name = check_rule_name(name)
-    if not await _limits(store).remove(name):
-        pattern = (await _limits(store).show(name)).pattern
-        origin = f"; it has the rule of {pattern}" if pattern else ""
+    before = await _limits(store).show(name)
+    if await _limits(store).remove(name):
+        click.echo(f"limit {name} is removed")
+    elif before.is_paused:
+        click.echo(f"limit {name} is no longer paused")
+    else:
+        origin = f"; it has the rule of {before.pattern}" if before.pattern else ""
         raise click.ClickException(f"limit {name} is not set{origin}")
-    click.echo(f"limit {name} is removed")
 
 
 @limit.command(name="list")
@@ -190,7 +194,7 @@ def _row(view: LimitView) -> tuple[object, ...]:
     rate = (rule.rate, f"{per:g}", rule.burst_max) if rule.rate else ("", "", "")
     return (
         view.name,
-        rule.concurrency or "",
+        "paused" if view.is_paused else rule.concurrency or "",
         *rate,
         view.admitted,
         view.waiting_count,

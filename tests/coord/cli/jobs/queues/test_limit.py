@@ -6,6 +6,7 @@ import json
 import pytest
 
 from coord.workers.jobs.job import Job
+from coord.workers.limits.pauses import pause_limit
 from tests.coord.cli.jobs.conftest import JobCommands
 
 
@@ -50,6 +51,22 @@ def test_a_rule_from_a_pattern_is_shown_with_its_origin(coord_command: JobComman
     assert "tenant.a (2 at once, from tenant.*)" in coord_command("limit", "explain", job_id).output
     assert "it has the rule of tenant.*" in coord_command("limit", "remove", "tenant.a").output
     assert coord_command("limit", "set", "tenant.b", "--concurrency", "9").stderr == ""
+
+
+@pytest.mark.parametrize(("rule", "said"), [("t.*", "no longer paused"), ("t.a", "removed")])
+def test_a_pause_is_shown_and_can_be_ended(
+    coord_command: JobCommands, rule: str, said: str
+) -> None:
+    store = coord_command.store
+    coord_command("limit", "set", rule, "--concurrency", "2")
+    _enqueue(coord_command, 1, "t.a")
+    for name in ("t.a", "t.ab"):
+        asyncio.run(pause_limit(store.client, store.places, name, 86_400_000))
+    assert coord_command("limit", "list").output.count("paused") == 2
+    assert "limit t.a: is paused by a job" in coord_command("doctor").output
+    assert coord_command("limit", "remove", "t.a").output == f"limit t.a is {said}\n"
+    rows = json.loads(coord_command("limit", "list", "-w", "json").output)
+    assert [row["limit"] for row in rows if row.get("paused")] == ["t.ab"]
 
 
 def test_a_queue_under_a_limit_parks_what_is_enqueued(coord_command: JobCommands) -> None:
