@@ -88,24 +88,13 @@ class OrderedKeys(Generic[K]):
         if self.fresh and not self.fresh.isdisjoint(keys):
             self.fold()
         first = bisect_left(self._greatest, keys[0])
-        chunk = self._chunks[first]
-        at = bisect_left(chunk, keys[0])
-        stop = bisect_right(chunk, keys[-1], at)
-        if keys[-1] <= chunk[-1] and stop - at <= _SPARSE * len(keys):  # as at the head of a queue
-            around = chunk[at:stop]
-            kept = [] if around == keys else list(filterfalse(set(keys).__contains__, around))
-            assert len(kept) + len(keys) == len(around), "removed key is not in the order"
-            chunk[at:stop] = kept
-            if len(chunk) < _MERGE_KEYS:
-                self._shrink(first)
-            return
         last = bisect_left(self._greatest, keys[-1], first) + 1
-        if (last - first) * CHUNK_KEYS > _SPARSE * len(keys):
-            for key in keys:
-                self.remove(key)
+        at = 0
+        if last - first <= 2 or (last - first) * CHUNK_KEYS > _SPARSE * len(keys):
+            while at < len(keys):
+                at = self._remove_from_chunk(keys, at)
             return
         left: list[K] = []
-        at = 0
         for chunk, greatest in zip(
             self._chunks[first:last], self._greatest[first:last], strict=True
         ):
@@ -115,6 +104,25 @@ class OrderedKeys(Generic[K]):
             at = stop
         assert at == len(keys), "removed key is not in the order"
         self._replace(first, last, left)
+
+    def _remove_from_chunk(self, keys: list[K], at: int) -> int:
+        """Remove the keys from a position on that share a chunk; return the next position."""
+        place = bisect_left(self._greatest, keys[at])
+        end = bisect_right(keys, self._greatest[place], at)
+        chunk, keys = self._chunks[place], keys[at:end]
+        start = bisect_left(chunk, keys[0])
+        stop = bisect_right(chunk, keys[-1], start) if len(keys) > 1 else start + 1
+        if stop - start > _SPARSE * len(keys):
+            for key in keys:
+                self.remove(key)
+            return end
+        around = chunk[start:stop]  # just these keys, at the head of a queue
+        kept = [] if around == keys else list(filterfalse(set(keys).__contains__, around))
+        assert len(kept) + len(keys) == len(around), "removed key is not in the order"
+        chunk[start:stop] = kept
+        if len(chunk) < _MERGE_KEYS:
+            self._shrink(place)
+        return end
 
     def add_sorted(self, keys: list[K]) -> None:
         """Add new keys in ascending order; this is faster for many adjacent keys."""

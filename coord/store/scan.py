@@ -131,7 +131,7 @@ class FrozenScan(Generic[K, T, V]):
         if revived:
             keys = sorted(set(keys + revived))
         self._low, self.done = high, ended
-        if not self._kept:
+        if not self._kept or self._kept.keys().isdisjoint(keys):
             return list(map(self._freeze, keys, map(self._table.__getitem__, keys)))
         found: list[V] = []
         for key in keys:

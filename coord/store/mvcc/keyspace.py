@@ -17,9 +17,9 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import repeat
+from itertools import filterfalse, repeat
 from operator import attrgetter
-from typing import Any
+from typing import Any, cast
 
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Cause, KeyValue
@@ -291,6 +291,8 @@ class Keyspace:
         """
         latest, tombstones, origins = self.latest, self.tombstones, self.origins
         revision, claims = self.history.revision + 1, 1 if lease_id else 0
+        if self.packed.count and (packed := list(filterfalse(latest.__contains__, sources))):
+            self.unpacked(self.packed.take_all(packed))  # as at the head of a long queue
         befores: list[KeyValue] = list(map(self.changing, sources))  # type: ignore[arg-type]
         meets_run = self._meets_run(targets)
         made: list[KeyValue] = []
@@ -764,10 +766,12 @@ class Keyspace:
         items_max = min(items_max, _TIDY_MOST)
         while self.runs and self.runs[0].revision < self.history.kept_from:
             del self.runs[0]
+        freed: list[bytes] = []
         for old in self.history.sweep(items_max):
             if self.tombstones.get(old.key) is old:
                 del self.tombstones[old.key]
-                self.deleted.remove(old.key)
+                freed.append(old.key)
+        self.deleted.remove_sorted(sorted(freed))
         self.archive = self.archive.compacted(self.history.compact_revision)
         self.orders.tidy(self)
         self._choose_lookups()
@@ -810,8 +814,11 @@ class Keyspace:
                     for scan in self.key_scans:
                         scan.before_removal(keys, partial(self._removed_versions, record, at, end))
                 else:
-                    for change in record.changes[at:end]:
-                        self._notify_scans_one(key_of(change), before_of(change))
+                    changes = cast("list[Change]", record.changes[at:end])
+                    for scan in self.key_scans:
+                        for change in changes:
+                            old = change.before
+                            scan.before_change(change.kv.key, old if old and old.version else None)
 
     def _removed_versions(self, record: Record, start: int, stop: int) -> list[KeyValue | None]:
         """Return a part of a run; None for packed keys, of which a scan's owner has a copy."""

@@ -227,6 +227,23 @@ class PackedKeys:
         self._drop(*found)
         return self.cache.rows(*found)[0]
 
+    def take_all(self, keys: list[bytes]) -> list[KeyValue]:
+        """Like `take`, for keys in ascending order; each block is changed only once."""
+        taken: list[KeyValue] = []
+        at = 0
+        while at < len(keys):
+            if (found := self._find(keys[at])) is None:
+                at += 1
+                continue
+            block = found[0]
+            stop = bisect_right(keys, block.last, at)
+            names, wanted = self.cache.names(block.names)[0], set(keys[at:stop])
+            places = [row for row in self._places(block, keys[at], None) if names[row] in wanted]
+            taken += self.cache.rows(block, places)
+            self._drop(block, places)
+            at = stop
+        return taken
+
     def take_some(
         self, low: bytes, high: bytes | None, lease: int, blocks_max: int
     ) -> list[KeyValue]:

@@ -6,6 +6,7 @@ times. The store is unchanged until `adopt`, so a snapshot that fails leaves no 
 
 from collections.abc import Callable, Container, Generator, Iterator
 from hashlib import blake2b
+from itertools import islice
 from typing import TypeVar
 from zlib import crc32
 
@@ -224,10 +225,10 @@ def _chunked(changes: Iterator[Change]) -> Iterator[tuple[Position, list[Change]
     following = (0, 0)  # the position after the last chunk
     while True:
         rows, size_bytes = [], 0
-        for change in changes:
+        for change in islice(changes, archive.CHUNK_CHANGES):
             rows.append(change)
             size_bytes += len(change.kv.value) + (len(change.before.value) if change.before else 0)
-            if len(rows) == archive.CHUNK_CHANGES or size_bytes >= archive.CHUNK_BYTES:
+            if size_bytes >= archive.CHUNK_BYTES:
                 break
         if not rows:
             return

@@ -26,7 +26,7 @@ from coord.store.mvcc.history import (
     tombstone,
 )
 from coord.store.packed.block import PackedBlock
-from coord.store.scan import FrozenScan
+from coord.store.scan import FrozenScan, next_bytes
 from coord.store.snapshots.blocks import (
     MAGIC,
     PACKED_MAGIC,
@@ -184,10 +184,11 @@ class Contents:
         """Yield the keys that are not in `packed`, in order."""
         packed, first = self.packed, self._first
         for kvs in _slices(self._keys):
-            if self._state.space.packed.count == packed.count:  # it cannot grow during a pin
-                yield kvs
-            else:  # some have been unpacked meanwhile
+            has_unpacked = self._state.space.packed.count != packed.count  # it cannot grow
+            if kvs and has_unpacked and any(packed.blocks(kvs[0].key, next_bytes(kvs[-1].key))):
                 yield [kv for kv in kvs if kv.mod_revision >= first or not packed.get(kv.key)]
+            else:
+                yield kvs
 
     def unarchived_changes(self, is_lean: bool = False) -> Iterator[Change]:
         """Yield the kept changes after the end of the archive, oldest first; see archive.py."""

@@ -88,3 +88,18 @@ def test_building_from_a_sorted_list_is_the_same_as_adding() -> None:
     assert keys.slice(4, 10) == [4, 6, 7, 8]
     nothing: OrderedKeys[int] = OrderedKeys.of_sorted([])
     assert nothing.slice(0, None) == []
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_clusters_of_keys_far_apart_are_removed_together(seed: int) -> None:
+    luck, keys = Random(seed), list(range(0, 60_000, 2))
+    ordered = OrderedKeys.of_sorted(keys)
+    for _ in range(4):
+        clusters = [
+            keys[(at := luck.randrange(len(keys))) : at + luck.choice((1, 40, 700)) : step]
+            for step in luck.choices((1, 1, 3, 30), k=luck.randint(1, 3))
+        ]
+        gone = {key for cluster in clusters for key in cluster}
+        ordered.remove_sorted(sorted(gone))
+        keys = [key for key in keys if key not in gone]
+        assert ordered.slice(0, None) == keys

@@ -11,6 +11,7 @@ from coord.errors import ErrorCode, ProtocolError
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import (
     Claim,
+    ClaimReply,
     Compact,
     DeleteRange,
     LeaseGrant,
@@ -24,6 +25,7 @@ from coord.protocol.requests import (
 from coord.simulation.cluster.harness.feed import Feed, load
 from coord.store.loading.restore import SnapshotLoader
 from coord.store.mvcc.packer import VALUE_BYTES_MAX, PackingSettings
+from coord.store.packed.table import PackedKeys
 from coord.store.snapshots.blocks import PACKED_MAGIC, Block, End, Head, LeaseRows, PackedRows
 from coord.store.snapshots.blockstream import BlockReader, BlockWriter
 from coord.store.snapshots.restart import survey
@@ -278,3 +280,24 @@ def test_many_new_keys_open_no_block_and_a_packed_one_among_them_is_found() -> N
         assert space.has_any([*after, existing])
         assert space.has_any([*between, existing])
     assert space.has_any([b"a%d" % n for n in range(100)] + [DONE + b"00000"]), "as the greatest"
+
+
+def test_a_claim_changes_each_packed_block_once_and_leaves_the_keys_that_it_skips(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    feed = ended(640)
+    feed.many(Put(b"taken/00070"), Put(DONE + b"00100", b"unpacked"), Put(DONE + b"00100+"))
+    packed, drops = feed.store._space.packed, []
+    drop = PackedKeys._drop
+    monkeypatch.setattr(PackedKeys, "_drop", lambda *given: drops.append(drop(*given)))
+
+    claimed = feed.do(Claim(DONE, b"taken/", 1, 200))
+
+    items = sorted([b"00100+", *(b"%05d" % number for number in range(200) if number != 70)])
+    assert isinstance(claimed, ClaimReply)
+    assert [kv.key for kv in claimed.kvs] == [b"taken/" + item for item in items]
+    assert claimed.kvs[-1].value == b"done without trouble: 199"
+    assert len(drops) == 4
+    assert [kv.key for kv in packed.first(DONE, DONE_END, 2)] == [DONE + b"00070", DONE + b"00200"]
+    assert packed.count == 441
+    assert packed.lease_counts == {1: 221, 2: 220}
