@@ -32,6 +32,7 @@ from coord.node.server.links import CLIENT_LINK as CLIENT_LINK
 from coord.node.server.links import PEER_LINK as PEER_LINK
 from coord.node.server.links import Links, links_of
 from coord.node.server.logging import echo, make_log, report_to
+from coord.node.server.polling import Polling
 from coord.node.server.resources import Resources, memory_limit_bytes
 from coord.node.server.round_trips import RoundTrips
 from coord.node.settings import NodeSettings
@@ -62,10 +63,6 @@ _REFUSALS_MAX = 100  # maximum number of refusals waiting to be logged
 # The log thread needs the interpreter lock after each sync. A busy loop releases it often, but so
 # briefly that with the default switch interval of 5 ms, the thread had to wait for up to 600 ms.
 _SWITCH_S = 50e-6
-# On a processor of its own, the loop polls for this time after each step of a write instead of
-# sleeping. The next step usually follows within this time, and waking a sleeping processor would
-# delay it.
-_SPIN_MS = 1.0
 _OWN_FILES = 64  # descriptors that clients may not take: the log and the other members need them
 _PART_FILES_SHARE = 8  # and one in so many, for part files
 _STALL_MS = 30.0  # longer loop iterations are logged
@@ -316,14 +313,14 @@ class _Process:
     def _loop(self, node: Node, on_ready: Callable[[], None] | None) -> None:
         clock, affinity = self._clock, self._affinity
         is_checked = False
-        spin_until_ms = 0.0
+        polling = Polling()
         while not self._stop.asked and not node.departure and self._failure is None:
-            self._wait(node.next_wake_ms(), spin_until_ms if affinity.is_calm else 0.0)
+            self._wait(node.next_wake_ms(), polling.until_ms if affinity.is_calm else 0.0)
             began_ms = clock.now_ms()
             node.turn()
             ended_ms = clock.now_ms()
             if node.expects_more:
-                spin_until_ms = ended_ms + _SPIN_MS
+                polling.note_step(began_ms, ended_ms)
                 affinity.check(began_ms)  # to an idle member, its processor does not matter
             took_ms = ended_ms - began_ms
             if took_ms > _STALL_MS:
