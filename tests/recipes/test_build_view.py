@@ -20,7 +20,7 @@ from coord.workers.testing.hand_timer import HandTimer
 
 pytestmark = pytest.mark.timeout(60)
 PADDING = bytes(2**20)
-GOLDEN = Path(__file__).parents[1] / "golden" / "build-previous-1.json"
+GOLDEN = Path(__file__).parents[1] / "golden"
 
 
 class Site:
@@ -191,11 +191,14 @@ async def test_going_back_to_lost_data_or_past_another_publication_changes_nothi
         await site.build.roll_back()
 
 
+@pytest.mark.parametrize("file", ["build-previous-1.json", "build-withdrawn-1.json"])
 @in_loop
-async def test_the_stored_form_of_a_previous_version_stays(tmp_path) -> None:
-    site, stored = Site(tmp_path), json.loads(GOLDEN.read_text())
+async def test_the_stored_form_of_a_previous_version_stays(tmp_path, file) -> None:
+    site, stored = Site(tmp_path), json.loads((GOLDEN / file).read_text())
     await site.publish()
     await site.publish()
+    if "withdrawn" in file:
+        await site.build.roll_back(version=2)
     await site.build.rebuild()
     kvs = (await site.client.get("b/", prefix=True)).kvs
     found = {kv.key.decode(): kv.value.decode() for kv in kvs}
