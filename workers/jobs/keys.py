@@ -30,7 +30,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     limit/NAME/spent/SEQ       tokens that producers have taken since; see `limits.ledger`
     limit/NAME/waiting/ID      parked behind the limit, in this order
     limit/NAME/admitted/ID     counted by the limit: ready or held; PENDING until it has started
-    limit/NAME/pause/LEASE     it admits no job, under a lease for that time
+    limit/NAME/pause/LEASE     it admits no job, under a lease for that time   value: its ms
     limit/NAME/line/SEQ        a job with this order key that has not ended   value: queue, rank
     quota/rule/NAME            how much "space" or "queue.Q" may hold     value: Quota
     quota/usage                the Usage of each queue, while the space has a quota
@@ -72,6 +72,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     statistics/MS/WORKER/START what a worker has run in one period, likewise     value: Report
     statistics/.last/done/NAME    the last success of a function             value: LastSuccess
     statistics/.last/expired/Q    the jobs that have expired                 value: Expired
+    statistics/.last/snoozed/Q/NAME   a job that has only snoozed for a day  value: ITEM
     progress/ID                progress of a running job, under its worker's lease
     worker/NAME                a living worker, under its lease
     functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
@@ -428,6 +429,11 @@ class Places:
     def last_expiries(self) -> bytes:
         """The prefix of the expiries in each queue."""
         return self.statistics + b".last/expired/"
+
+    @property
+    def last_snoozes(self) -> bytes:
+        """The prefix of the last job of each queue and function that only ever snoozes."""
+        return self.statistics + b".last/snoozed/"
 
     @property
     def expired_dues(self) -> bytes:

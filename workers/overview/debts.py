@@ -10,7 +10,7 @@ from attrs import frozen
 
 from coord.diagnostics.finding import Finding, Severity
 from coord.durations import span_text
-from coord.workers.jobs.job import DAY_MS
+from coord.workers.jobs.job import DAY_MS, Job
 
 PATIENCE_MS = 600_000  # outlasts a deployment, and the start of a machine
 HOUR_MS = 3_600_000
@@ -70,6 +70,12 @@ def debt_findings(debts: Iterable[Debt], now_unix_ms: int) -> Iterator[Finding]:
             text += (f": {debt.why}" if debt.why else "") + debt.advice
             severity = Severity.WARNING if debt.paid or debt.is_held else Severity.ERROR
             yield Finding(severity, debt.about, text, debt.detail, debt.problem, debt.extent)
+
+
+def owed_since(job: Job) -> int:
+    """Return since when a job in line could have run; 0 if it does not tell."""
+    interrupted = job.history[-1].ended_unix_ms if job.history else 0
+    return max(job.created_unix_ms, job.due_unix_ms, interrupted)
 
 
 def waiting_text(count: int, thing: str = "job") -> str:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
+from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.job import DAY_MS, WAITS_FOR, Job, JobId, decode_job
 from coord.workers.jobs.lifecycle import attempts
@@ -14,10 +15,8 @@ from coord.workers.jobs.states import State
 from coord.workers.overview.debts import HOUR_MS, MEND, PATIENCE_MS, SEE, Debt
 from coord.workers.overview.successes import Successes
 from coord.workers.overview.values import Overview
-from coord.workers.overview.waiting_debts import read_fronts
+from coord.workers.statistics.writer import only_snoozes
 from coord.workers.worker_registry import CurrentJob
-
-SNOOZES_MANY = 10  # fewer are waits that the job has declared
 
 
 async def read_started_debts(site: Site, overview: Overview, successes: Successes) -> list[Debt]:
@@ -56,29 +55,27 @@ async def read_started_debts(site: Site, overview: Overview, successes: Successe
 
 
 async def _snoozing(site: Site, overview: Overview, successes: Successes) -> list[tuple[str, Debt]]:
-    """Return the debts of jobs that only ever snooze, among the first that wait for a time."""
-    queues = [each.name for each in overview.queues if each.counts[State.LATER]]
-    fronts = await read_fronts(site, [site.places.queue(each).later for each in queues])
+    """Return the debts of jobs that only ever snooze; workers name the last of each function."""
+    at, now = site.places, overview.unix_ms
+    marks, _ = await read_all(site.client, at.last_snoozes, prefix=True)
+    queues = {each.name for each in overview.queues if each.counts[State.LATER]} if marks else ()
+    named = (
+        (key.removeprefix(at.last_snoozes).partition(b"/")[0].decode(errors="replace"), kv.value)
+        for key, kv in marks.items()
+    )
+    ids = [JobId(queue, item.decode(errors="replace")) for queue, item in named if queue in queues]
+    keys = [at.queue(each.queue).later + each.item.encode() for each in ids]
     debts = []
-    for queue, front in zip(queues, fronts, strict=True):
-        for kv in front:
-            job = decode_job(kv.value)
-            if job and _only_snoozes(job) and overview.unix_ms - job.started_unix_ms >= DAY_MS:
-                await successes.read(DAY_MS)
-                job_id = JobId(queue, kv.key.rpartition(b"/")[2].decode(errors="replace"))
-                debt = Debt(
-                    f"queue {queue}", "waiting", f"job {job_id} of {job.name} has kept snoozing",
-                    job.started_unix_ms, DAY_MS, advice=f"{SEE}job show {job_id}", is_held=True,
-                    paid=successes.rate(queue, job.name, DAY_MS, DAY_MS, job.started_unix_ms),
-                )  # fmt: skip
-                debts.append((job.name, debt))
+    for job_id, kv in zip(ids, await read_keys(site.client, keys), strict=True):
+        if kv and (job := decode_job(kv.value)) and only_snoozes(job, job.snoozes, now):
+            await successes.read(DAY_MS)
+            debt = Debt(
+                f"queue {job_id.queue}", "waiting", f"job {job_id} of {job.name} has kept snoozing",
+                job.started_unix_ms, DAY_MS, advice=f"{SEE}job show {job_id}", is_held=True,
+                paid=successes.rate(job_id.queue, job.name, DAY_MS, DAY_MS, job.started_unix_ms),
+            )  # fmt: skip
+            debts.append((job.name, debt))
     return debts
-
-
-def _only_snoozes(job: Job) -> bool:
-    """Tell whether a job has snoozed often, without a sign of progress or a declared end."""
-    is_excused = job.is_durable or job.position or job.progress or job.total_limit_ms
-    return job.snoozes >= SNOOZES_MANY and job.started_unix_ms > 0 and not is_excused
 
 
 def _first_failure_unix_ms(job: Job) -> int:

@@ -1,7 +1,7 @@
 """Reads what queues owe in jobs that are ready or parked, and what gates hold back of them.
 
-The first job of each priority stands for those behind it. Only one that is overdue, or has returned
-to its place, costs further reads.
+The first job of each priority stands for those behind it, unless its wait is declared. Only one
+that is overdue, or has returned to its place, costs further reads.
 """
 
 import math
@@ -31,7 +31,16 @@ from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitView
-from coord.workers.overview.debts import HOUR_MS, MEND, PATIENCE_MS, SEE, Debt, waiting_text
+from coord.workers.overview.debts import (
+    HOUR_MS,
+    MEND,
+    PATIENCE_MS,
+    SEE,
+    Debt,
+    owed_since,
+    waiting_text,
+)
+from coord.workers.overview.declared_waits import DeclaredWaits, line_of, pause_ms, read_pauses
 from coord.workers.overview.run_health import RunHealth
 from coord.workers.overview.successes import Successes
 from coord.workers.overview.values import Overview
@@ -60,11 +69,12 @@ async def read_waiting_debts(
     overview: Overview,
     served_by: Mapping[str, Sequence[str]],
     runs: RunHealth,
-    limits: Iterable[LimitView],
+    limits: Sequence[LimitView],
     successes: Successes,
 ) -> list[Debt]:
     """Return the overdue debts: of each queue and each gate, that of the oldest job."""
-    reader = _Reader(site, overview, served_by, runs, limits, successes)
+    pauses = await read_pauses(site, limits)
+    reader = _Reader(site, overview, served_by, runs, limits, pauses, successes)
     heads = [(view, State.READY, kv) for view in overview.queues for kv in view.heads]
     views = {
         site.places.queue(it.name).parked: it for it in overview.queues if it.counts[State.PARKED]
@@ -72,15 +82,25 @@ async def read_waiting_debts(
     counts = {place: view.counts[State.PARKED] for place, view in views.items()}
     for place, kvs in (await read_heads(site, counts)).items():
         heads += [(views[place], State.PARKED, kv) for kv in kvs]
-    hiding = []
+    hiding, judged = [], []
     for view, state, kv in heads:
         if _has_returned(job := decode_job(kv.value) or Job(""), overview.unix_ms):
             hiding.append((view, state, kv))
         else:
-            reader.add(view, state, kv, job)
+            judged.append((view, state, kv, job))
     longest = await _longest(site, [kv for _, _, kv in hiding])
     for (view, state, _), kv in zip(hiding, longest, strict=True):
-        reader.add(view, state, kv, decode_job(kv.value) or Job(""))
+        judged.append((view, state, kv, decode_job(kv.value) or Job("")))
+    # Behind a closed queue, the first job is judged by that.
+    parked = [
+        (kv, job) for view, state, kv, job in judged if state is State.PARKED and not view.shut
+    ]
+    instead = await DeclaredWaits(site, pauses, overview.unix_ms).replacements(parked)
+    for view, state, kv, job in judged:
+        if kv.key not in instead:
+            reader.add(view, state, kv, job)
+        elif other := instead[kv.key]:
+            reader.add(view, state, other, decode_job(other.value) or Job(""))
     return await reader.debts()
 
 
@@ -91,23 +111,11 @@ def _has_returned(job: Job, now_unix_ms: int) -> bool:
 
 async def _longest(site: Site, heads: Sequence[KeyValue]) -> list[KeyValue]:
     """Return for the first job of each line the one near it that has waited longest."""
-    fronts = await read_fronts(site, [_line(each) for each in heads])
+    reads = [ops.get(line_of(each), prefix=True, limit=FRONT_JOBS) for each in heads]
     return [
-        min((head, *front), key=lambda kv: _arrival(kv)[1] or math.inf)
-        for head, front in zip(heads, fronts, strict=True)
+        min((head, *front.kvs), key=lambda kv: _arrival(kv)[1] or math.inf)
+        for head, front in zip(heads, await read_each(site.client, reads), strict=True)
     ]
-
-
-async def read_fronts(site: Site, places: Sequence[bytes]) -> list[Sequence[KeyValue]]:
-    """Return the first jobs under each of some prefixes."""
-    reads = [ops.get(place, prefix=True, limit=FRONT_JOBS) for place in places]
-    return [reply.kvs for reply in await read_each(site.client, reads)]
-
-
-def owed_since(job: Job) -> int:
-    """Return since when a job in line could have run; 0 if it does not tell."""
-    interrupted = job.history[-1].ended_unix_ms if job.history else 0
-    return max(job.created_unix_ms, job.due_unix_ms, interrupted)
 
 
 class _Reader:
@@ -118,11 +126,13 @@ class _Reader:
         served_by: Mapping[str, Sequence[str]],
         runs: RunHealth,
         limits: Iterable[LimitView],
+        pauses: Mapping[str, int],
         successes: Successes,
     ) -> None:
         self._site, self._overview, self._served_by = site, overview, served_by
         self._now_unix_ms, self._successes = overview.unix_ms, successes
         self._rules = {each.name: each.rule for each in limits}
+        self._pauses = pauses
         self._shut = {each.gate.name: each for each in runs.shut}
         self._gates = defaultdict(list)
         for gate, state in (*runs.open, *((each.gate, each.state) for each in runs.shut)):
@@ -181,8 +191,8 @@ class _Reader:
         elif found.state is State.PARKED:
             rules = (rule for name in job.limits if (rule := self._rules.get(name)) and rule.rate)
             intervals = (it.period_ms // (1 if it.cost else it.rate) for it in rules)
-            interval_ms = max(intervals, default=0)
-            # The job before it in its order key may sleep, or wait for a retry.
+            interval_ms = max([pause_ms(job, self._pauses), *intervals])
+            # The job before it in its order key may wait for a retry.
             patience_ms = HOUR_MS if order_limit(job) else PATIENCE_MS
             debt = evolve(debt, patience_ms=patience_ms + interval_ms)
         if debt.is_overdue(self._now_unix_ms):
@@ -261,13 +271,13 @@ class _Reader:
     async def _newest(self, head: KeyValue) -> tuple[int, int]:
         """Return the revision and the time at which the last job of a line was enqueued."""
         read = self._site.client.get(
-            _line(head), prefix=True, limit=1, sort_order=SortOrder.DESCEND
+            line_of(head), prefix=True, limit=1, sort_order=SortOrder.DESCEND
         )
         return _arrival(only(await read))
 
     async def _arrivals(self, head: KeyValue, since_unix_ms: int) -> int:
         """Count the jobs of a line that were enqueued since a time; keys sort by revision."""
-        get, line = self._site.client.get, _line(head)
+        get, line = self._site.client.get, line_of(head)
         low, (high, newest_unix_ms) = _arrival(head)[0], await self._newest(head)
         if newest_unix_ms < since_unix_ms:
             return 0
@@ -359,11 +369,6 @@ def _options(rule: Limit) -> str:
 
 def _since(head: _Head) -> int:
     return head.debt.since_unix_ms
-
-
-def _line(head: KeyValue) -> bytes:
-    """Return the prefix of the jobs with the same place and priority."""
-    return head.key[: head.key.rindex(b"/") + 2]
 
 
 def _arrival(kv: KeyValue | None) -> tuple[int, int]:

@@ -18,7 +18,7 @@ from coord.protocol.requests import Put, TxnReply
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import DAY_MS, Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.expiries import Expiries
@@ -36,10 +36,18 @@ from coord.workers.worker_registry import WorkerEntry
 WRITE_MS = 5_000
 FUNCTIONS_MAX = 500  # in one period; further ones are counted together
 OTHERS = "(others)"
+SNOOZES_MANY = 10  # fewer are waits that the job has declared
 _MARKS_MAX = 100  # in one write
 _PERIODS_MAX = 12  # kept while they cannot be written
 
 log = structlog.get_logger("workers")
+
+
+def only_snoozes(job: Job, snoozes: int, now_unix_ms: int) -> bool:
+    """Tell whether a job has snoozed often and for a day, without progress or a declared end."""
+    is_excused = job.is_durable or job.position or job.progress or job.total_limit_ms
+    is_old = 0 < job.started_unix_ms <= now_unix_ms - DAY_MS
+    return snoozes >= SNOOZES_MANY and is_old and not is_excused
 
 
 class StatisticsWriter:
@@ -55,6 +63,7 @@ class StatisticsWriter:
         self._marks: dict[bytes, bytes] = {}
         self._longest_ms: dict[str, int] = {}
         self._succeeded_unix_ms: dict[str, int] = {}  # these two until they are written
+        self._snoozed: dict[str, str] = {}  # likewise: the item of a job, by queue and function
         self._expiries = Expiries()
 
     def attempt(
@@ -89,6 +98,12 @@ class StatisticsWriter:
         self._expiries.add(queue, job, unix_ms)
         self._has_news.set()
 
+    def snoozed(self, job_id: JobId, job: Job) -> None:
+        """Note a snooze of a claimed job, so that the doctor need not search all that wait."""
+        if only_snoozes(job, job.snoozes + 1, self._timer.now_unix_ms()):
+            self._snoozed[f"{job_id.queue}/{job.name}"] = job_id.item
+            self._has_news.set()
+
     async def run(self, places: Places) -> None:
         """Write some seconds after each change, until cancelled."""
         while True:
@@ -106,6 +121,8 @@ class StatisticsWriter:
             )
             for name, unix_ms in succeeded.items()
         }
+        snoozed, self._snoozed = self._snoozed, {}
+        marks |= {places.last_snoozes + key.encode(): it.encode() for key, it in snoozed.items()}
         self._marks |= marks
         for period in sorted(self._unwritten):
             is_written = False

@@ -40,6 +40,7 @@ from coord.workers.worker.held_job import (
     RetryLater,
     Settled,
     Settlement,
+    SnoozeUntil,
     Verdict,
 )
 
@@ -154,7 +155,7 @@ def group_alike(results: Sequence[Settlement]) -> Iterator[tuple[list[HeldJob], 
 
 
 def count_attempts(statistics: StatisticsWriter, jobs: Sequence[HeldJob], verdict: Verdict) -> None:
-    """Count a group of `group_alike` that has succeeded or failed, once the store has that."""
+    """Count a group of `group_alike` by its verdict, once the store has that."""
     held, count = jobs[0], len(jobs)
     queue, job, started_unix_ms = held.id.queue, held.job, held.started_unix_ms
     if isinstance(verdict, End):
@@ -169,6 +170,9 @@ def count_attempts(statistics: StatisticsWriter, jobs: Sequence[HeldJob], verdic
             statistics.attempt(queue, job, started_unix_ms, ending.ended_unix_ms).dead += 1
     elif isinstance(verdict, RetryLater):
         statistics.attempt(queue, job, started_unix_ms, verdict.attempt.ended_unix_ms).retried += 1
+    elif isinstance(verdict, SnoozeUntil):
+        for each in jobs:
+            statistics.snoozed(each.id, each.job)
 
 
 def log_verdicts(

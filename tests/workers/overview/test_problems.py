@@ -27,9 +27,11 @@ from coord.workers import (
 )
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.fleet.format_level import announcing
+from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.expiries import Expiries
 from coord.workers.jobs.run_info import RunInfo, run_headers
+from coord.workers.limits.pauses import pause_limit
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS
 from coord.workers.overview.acknowledgements import Acknowledgement
@@ -40,6 +42,8 @@ from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Cron
 from coord.workers.schedules.starting.misses import noting
 from coord.workers.statistics.counts import LastSuccess
+from coord.workers.statistics.writer import StatisticsWriter
+from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.timetable.intervals import Cause, Interval
 
 pytest.importorskip("starlette")
@@ -220,11 +224,24 @@ def test_the_marks_of_successes_and_losses_stay_readable():
         marks.update((op.key, op.value) for move in moves for op in move.ops)
         return [True] * len(moves)
 
+    async def pause_and_snooze():
+        client, timer = LocalCluster().client(), HandTimer()
+        await pause_limit(client, at, "post", 60_000)
+        (pause,) = (await client.get(at.pauses("post"), prefix=True)).kvs
+        marks[at.pauses("post")] = pause.value
+        writer = StatisticsWriter(client, timer, lambda: entry("w", "push"))
+        writer.snoozed(JobId("mail", "5" + "0" * 20), Job("push", snoozes=9, started_unix_ms=1))
+        await writer.write(at)
+        marks.update(
+            (kv.key, kv.value) for kv in (await client.get(at.statistics, prefix=True)).kvs
+        )
+
     for job in (Job("push"), Job("push"), pushed):
         expiries.add("mail", job, 9)
     asyncio.run(expiries.write(LocalCluster().client(), at, make))
     keys, morning = SchedulePlaces(at), Schedule("morning", Job("push"), Cron("0 9 * * *"))
     missed: Any = noting(keys, morning, 0, 48 * HOUR_MS, 2)[-1]
     marks |= {missed.key: missed.value, keys.made_up("morning", 9 * HOUR_MS): b""}
+    asyncio.run(pause_and_snooze())
     stored = GOLDEN.with_name("marks-level-3.txt").read_bytes().splitlines()
     assert [(b"%s %s" % each).strip() for each in marks.items()] == stored

@@ -10,6 +10,7 @@ tests/house/test_alerts.py checks.
 import asyncio
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from unittest import mock
 
 import msgspec
 import pytest
@@ -49,6 +50,7 @@ from coord.workers import (
     Signal,
     Snooze,
     Stage,
+    State,
     Waited,
     listed,
 )
@@ -57,6 +59,7 @@ from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.jobs.fleet.functions import KnownFunctions, Parameters, encode_functions
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS
+from coord.workers.overview import declared_waits
 from coord.workers.overview.acknowledgements import Acknowledgement
 from coord.workers.overview.facts import find_facts
 from coord.workers.overview.findings import findings
@@ -78,7 +81,7 @@ class Shop:
 
     def __init__(self):
         self.app = app = App()
-        self.is_down, self.takes_s = False, 7200
+        self.is_down, self.is_busy, self.takes_s = False, False, 7200
         self.queues: tuple[str, ...] | None = ("*",)  # of the worker that lives; None for no worker
         self.running: tuple[CurrentJob, ...] = ()
         self.entry: dict[str, Any] = {}  # what else it says of itself
@@ -105,7 +108,7 @@ class Shop:
 
         @app.job(queue="mail")
         async def call(after: int, limit: str | None = None) -> None:
-            if self.is_down:
+            if self.is_down or self.is_busy:
                 raise Snooze(after=after, pause=limit or "")
 
         @app.job(queue="mail")
@@ -360,6 +363,31 @@ async def an_order_key_waits_behind_a_delayed_job(shop):
 
 
 @state
+async def a_declared_wait_hides_no_other_key(shop):
+    await shop.enqueue(limits=("@order.a",), due_unix_ms=shop.kit.now_unix_ms + 3 * DAY_MS)
+    await shop.enqueue(120, limits=("@order.a",))
+    shop.is_down = True
+    first, _ = await shop.enqueue(2, limits=("@order.b",))
+    await shop.kit.advance(hours=2)
+    yield "queue dead", "queue waiting"
+    shop.says(f"to mend: coord job retry {first}")
+    shop.is_down = False
+    await shop.store.replay(first)
+    await shop.kit.advance(hours=2)
+    yield ()
+
+
+@state
+async def work_piles_up_behind_a_declared_wait(shop):
+    await shop.enqueue(limits=("@order.a",), due_unix_ms=shop.kit.now_unix_ms + DAY_MS)
+    await shop.enqueue(3, limits=("@order.a",))
+    await shop.kit.advance(hours=2)
+    with mock.patch.object(declared_waits, "PILE_JOBS", 3):
+        yield ("queue waiting",)
+    yield ()
+
+
+@state
 async def a_dead_job_blocks_its_order_key(shop):
     shop.is_down = True
     first, _ = await shop.enqueue(2, limits=("@order.a",))
@@ -404,13 +432,13 @@ def an_event_handler_keeps_failing(shop):
 
 
 @state
-async def a_job_snoozes_for_ever_behind_a_reminder(shop):
+async def a_job_snoozes_for_ever_behind_many_reminders(shop):
     shop.is_down = True
-    await shop.enqueue(due_unix_ms=shop.kit.now_unix_ms + 30 * DAY_MS)
+    await shop.enqueue(40, due_unix_ms=shop.kit.now_unix_ms + 30 * DAY_MS)
     await shop.call.enqueue_async(7000)
     await shop.kit.advance(hours=23)
     yield ()
-    await shop.kit.advance(hours=2)
+    await shop.kit.advance(hours=3)
     yield ("queue waiting",)
     shop.says("of call has kept snoozing")
     shop.is_down = False
@@ -910,6 +938,32 @@ async def a_function_sleeps_for_a_month(shop):
     await shop.load.enqueue_async()
     await shop.kit.advance(days=20)
     yield ()
+
+
+@state
+async def an_order_key_waits_for_a_function_that_sleeps(shop):
+    shop.takes_s = 3 * 86_400
+    for _ in range(2):
+        await shop.load.options(order="a").enqueue_async()
+    await shop.enqueue(limits=("@order.a",))
+    for _ in range(4):
+        await shop.kit.advance(hours=37)
+        yield ()
+
+
+@state
+async def a_provider_asks_for_a_pause_of_hours(shop):
+    await shop.of(LimitStore).set("provider", Limit(rate=1, period=600))
+    await shop.enqueue(12, limits=("provider",))
+    await shop.call.options(limits=["provider"]).enqueue_async(4 * 3600, "provider")
+    await shop.enqueue(3, limits=("provider",))
+    shop.is_busy = True
+    await shop.kit.advance(hours=3)
+    shop.is_busy = False
+    assert (await shop.kit.counts("mail"))[State.PARKED] == 3
+    for _ in range(5):
+        yield ()
+        await shop.kit.advance(minutes=50)
 
 
 @state
