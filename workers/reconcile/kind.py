@@ -121,6 +121,11 @@ def decode_record(stored: bytes) -> LastDeclared | None:
         return None
 
 
+def all_records(places: Places) -> bytes:
+    """Return the prefix of the records of all kinds."""
+    return places.space + b"declared/"
+
+
 def record_key(places: Places, kind: str, name: str = "") -> bytes:
     """Return the key of a record; without a name, the prefix of those of a kind."""
-    return places.space + f"declared/{kind}/{name}".encode()
+    return all_records(places) + f"{kind}/{name}".encode()

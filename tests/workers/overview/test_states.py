@@ -8,6 +8,7 @@ tests/house/test_alerts.py checks.
 """
 
 import asyncio
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from unittest import mock
@@ -54,7 +55,10 @@ from coord.workers import (
     Waited,
     listed,
 )
+from coord.workers.codecs.codec import StorageUnavailable
 from coord.workers.events.subscription import Subscription, subscribe_ops
+from coord.workers.flows.replay import run
+from coord.workers.flows.values import Values
 from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.jobs.fleet.functions import KnownFunctions, Parameters, encode_functions
 from coord.workers.monitoring.job_counts import count_jobs
@@ -421,6 +425,23 @@ def every_attempt_fails(shop):
 @state
 def a_durable_step_keeps_failing(shop):
     return _outage(shop, shop.charge.enqueue_async)
+
+
+@state
+async def a_durable_function_cannot_read_its_stored_result(shop):
+    await shop.load.enqueue_async()
+    await shop.kit.run()
+    down = mock.patch.object(
+        Values, "decode", side_effect=StorageUnavailable("it answers with 500")
+    )
+    with down, mock.patch.object(run, "STORAGE_AGAIN_MS", 4 * MINUTE_MS):
+        for expected in ((), ("queue waiting",)):
+            with suppress(NotDeterministic):  # the kit's word for any fault of a replay
+                await shop.kit.advance(minutes=125 if not expected else 10)
+            yield expected
+    shop.says("of load has kept failing")
+    await shop.kit.advance(minutes=5)
+    yield ()
 
 
 @state

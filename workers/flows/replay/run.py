@@ -67,7 +67,7 @@ from coord.workers.flows.values import UNREADABLE_VALUE, Values
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
-from coord.workers.jobs.job import JOURNAL_FORMAT
+from coord.workers.jobs.job import JOURNAL_FORMAT, Attempt
 from coord.workers.jobs.lifecycle.durable import mark_of
 
 LINGER_MS = 1_000
@@ -526,7 +526,7 @@ class Run:
             )
             if isinstance(error, StorageUnavailable):
                 self.fault = self.fault or note
-                self.suspend([Wait(self.now_unix_ms() + STORAGE_AGAIN_MS)])
+                self._wait_for_storage(note)
             self.suspend_for_fix(call.line, note, cause=problem)
             if record.note != note:
                 self.journal.amend(call.name, replace(record, note=note))
@@ -534,6 +534,13 @@ class Run:
         if record.is_unreadable:
             self.journal.amend(call.name, replace(record, note=""))
         return value
+
+    def _wait_for_storage(self, note: str) -> None:
+        """Try again soon; meanwhile the job is listed like one whose step keeps failing."""
+        now_unix_ms, last = self.now_unix_ms(), self.link.job.failed_step
+        number, since = (last.number + 1, last.started_unix_ms) if last else (1, now_unix_ms)
+        failed = Attempt(number, self.values.seal_text(note), "", since, now_unix_ms)
+        self.suspend([Wait(now_unix_ms + STORAGE_AGAIN_MS, failed_step=failed)])
 
     def recorded(self, error: BaseException, *names: str) -> BaseException:
         """Return an error that each replay would raise again."""

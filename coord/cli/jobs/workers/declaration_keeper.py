@@ -16,9 +16,12 @@ import structlog
 from coord.cli.exits import ExitCode
 from coord.client.retrying import until_answered
 from coord.errors import CoordError, ErrorCode, Unavailable
+from coord.protocol.requests import SortOrder, SortTarget
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.manifest.releases import Release
+from coord.workers.reconcile.kind import all_records
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.worker import Worker
 from coord.workers.worker_registry import WorkerEntry
@@ -36,6 +39,7 @@ class TaggedWorker(Worker):
     """A worker whose tags also name its release, which a reload changes."""
 
     release_tags: tuple[str, ...] = ()
+    release_warnings: tuple[str, ...] = ()
 
     @property
     def lease(self) -> int:
@@ -45,7 +49,8 @@ class TaggedWorker(Worker):
     def entry(self) -> WorkerEntry:
         """See Worker."""
         entry = super().entry()
-        return msgspec.structs.replace(entry, tags=(*entry.tags, *self.release_tags))
+        tags, warnings = entry.tags + self.release_tags, entry.warnings + self.release_warnings
+        return msgspec.structs.replace(entry, tags=tags, warnings=warnings)
 
 
 class DeclarationKeeper:
@@ -74,6 +79,8 @@ class DeclarationKeeper:
         """The worker's lease when that was last compared."""
         self._held_up_s: float | None = None
         """When another release was last seen in the way; None unless this one waits for that."""
+        self._failed: tuple[int, int] | None = None
+        """What was stored when storing failed; None if it has not."""
 
     async def start(self) -> None:
         """Store them, so that no job starts before its gate or limit; this outlasts outages."""
@@ -86,7 +93,8 @@ class DeclarationKeeper:
         while True:
             await asyncio.sleep(LOOK_S)
             await until_answered(self._notice_restore, self._note_outage)
-            if follows_reloads or self._release is None or self._held_up_s is not None:
+            is_unstored = self._held_up_s is not None or self._failed is not None
+            if follows_reloads or self._release is None or is_unstored:
                 await until_answered(self._step, self._note_outage)
 
     async def leave(self) -> None:
@@ -111,6 +119,7 @@ class DeclarationKeeper:
         if release != self._release:
             await self.leave()
             self._worker.release_tags, self._held_up_s = release.tags, None
+            self._worker.release_warnings, self._failed = (), None
             try:
                 self._lease = await release.announce()
             except Unavailable as error:
@@ -125,6 +134,18 @@ class DeclarationKeeper:
                 self._held_up_s = now_s()
             elif now_s() - self._held_up_s >= GONE_TTLS * self._ttl_ms / 1000:
                 await self._store(release)
+        elif self._failed is not None and self._failed != await self._declared():
+            await self._store(release)  # an operator may have applied them
+
+    async def _declared(self) -> tuple[int, int]:
+        """Return how many declarations are stored, and the revision of the last change."""
+        with if_permitted():
+            last = await self._client.get(
+                all_records(self._places), prefix=True, limit=1,
+                sort_target=SortTarget.MOD, sort_order=SortOrder.DESCEND,
+            )  # fmt: skip
+            return last.count, max((kv.mod_revision for kv in last.kvs), default=0)
+        return 0, 0
 
     async def _store(self, release: Release) -> None:
         if obstacle := await self._obstacle(release):
@@ -133,9 +154,13 @@ class DeclarationKeeper:
         if code in (ExitCode.MAYBE_DONE, ExitCode.UNAVAILABLE):
             raise Unavailable("the cluster has not answered")
         self._held_up_s = asyncio.get_running_loop().time() if code == HELD_UP else None
+        self._worker.release_warnings, self._failed = (), None
         if code not in (ExitCode.OK, HELD_UP):
+            text = "the declared schedules, gates and limits are not all stored"
             hint = f"run coord apply -A {self._pool.app_path}, as an operator"
-            log.error("the declared schedules, gates and limits are not all stored", hint=hint)
+            log.error(text, hint=hint)
+            self._worker.release_warnings = (f"{text}; {hint}",)
+            self._failed = await self._declared()
 
     async def _obstacle(self, release: Release) -> str:
         return await release.obstacle(self._worker.entry().name, self._pool.functions)

@@ -11,6 +11,7 @@ from coord.cli.jobs.workers.declaration_keeper import DeclarationKeeper
 from coord.testing.local import LocalCluster
 from coord.workers.jobs.keys import Places
 from coord.workers.manifest.releases import Release
+from coord.workers.reconcile.kind import record_key
 
 
 @pytest.mark.parametrize("follows_reloads", [False, True])
@@ -44,5 +45,37 @@ def test_a_restore_to_before_the_release_is_made_up_for(monkeypatch, follows_rel
     worker: Any = SimpleNamespace(lease=0, entry=lambda: SimpleNamespace(name="w"))
     pool: Any = SimpleNamespace(
         application=SimpleNamespace(source="shop", digest="new"), functions=()
+    )
+    asyncio.run(live())
+
+
+def test_a_worker_that_may_not_store_warns_until_an_operator_has(monkeypatch):
+    codes = [1, 0]
+
+    async def store(_keeper: DeclarationKeeper, _release: Release) -> int:
+        return codes.pop(0)
+
+    async def warnings() -> tuple[str, ...]:
+        for _ in range(200):
+            await asyncio.sleep(0)
+        return worker.release_warnings
+
+    async def live() -> None:
+        client, places = LocalCluster().client(), Places()
+        keeper = DeclarationKeeper(client, places, worker, pool, (), 10_000)
+        await keeper.start()
+        running = asyncio.create_task(keeper.run(follows_reloads=False))
+        await client.put(places.workers + b"other", "")
+        (warning,) = await warnings()
+        assert "are not all stored; run coord apply -A shop" in warning
+        await client.put(record_key(places, "schedule", "nightly"), "")
+        assert (await warnings(), codes) == ((), [])
+        running.cancel()
+
+    monkeypatch.setattr(declaration_keeper, "LOOK_S", 0)
+    monkeypatch.setattr(DeclarationKeeper, "_run_program", store)
+    worker: Any = SimpleNamespace(lease=0, entry=lambda: SimpleNamespace(name="w"))
+    pool: Any = SimpleNamespace(
+        application=SimpleNamespace(source="shop", digest="new"), functions=(), app_path="shop"
     )
     asyncio.run(live())
