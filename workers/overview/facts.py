@@ -39,7 +39,7 @@ from coord.workers.overview.run_debts import (
     read_stage_debts,
     read_steward_debts,
 )
-from coord.workers.overview.run_health import RunHealth, read_run_health
+from coord.workers.overview.run_health import RunHealth, are_made_up, read_run_health
 from coord.workers.overview.started_debts import read_started_debts
 from coord.workers.overview.successes import Successes
 from coord.workers.overview.values import Overview
@@ -51,6 +51,7 @@ from coord.workers.statistics.counts import LastSuccess
 from coord.workers.statistics.reader import read_last_successes
 
 DEAD_LOOKED_AT = 50  # per queue, as examples
+MADE_UP_MAX = 10_000  # more dead jobs count in any case, as each would have to be read
 READS = 5  # number of reads to time, one after another
 
 
@@ -63,12 +64,14 @@ class QueueFacts:
         served_by: living workers that serve it and are not stopping.
         oldest: the job that is claimed next; None if none is ready.
         dead: the first of its dead jobs.
+        is_made_up: whether other runs have done the work of all its dead jobs.
     """
 
     view: QueueView
     served_by: tuple[str, ...] = ()
     oldest: JobStatus | None = None
     dead: tuple[JobStatus, ...] = ()
+    is_made_up: bool = False
 
     @property
     def causes(self) -> Counter[str]:
@@ -250,8 +253,13 @@ async def _queues(store: JobStore, overview: Overview) -> tuple[QueueFacts, ...]
         return QueueFacts(view, served_by, oldest)
 
     async def with_dead(view: QueueView) -> QueueFacts:
-        dead = (await store.list(view.name, State.DEAD, DEAD_LOOKED_AT)).jobs
-        return evolve(alive(view), dead=dead)
+        first = page = await store.list(view.name, State.DEAD, DEAD_LOOKED_AT)
+        is_made_up = view.counts[State.DEAD] <= MADE_UP_MAX
+        while is_made_up := is_made_up and await are_made_up(store.site, page.jobs):
+            if not page.after:
+                break
+            page = await store.list(view.name, State.DEAD, after=page.after)
+        return evolve(alive(view), dead=first.jobs, is_made_up=is_made_up)
 
     dying = [view for view in overview.queues if view.counts[State.DEAD]]
     read = {each.view.name: each for each in await with_each(dying, with_dead)}

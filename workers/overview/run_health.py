@@ -14,13 +14,14 @@ from coord.workers.gates.evaluation import STILL_FILLING, GateExplanation
 from coord.workers.gates.gate import Gate, GateState
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.overview.lost_dues import LostDue, read_lost_dues
 from coord.workers.overview.values import SCHEDULES_MAX
-from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 from coord.workers.pipelines.run import Run, RunState, decode_run
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.reconcile.plan import Change
@@ -205,6 +206,22 @@ async def _failed(site: Site) -> tuple[tuple[str, Run], ...]:
         for pipeline, kv in zip(ids, kvs, strict=True)
         if kv and (run := decode_run(kv.value)) and (run.state is RunState.FAILED or run.causes)
     )
+
+
+async def are_made_up(site: Site, dead: Iterable[JobStatus]) -> bool:
+    """Tell whether some jobs all are of failed pipelines whose due times have since succeeded."""
+    stages = [stage_of(each.job.group) if each.job else None for each in dead]
+    if not all(stages):
+        return False
+    places, ids = PipelinePlaces(site.places), sorted({each[0] for each in stages if each})
+    entries = []
+    ends = await read_keys(site.client, [places.end(each) for each in ids])
+    for pipeline, kv in zip(ids, ends, strict=True):
+        run = decode_run(kv.value) if kv else None
+        if run is None or run.state is not RunState.FAILED or not (run.info and run.info.schedule):
+            return False
+        entries.append(places.failed_of(run.info) + pipeline.encode())
+    return not any(await read_keys(site.client, entries))
 
 
 async def _living(pipelines: PipelineStore) -> AsyncIterator[tuple[str, Run]]:

@@ -820,6 +820,26 @@ async def a_night_fails(shop):
 
 
 @state
+async def a_failed_night_is_run_again(shop):
+    night = Pipeline(
+        "etl", (Stage("all", listed(*map(shop.send.call, range(60)))),), fail_fast=False
+    )
+    await shop.app.schedule_async("nightly", "0 9 * * *", night)
+    shop.is_down = True
+    await shop.kit.advance(hours=2)
+    (other,) = await shop.enqueue()
+    await shop.kit.run()
+    yield "pipeline failed", "queue dead"
+    shop.is_down = False
+    await shop.kit.schedules.run("nightly", due="2026-01-07", again=True)
+    await shop.kit.run()
+    yield ("queue dead",)
+    await shop.store.replay(other)
+    await shop.kit.run()
+    yield ()  # the dead jobs of the first run stay as long as it does
+
+
+@state
 async def an_outage_misses_more_pushes_than_are_shown(shop):
     for number in range(210):
         rule = Cron(f"{number % 60} 9 * * *")
