@@ -2,7 +2,9 @@
 
 from collections.abc import Set
 
-from coord.diagnostics.finding import Severity
+from attrs import frozen
+
+from coord.diagnostics.finding import Finding, Severity
 from coord.recipes.parts.timer import Timer
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
@@ -10,7 +12,7 @@ from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.facts import quick_facts
+from coord.workers.overview.facts import Facts, quick_facts
 from coord.workers.overview.findings import findings
 from coord.workers.overview.reader import read_job_overview
 
@@ -26,9 +28,7 @@ async def check_doctor(client: JobClient, places: Places, timer: Timer, stuck: S
     Raises:
         Violation: such a queue is not named, itself or by a gate; or another queue is.
     """
-    store = JobStore(client, places, SkewedTimer(timer, LATER_MS))
-    facts = await quick_facts(store, await read_job_overview(store))
-    found = [each for each in findings(facts) if each.severity is not Severity.NOTE]
+    facts, found = await _problems(JobStore(client, places, SkewedTimer(timer, LATER_MS)))
     named = {
         it.about.removeprefix("queue ") for it in found if it.problem in ("waiting", "unrunnable")
     }
@@ -36,3 +36,38 @@ async def check_doctor(client: JobClient, places: Places, timer: Timer, stuck: S
     gated = {it.gate.queue for it in facts.runs.shut if f"gate {it.gate.name}" in subjects}
     if not named <= stuck <= named | gated:
         raise Violation(f"the jobs of {sorted(stuck)} are stuck, and the doctor says: {found}")
+
+
+@frozen
+class Expectation:
+    """What a story knows of its work, and so expects of the doctor.
+
+    Attributes:
+        stuck: the subjects, such as "pipeline ID", that nothing but a repair will move; without
+            any, there must be no problem at all.
+        is_at_rest: whether no more work will come, so that it can be judged a month later.
+    """
+
+    stuck: tuple[str, ...] = ()
+    is_at_rest: bool = False
+
+    async def check(self, client: JobClient, places: Places, timer: Timer) -> str:
+        """Ask the doctor, and return a name under which to count that.
+
+        Raises:
+            Violation: it says something else.
+        """
+        later = SkewedTimer(timer, LATER_MS if self.is_at_rest else 0)
+        _, found = await _problems(JobStore(client, places, later))
+        # Only the doctor's clock has moved, so the steward seems to neglect its due entries.
+        found = [each for each in found if each.about != "steward"]
+        if missing := set(self.stuck) - {each.about for each in found}:
+            raise Violation(f"{sorted(missing)} is stuck, and the doctor says: {found}")
+        if found and not self.stuck:
+            raise Violation(f"all is done, and the doctor says: {found}")
+        return f"doctors that name {'a stuck night' if self.stuck else 'none'}"
+
+
+async def _problems(store: JobStore) -> tuple[Facts, list[Finding]]:
+    facts = await quick_facts(store, await read_job_overview(store))
+    return facts, [each for each in findings(facts) if each.severity is not Severity.NOTE]

@@ -16,6 +16,7 @@ from coord.errors import Refused
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.nights import ATTEMPTS
 from coord.simulation.jobs.combinations.record import Record
+from coord.simulation.jobs.doctor_rules import Expectation
 from coord.simulation.jobs.schedule_programs import START_UNIX_MS
 from coord.workers.app.context import Context, NoRetry
 from coord.workers.facade.app import App
@@ -162,6 +163,7 @@ class GatedNights:
         )
         if self._faults:
             raise Violation(self._faults[0])
+        self._record.expectations.append(Expectation())
         for condition in (self._uploaded, self._rows):
             self._record.counts[f"gated nights: {type(condition).__name__}"] += _NIGHTS
 
@@ -223,7 +225,16 @@ class GatedNights:
         self, jobs: JobStore, schedules: ScheduleStore, pipelines: PipelineStore
     ) -> None:
         """Fix what has died, and ask for its repair in a random way; a refusal is tried again."""
-        for dead in (await jobs.list("default", State.DEAD)).jobs:
+        died = (await jobs.list("default", State.DEAD)).jobs
+        # The cause of one that was not seen before is unmended, so no earlier repair can help it.
+        if any(
+            str(it) in each.job.history[-1].cause
+            for each in died
+            if each.job
+            for it in self._broken
+        ):
+            self._record.expectations.append(Expectation(("queue default",)))
+        for dead in died:
             assert dead.job is not None
             made, _, stage = dead.job.group.removeprefix("pipeline.").partition(".")
             run = await pipelines.status(made)

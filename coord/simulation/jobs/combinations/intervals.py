@@ -13,6 +13,7 @@ from coord.errors import Refused
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.nights import ATTEMPTS
 from coord.simulation.jobs.combinations.record import Record
+from coord.simulation.jobs.doctor_rules import Expectation
 from coord.workers.app.context import Context, NoRetry
 from coord.workers.errors import NotEnded
 from coord.workers.facade.app import App
@@ -113,6 +114,9 @@ class Intervals:
                 raise Violation(f"{self._too_early or await store.intervals('load')}")
             await asyncio.sleep(_EVERY_MS / 1000)
         self._check(began)
+        reports = await store.runs("report")
+        failed = tuple(f"pipeline {it.id}" for it in reports if self._has_no_load(it))
+        self._record.expectations.append(Expectation(failed))
 
     async def _set_up(self, store: ScheduleStore) -> None:
         by_time = PipelineDone("load", within=timedelta(milliseconds=_EVERY_MS // 2))
@@ -159,6 +163,9 @@ class Intervals:
         states = {each.state for each in await store.intervals("load", last=iso(until_unix_ms))}
         failed = [each for each in await store.intervals("load") if each.state == "failed"]
         if failed:
+            self._record.expectations.append(
+                Expectation(tuple(f"pipeline {it.id}" for it in failed))
+            )
             dues = await store.start_backfill("load", iso(failed[0].due_unix_ms), failed=True)
             self._record.counts["intervals: repaired"] += len(dues)
         reports = {it.state for it in await store.runs("report") if not self._has_no_load(it)}

@@ -14,10 +14,13 @@ from msgspec.structs import replace
 from coord.errors import Refused
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.record import Record
+from coord.simulation.jobs.doctor_rules import Expectation
 from coord.workers.app.context import Context, NoRetry, Skip
 from coord.workers.facade.app import App
 from coord.workers.flows.async_flow import AsyncFlow
 from coord.workers.jobs.job import Backoff
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.run import LEFT_BEHIND, RunState
 from coord.workers.pipelines.spec import ForEach, JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
@@ -107,6 +110,7 @@ class Nights:
         made = await store.start(self._pipeline)
         await store.wait(made)
         good = await self._data(store, made)
+        record.expectations.append(Expectation(is_at_rest=True))
         self._files.clear()
         self._charges.clear()
         if (early_ms := self._bad_night_ms - record.schedule.now_ms) < 0:
@@ -121,7 +125,8 @@ class Nights:
         self._broken = set(luck.sample(labels, luck.randint(1, 2)))
         made = await store.start(self._pipeline)
         for _ in range(_RETRIES_MAX):
-            await store.wait(made)
+            if (await store.wait(made)).state is RunState.FAILED:
+                record.expectations.append(Expectation((f"pipeline {made}",), is_at_rest=True))
             # Not always all at once: a retry may fail again.
             self._broken -= {each for each in sorted(self._broken) if luck.random() < 0.8}
             if not await self._retry(store, made):
@@ -136,6 +141,15 @@ class Nights:
         if repaired != good:
             raise Violation(f"the repaired night has {repaired}, and the good one {good}")
         self._check_charges()
+        record.expectations.append(Expectation(await self._orphans(store), is_at_rest=True))
+
+    async def _orphans(self, store: PipelineStore) -> tuple[str, ...]:
+        """A function that starts anew has new children; its dead ones wait for a person."""
+        if not self._may_charge_again:
+            return ()
+        jobs = JobStore(store.site.client, store.site.places, store.site.timer)
+        dead = (await jobs.list("default", State.DEAD)).jobs
+        return ("queue default",) if any(it.job and it.job.has_parent for it in dead) else ()
 
     async def _retry(self, store: PipelineStore, made: str) -> bool:
         """Retry as the answers of the product advise; return False if nothing has failed."""

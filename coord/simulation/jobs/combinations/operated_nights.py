@@ -1,10 +1,11 @@
 """Nights of a bill and a report, with releases, pauses, bad uploads, deaths and repairs.
 
-It runs in the test kit, where a month passes at once. Two rules hold without exceptions:
+It runs in the test kit, where a month passes at once. Three rules hold without exceptions:
 
 - No job that has succeeded runs again, unless `again` or a changed input has asked for it.
   A job has succeeded once that is stored, so one whose worker dies before then runs again.
 - A run that is done has the data of a plain loop, says what it lacked, or is listed as outdated.
+- The doctor names a day that is stuck for good, and nothing once all are done.
 """
 
 import contextlib
@@ -24,6 +25,7 @@ from coord.errors import Refused
 from coord.simulation.cluster.campaign import Outcome
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.mortal_kit import MortalKit
+from coord.simulation.jobs.doctor_rules import Expectation
 from coord.workers.app.context import Context, NoRetry
 from coord.workers.errors import Repetition
 from coord.workers.facade.app import App
@@ -239,6 +241,8 @@ class _Story:
             kit.advance(days=31)
         for _ in range(_ROUNDS_MAX):
             self._maybe_release()
+            if self._stuck():
+                self._ask_doctor()
             if not self._repair(kit):
                 break
         else:
@@ -255,6 +259,17 @@ class _Story:
                 self._check()
             if left := self.app.schedules.intervals(name, _FIRST, holes=True, outdated=True):
                 raise Violation(f"{name} stays incomplete or outdated: {left}")
+        self._ask_doctor()
+
+    def _stuck(self) -> tuple[str, ...]:
+        """All nights are over, so a run that is not done stays so without a repair."""
+        runs = (each for name in ("bill", "report") for each in self._days(name))
+        return tuple(f"pipeline {it.id}" for it in runs if it.id and it.state != "done")
+
+    def _ask_doctor(self) -> None:
+        site = self.app.wait(self.app.store()).site
+        expected = Expectation(self._stuck(), is_at_rest=True)
+        self.counts[self.app.wait(expected.check(site.client, site.places, site.timer))] += 1
 
     def _days(self, name: str) -> tuple[IntervalRecord, ...]:
         return self.app.schedules.intervals(name, _FIRST)

@@ -10,6 +10,7 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.history import History, Stay
 from coord.simulation.jobs.combinations.links import TimedCluster
 from coord.simulation.jobs.combinations.plan import Function, Plan
+from coord.simulation.jobs.doctor_rules import Expectation
 from coord.simulation.recipes.journal import Journal
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.states import State
@@ -144,6 +145,7 @@ class Record:
         suspensions: for each worker, from when to when it was suspended.
         journal: the endings that programs were told.
         waiting: the jobs whose endings a program still waits for.
+        expectations: what the doctor is to say, before anything else happens.
     """
 
     plan: Plan
@@ -158,6 +160,7 @@ class Record:
     suspensions: dict[str, list[tuple[float, float]]] = Factory(lambda: defaultdict(list))
     journal: Journal = Factory(Journal)
     waiting: list[JobId] = Factory(list)
+    expectations: list[Expectation] = Factory(list)
 
     @property
     def revision(self) -> int:

@@ -25,6 +25,7 @@ from coord.simulation.jobs.combinations.links import LinkedClient, TimedCluster
 from coord.simulation.jobs.combinations.nights import Nights
 from coord.simulation.jobs.combinations.plan import Blow, Fault, Plan, Seat, draw_plan
 from coord.simulation.jobs.combinations.record import Record
+from coord.simulation.jobs.doctor_rules import Expectation
 from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.simulation.jobs.schedule_rules import check_books
 from coord.workers.facade.app import App
@@ -127,4 +128,18 @@ def _play(record: Record, story: _Story) -> None:
         while not user.ended:
             if not schedule.step(_GATED_MS_MAX if isinstance(story, GatedNights) else _RUN_MS_MAX):
                 raise Violation(f"the user still waits: {user.tasks}")
+            while record.expectations:
+                _ask_doctor(record, record.expectations.pop(0))
     check_books(record.cluster.log, PLACES.space)
+
+
+def _ask_doctor(record: Record, expected: Expectation) -> None:
+    async def ask() -> None:
+        record.counts[await expected.check(record.cluster.client(), PLACES, LoopTimer())] += 1
+
+    # With a schedule of its own, so that nothing else moves meanwhile.
+    still = Schedule(0)
+    still.now_ms = record.schedule.now_ms
+    LoopProcess("doctor", still).start(ask())
+    while still.step(record.schedule.now_ms + 1):
+        pass

@@ -7,11 +7,15 @@ from typing import Any
 
 import pytest
 
+from coord.diagnostics.finding import Finding, warning
+from coord.simulation.cluster.campaign import Outcome
+from coord.simulation.jobs import doctor_rules
 from coord.simulation.jobs.combinations.operated_nights import run_operated
 from coord.simulation.jobs.combinations.repairs import run_gated, run_repairs
 from coord.workers.child.attempt import Execution
 from coord.workers.gates import condition_reads, evaluation, windows
 from coord.workers.jobs.lifecycle import durable, transitions
+from coord.workers.overview.findings import findings
 from coord.workers.pipelines import corrections, journals, retry_plan
 from coord.workers.schedules.schedule import Cause
 from coord.workers.schedules.starting import firing, outdated, plan, repairs
@@ -71,6 +75,20 @@ def test_a_repair_that_repeats_or_hides_work_is_found(
 ) -> None:
     monkeypatch.setattr(owner, name, mistake)
     assert finding in next(filter(None, (run_operated(seed).failure for seed in range(100))), "")
+
+
+@pytest.mark.parametrize("run", [run_repairs, run_gated, run_operated])
+@pytest.mark.parametrize(
+    ("said", "finding"), [([], "is stuck"), ([warning("queue other", "waits")], "all is done")]
+)
+def test_a_doctor_that_is_silent_or_never_content_is_found(
+    monkeypatch: pytest.MonkeyPatch,
+    run: Callable[[int], Outcome],
+    said: list[Finding],
+    finding: str,
+) -> None:
+    monkeypatch.setattr(doctor_rules, "findings", lambda facts: said and findings(facts) + said)
+    assert finding in next(filter(None, (run(seed).failure for seed in range(20))), "")
 
 
 def test_a_count_of_all_nights_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
