@@ -1,6 +1,6 @@
 """After a pause or a removal, stops what a schedule has under way, or tells of it."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from coord.errors import CoordError, MaybeDone
@@ -8,22 +8,25 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NoBackfill, UnknownSchedule
 from coord.workers.jobs.activity import is_person
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.schedules.changes.edits import EditAuthor, EditContext
 from coord.workers.schedules.changes.manual_runs import set_backfill_paused, site_of
 from coord.workers.schedules.starting.requested_runs import request_stop
-from coord.workers.schedules.starting.stored_form import decode_backfill
+from coord.workers.schedules.starting.stored_form import decode_backfill, decode_state
 from coord.workers.schedules.starting.unended import (
     ALL_RUNS,
     StoppedRuns,
     Wanted,
     cancel_started,
     find_started,
+    runs_up_to,
     some_started,
     unended_runs,
 )
 
 IDS_TOLD = 3
+_UP_TO_LEVEL = 3  # from this format level on, the steward knows `runs_up_to`
 
 
 async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, StoppedRuns]:
@@ -32,7 +35,7 @@ async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, 
     reason = f"{signed.by or signed.user} has stopped the runs of its schedule"
 
     async def pause_backfill(name: str) -> None:
-        if wanted[name] == ALL_RUNS and await _is_backfilling(context, name):
+        if wanted[name] <= ALL_RUNS and await _is_backfilling(context, name):
             with suppress(NoBackfill, UnknownSchedule):
                 await set_backfill_paused(context, name, paused=True)
 
@@ -44,7 +47,9 @@ async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, 
             return
         if name not in requested:  # the steward stops both parts
             requested.add(name)
-            stopped[name] = await request_stop(site, name, wanted[name], reason)
+            is_known = await FormatLevel(site.client, site.places).is_reached(_UP_TO_LEVEL)
+            which = wanted[name] if is_known else max(wanted[name], ALL_RUNS)
+            stopped[name] = await request_stop(site, name, which, reason)
 
     stopped: dict[str, StoppedRuns] = {}
     requested: set[str] = set()
@@ -56,17 +61,22 @@ async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, 
 
 
 async def after_stopping(
-    context: EditContext, names: Sequence[str], by: str, *, stop: bool
+    context: EditContext, stopped: Mapping[str, int], by: str, *, stop: bool
 ) -> dict[str, list[str]]:
     """Stop the runs of schedules that were paused or removed, or not; return warnings by name.
+
+    For a schedule that goes on, `stopped` has the revision of its correction, and else 0. The runs
+    that were started after a correction are right, and stay.
 
     Raises:
         MaybeDone: that has failed, although the schedules are paused or removed.
     """
+    names = [*stopped]
     try:
         if stop:
-            stopped = await stop_runs(context, dict.fromkeys(names, ALL_RUNS), by)
-            return {name: [each.warning] for name, each in stopped.items() if each.warning}
+            runs = await with_each(names, lambda it: _runs_before(context, it, stopped[it]))
+            done = await stop_runs(context, dict(zip(names, runs, strict=True)), by)
+            return {name: [each.warning] for name, each in done.items() if each.warning}
         # A program may remove thousands one by one, and should not search the queues for each.
         wanted = dict.fromkeys(names, ALL_RUNS)
         jobs = await some_started(site_of(context), wanted) if names and is_person(by) else {}
@@ -77,6 +87,14 @@ async def after_stopping(
             raise MaybeDone(failure) from error
         told = [[failure] for _ in names]
     return {name: texts for name, texts in zip(names, told, strict=True) if texts}
+
+
+async def _runs_before(context: EditContext, name: str, revision: int) -> int:
+    if not revision:
+        return ALL_RUNS
+    kv = only(await context.client.get(context.places.state(name), revision=revision))
+    state = decode_state(kv.value, None) if kv else None
+    return runs_up_to(state.firings) if state else ALL_RUNS
 
 
 async def _still_under_way(context: EditContext, name: str, jobs: Sequence[str]) -> list[str]:

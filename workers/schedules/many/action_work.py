@@ -34,6 +34,7 @@ class ActionWork:
     opened: OpenAction | None
     plans: dict[str, Planned] = Factory(dict)
     changed: set[str] = Factory(set)
+    revisions: dict[str, int] = Factory(dict)
     started: dict[str, str] = Factory(dict)
 
     async def carry_out(
@@ -58,6 +59,7 @@ class ActionWork:
                 revision = await context.put(name, signed, plan.after, plan.revision)
                 if revision != plan.revision:
                     self.changed.add(name)
+                    self.revisions[name] = revision
                 return revision
             plan = None
         raise Contended

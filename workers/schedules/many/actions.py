@@ -325,13 +325,13 @@ class Actions:
         reconciler = Reconciler(self.context.client, self.context.places.space, self.activity)
         await with_each(gone, lambda name: reconciler.replaced("schedule", name, self.signed.by))
 
-    def _stopped(self, work: ActionWork, done: Sequence[str], *, stop: bool) -> Sequence[str]:
-        """Return the schedules whose runs are unwanted; a correction has warned of its own."""
+    def _stopped(self, work: ActionWork, done: Sequence[str], *, stop: bool) -> dict[str, int]:
+        """Return whose runs are unwanted, for `after_stopping`; a correction warns of its own."""
         if self.signed.what in ("pause", "remove"):
-            return done
+            return dict.fromkeys(done, 0)
         now_unix_ms = self.context.timer.now_unix_ms()
-        return [
-            it.name
+        return {
+            it.name: 0 if it.stops_it(now_unix_ms) else work.revisions.get(it.name, 0)
             for it in (work.plans[name] for name in done if name in work.changed)
             if it.stops_it(now_unix_ms)
             or (
@@ -340,7 +340,7 @@ class Actions:
                 and it.after
                 and (it.what == "undo" or not it.before.starts_the_same(it.after))
             )
-        ]
+        }
 
     async def _roll_back(self, opened: OpenAction, cause: Exception) -> None:
         partly = f"{cause}; some schedules were changed"

@@ -55,7 +55,7 @@ from coord.workers.schedules.starting.firing import (
     skip_events,
     take,
 )
-from coord.workers.schedules.starting.half_done import abandoned, without_half_done
+from coord.workers.schedules.starting.half_done import abandoned, undecided, without_half_done
 from coord.workers.schedules.starting.plan import Plan, plan, wake_unix_ms
 from coord.workers.schedules.starting.repairs import check_alone, continuing, superseding
 from coord.workers.schedules.starting.stored_form import encode_state
@@ -152,6 +152,7 @@ class _Scheduler:
         """Carry out one step of each schedule that has one, and record when to check it next."""
         taken: list[ScheduleSnapshot] = []
         moves: list[Move] = []
+        before = self._cache.undecided
         for each in await self._knowing(names):
             await self._keep_awaited(each)
             known = await self._noting_retry(await self._without_ended_pipeline(each))
@@ -161,7 +162,7 @@ class _Scheduler:
                 self._cache.remember(known)
                 self._plan_next_check(known.schedule, known.state)
                 await self._expire(known)
-            else:
+            elif not await self._cache.holds_back(known, before):
                 taken.append(step[0])
                 moves.append(step[1])
         for after, done in zip(taken, await self._make(moves), strict=True):
@@ -409,6 +410,9 @@ class ScheduleCache:
         self._standing: dict[str, set[str]] = {}
         self.half_done: dict[str, int] = {}
         """The actions that are yet to be set back, each with the revision at which it began."""
+        self.undecided: dict[str, int] = {}
+        """The same for those that still run. It is replaced, and never changed."""
+        self._held: set[str] = set()
 
     async def follow(self) -> None:
         """Read all schedules and follow their changes, until cancelled.
@@ -468,7 +472,26 @@ class ScheduleCache:
         """Delete the data of a schedule, so that it is read again; return whether there was any."""
         return self._known.pop(name, None) is not None
 
+    async def holds_back(self, known: ScheduleSnapshot, before: dict[str, int]) -> bool:
+        """Tell whether a schedule must wait for an action; it is looked at when that has ended.
+
+        `before` is what `undecided` was before the schedule was read.
+        """
+        if not (actions := before | self.undecided):
+            return False
+        if await without_half_done(self._client, self._places, known, actions) is known:
+            return False
+        if before is self.undecided:
+            self._held.add(known.schedule.name)
+        else:  # it may have ended meanwhile
+            self._look(known.schedule.name)
+        return True
+
     def _take_actions(self, actions: Mirror) -> None:
+        if (living := undecided(self._places, actions.keys)) != self.undecided:
+            self.undecided = living
+            while self._held:
+                self._look(self._held.pop())
         found, before = abandoned(self._places, actions.keys), self.half_done
         self.half_done = {action: since for action, since in found.items() if since is not None}
         if ended := [since for action, since in before.items() if action not in self.half_done]:

@@ -1,6 +1,7 @@
-"""Keeps the steward from starting what an action on many has written before its process died.
+"""Keeps the steward from starting what an action on many has written, until that has ended.
 
-Such an action is set back, but that needs a right to edit schedules, which a steward may lack.
+While the action lives, its schedules wait. If its process has died, it is set back, but that needs
+a right to edit schedules, which a steward may lack.
 """
 
 from collections.abc import Mapping
@@ -18,6 +19,16 @@ from coord.workers.schedules.starting.firing import ScheduleSnapshot
 
 def abandoned(at: SchedulePlaces, keys: Mapping[bytes, KeyValue]) -> dict[str, int | None]:
     """Return the actions among the open ones whose processes have died, each with `since`."""
+    return {it: since for it, since in _open(at, keys).items() if at.living_action(it) not in keys}
+
+
+def undecided(at: SchedulePlaces, keys: Mapping[bytes, KeyValue]) -> dict[str, int]:
+    """Return the actions that seem to live and may yet be set back, each with `since`."""
+    found = _open(at, keys).items()
+    return {it: since for it, since in found if since and at.living_action(it) in keys}
+
+
+def _open(at: SchedulePlaces, keys: Mapping[bytes, KeyValue]) -> dict[str, int | None]:
     marks = {
         key.removeprefix(at.action_marks).decode(errors="replace"): mark
         for key, mark in keys.items()
@@ -27,7 +38,6 @@ def abandoned(at: SchedulePlaces, keys: Mapping[bytes, KeyValue]) -> dict[str, i
     return {
         action: mark.mod_revision if mark.value == ALL_OR_NOTHING else None
         for action, mark in marks.items()
-        if at.living_action(action) not in keys
     }
 
 

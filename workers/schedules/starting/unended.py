@@ -30,7 +30,12 @@ from coord.workers.timetable.intervals import read_fired
 _UNENDED = frozenset({State.HELD, *WAITING})
 ALL_RUNS = 0
 Wanted: TypeAlias = Mapping[str, int]
-"""For each schedule, the number of one run, or ALL_RUNS."""
+"""For each schedule, the number of one run, ALL_RUNS, or `runs_up_to` a number."""
+
+
+def runs_up_to(number: int) -> int:
+    """Return the value of `Wanted` for a run and all earlier ones; like ALL_RUNS, it is below 1."""
+    return -1 - number
 
 
 class StoppedRuns(msgspec.Struct, frozen=True):
@@ -105,7 +110,7 @@ def _is_of(wanted: Wanted, status: JobStatus) -> bool:
 def _by_name(wanted: Wanted, parts: Iterable[tuple[str, int, str]]) -> dict[str, list[str]]:
     found: dict[str, list[str]] = {}
     for name, number, started in dict.fromkeys(parts):
-        if wanted[name] in (ALL_RUNS, number):
+        if wanted[name] in (ALL_RUNS, number) or wanted[name] <= runs_up_to(number):
             found.setdefault(name, []).append(started)
     return found
 

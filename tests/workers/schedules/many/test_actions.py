@@ -19,8 +19,8 @@ from coord.workers.errors import NothingToUndo, ScheduleChanged
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.keys import ALL_OR_NOTHING
 from coord.workers.schedules.many.abandoned_actions import AbandonedActionChore
-from coord.workers.schedules.many.action_records import ALIVE_MS
-from coord.workers.schedules.schedule import Cron, Schedule, encode
+from coord.workers.schedules.many.action_records import ALIVE_MS, OpenAction
+from coord.workers.schedules.schedule import Cron, Overlap, Schedule, encode
 from coord.workers.schedules.starting.requested_runs import StopRequest
 from coord.workers.schedules.starting.unended import StoppedRuns
 from coord.workers.timetable.times import parse_time
@@ -275,14 +275,15 @@ async def test_the_steward_sets_back_what_a_dead_process_has_begun(world: Schedu
     assert [it async for it in world.schedules.actions()] == [replace(action, state="rolled back")]
 
 
-async def killed(world: ScheduleWorld, *schedules: Schedule) -> None:
+async def killed(world: ScheduleWorld, *schedules: Schedule, has_lease: bool = False) -> None:
     def die(done: int, total: int) -> None:
         raise asyncio.CancelledError
 
     changes: dict[str, Callable[..., Schedule]] = {it.name: lambda _, it=it: it for it in schedules}
     with pytest.raises(asyncio.CancelledError):
         await world.schedules.update_many(changes, progress=die)
-    await world.client.delete(world.places.living_actions, prefix=True)
+    if not has_lease:
+        await world.client.delete(world.places.living_actions, prefix=True)
 
 
 async def sent(world: ScheduleWorld) -> list[str]:
@@ -309,6 +310,43 @@ async def test_nothing_of_a_killed_import_goes_out_before_it_is_set_back(
     await OverviewCache(world.jobs).read()
     assert await sent(world) == ["a 10", "c 10", "other 10"]
     assert await prices(world) == dict.fromkeys([*NAMES, "other"], 10)
+
+
+@in_world
+async def test_nothing_of_a_killed_import_goes_out_while_its_lease_lasts(
+    world: ScheduleWorld,
+) -> None:
+    await created(world)
+    await world.steward()
+    await world.advance_to("2026-11-22T11:59:55")
+    await killed(world, push("a", 1), push("new", 1), has_lease=True)
+    await world.schedules.set(push("b", 2))
+    await world.advance_to("2026-11-22T12:00:05")
+    assert await sent(world) == ["b 2", "c 10"]
+    await world.client.delete(world.places.living_actions, prefix=True)
+    assert await sent(world) == ["a 10", "b 2", "c 10"]
+
+
+@in_world
+async def test_a_push_that_is_due_during_its_correction_is_sent_and_not_stopped(
+    world: ScheduleWorld,
+) -> None:
+    end = OpenAction.end
+
+    async def end_late(action: OpenAction, changed: list[str]) -> None:
+        await world.advance_to("2026-11-22T12:00:05")
+        assert await sent(world) == ["a 10"]
+        await end(action, changed)
+        assert await sent(world) == ["a 1", "a 10"]
+
+    await world.schedules.set(push("a", overlap=Overlap.ALLOW))
+    await world.steward()
+    await world.advance_to("2026-11-22T11:59:55")
+    await world.schedules.run("a")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(OpenAction, "end", end_late)
+        await world.schedules.update_many(priced(["a"], 1, overlap=Overlap.ALLOW), stop_runs=True)
+    assert await sent(world) == ["a 1"]
 
 
 @in_world
