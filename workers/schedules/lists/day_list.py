@@ -47,6 +47,7 @@ PAGE_DUE_TIMES = 50
 OFTEN = 96  # due times in a day; a schedule with more would bury all others
 OFTEN_ALONE = 10_000  # the same, if it is asked for by name
 OUTCOMES: tuple[Outcome, ...] = tuple(each for part in get_args(Outcome) for each in get_args(part))
+_IN_VAIN = ("failed", "cancelled", "expired")  # a later run of its due time takes its line
 _HISTORIES_SINGLY_MAX = 200
 _UNREADABLE = Schedule("", NO_JOB, Once(0), title="(unreadable)")
 
@@ -148,8 +149,9 @@ class DayList:
             dues = Dues(period, OFTEN_ALONE if name else OFTEN)
             found, frequent, forgotten = await self._entries(pasts, dues, words)
             removed = {each.name for each in pasts if each.versions[-1].timing is None}
-        if needs_all := bool(wanted) or totals:
-            await self._look_up(found)
+        needs_all = bool(wanted) or totals
+        await self._look_up(found if needs_all else [each for each in found if each.is_followed])
+        found = [each for each in found if not (each.is_followed and each.outcome in _IN_VAIN)]
         counts = Counter(each.outcome for each in found) if totals else None
         if wanted:
             found = [each for each in found if each.outcome in wanted]

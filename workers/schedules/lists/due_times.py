@@ -123,7 +123,10 @@ class Past(msgspec.Struct, gc=False):
 
 
 class Entry(msgspec.Struct, gc=False):
-    """A line of the list. With a run, `outcome` is "unknown" until that is looked up."""
+    """A line of the list. With a run, `outcome` is "unknown" until that is looked up.
+
+    With `is_followed`, its due time was run again afterwards, or marked as done.
+    """
 
     at_unix_ms: int
     name: str
@@ -133,6 +136,7 @@ class Entry(msgspec.Struct, gc=False):
     note: str = ""
     run: Started | None = None
     ended_unix_ms: int = 0
+    is_followed: bool = False
 
 
 class Dues(dict[Rule, tuple[int, ...] | None]):
@@ -169,14 +173,17 @@ def due_times(past: Past, dues: Dues) -> dict[int, Settings] | None:
 
 def entries(past: Past, period: Period, times: dict[int, Settings]) -> list[Entry]:
     """Return the runs that were due or started in a period, and those `times` that have none."""
-    found, served, (after_unix_ms, until_unix_ms) = [], set(), period
+    found, served, (after_unix_ms, until_unix_ms) = list[Entry](), dict[int, int](), period
     for run in past.runs:
         due = run.interval.due_unix_ms
         at = due if after_unix_ms < due <= until_unix_ms else run.interval.fired_unix_ms
         if after_unix_ms < at <= until_unix_ms and (settings := _settings_of(past, run)):
             found.append(Entry(at, past.name, run.number, settings, "unknown", "", run))
             if run.interval.is_decisive:
-                served.add(due)
+                served[due] = max(run.number, served.get(due, 0))
+    for each in found if len(found) > len(served) else ():
+        if each.run and each.run.interval.is_decisive:
+            each.is_followed = each.number < served[each.run.interval.due_unix_ms]
     for due, settings in times.items():
         if due not in served:
             found.append(Entry(due, past.name, 0, *_without_run(past, due, settings)))

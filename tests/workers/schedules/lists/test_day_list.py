@@ -82,15 +82,13 @@ def test_a_run_for_a_past_day_is_listed_on_both_with_the_text_that_it_had(kit):
     add(kit, "a", text="broken")
     kit.advance(hours=25)
     kit.schedules.edit("a", args={"text": "mended"})
+    (failed,) = kit.schedules.day("yesterday", outcomes=["failed", "missed"]).due_times
+    assert (failed.text, "no such audience" in failed.note) == ("broken", True)
     kit.schedules.run("a", due="2027-03-01")
     kit.run()
-    assert listed(kit, "yesterday") == [
-        ("09:00", "a", "failed", "broken"),
-        ("09:00", "a", "done", "mended"),
-    ]
+    assert listed(kit, "yesterday") == [("09:00", "a", "done", "mended")]
     assert listed(kit, "today")[0] == ("01:00", "a", "done", "mended")
-    (failed,) = kit.schedules.day("yesterday", outcomes=["failed", "missed"]).due_times
-    assert "no such audience" in failed.note
+    assert kit.schedules.day("yesterday", outcomes=["failed", "missed"]).due_times == ()
 
 
 def test_the_list_says_what_it_leaves_out_and_no_longer_knows(kit):
