@@ -5,7 +5,7 @@ The asyncio client of coord has them, and so has the local client of the tests.
 
 from typing import TYPE_CHECKING, Protocol, cast, runtime_checkable
 
-from coord.protocol.requests import LeaseGrantReply, LeaseRevokeReply
+from coord.protocol.requests import LeaseGrantReply, LeaseRevokeReply, StatusReply
 from coord.recipes.parts.interfaces import SessionStore
 
 if TYPE_CHECKING:
@@ -21,6 +21,18 @@ class _KnowsItsUser(Protocol):
 async def user_of(client: object) -> str:
     """Return the name of a client's user; "" if it is not logged in or cannot have a user."""
     return await client.whoami() if isinstance(client, _KnowsItsUser) else ""
+
+
+@runtime_checkable
+class _KnowsItsCluster(Protocol):
+    async def status(self) -> StatusReply: ...
+
+
+async def cluster_of(client: object) -> int:
+    """Return a number that tells the cluster of a client from others, also one in memory."""
+    if isinstance(client, _KnowsItsCluster):
+        return (await client.status()).cluster
+    return getattr(getattr(client, "cluster", None), "number", 0)
 
 
 async def permissions_of(client: object) -> tuple["Permission", ...]:

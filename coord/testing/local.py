@@ -16,6 +16,7 @@ network, disk or concurrency.
 
 import asyncio
 import functools
+import itertools
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import AbstractAsyncContextManager
@@ -83,7 +84,11 @@ async def settle(turns: int = 50) -> None:
 class LocalCluster:
     """One store with its time and its clients."""
 
+    _numbers = itertools.count(1)
+
     def __init__(self) -> None:
+        self.number = next(self._numbers)
+        """Tells it from the others of this process."""
         self.store = Store()
         self.applied: list[WriteOp] = []
         """Every write since the start, in order, to measure the cost of a recipe."""

@@ -17,12 +17,13 @@ from coord.workers.limits.rule import Limit
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.kind import Definition
-from coord.workers.schedules.pauses.gaps import LEFT_OUT
+from coord.workers.schedules.pauses.gaps import LEFT_OUT, coming_stops
 from coord.workers.schedules.settings import (
     MAPPINGS,
+    RETRY_FOR,
     checked_settings,
-    left_out,
     stated_settings,
+    with_retry_for,
     with_settings,
 )
 
@@ -91,7 +92,7 @@ def manifest_as_data(
         if each.kind is store.schedules:
             entry = stated_settings(each.value, store.schedules.catalog)
             now_unix_ms = store.schedules.context.timer.now_unix_ms()
-            if lacks := left_out(each.value, now_unix_ms):
+            if lacks := coming_stops(each.value.rule, now_unix_ms):
                 entry[LEFT_OUT] = lacks
             if "pipeline" in entry:
                 entry["pipeline"] = pipeline_as_data(entry["pipeline"], store.schedules.catalog)
@@ -133,10 +134,14 @@ def _definition(
             raise _invalid("name differs from its heading")
         check_gate(gate := from_data(entry, Gate))
         return Definition(store.gates, name, gate)
-    settings = checked_settings(entry)
+    settings = checked_settings({each: entry[each] for each in entry if each != RETRY_FOR})
     if isinstance(settings.get("pipeline"), str):
         settings["pipeline"] = find_pipeline(settings["pipeline"])
     schedule = with_settings(name, None, settings, store.schedules.catalog)
+    if RETRY_FOR in entry:
+        if "attempts_max" in settings:
+            raise _invalid(f"{RETRY_FOR} takes the place of max_attempts; give only one of them")
+        schedule = with_retry_for(schedule, entry[RETRY_FOR], store.schedules.catalog)
     return store.schedules.definition(schedule, settings)
 
 

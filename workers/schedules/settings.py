@@ -20,9 +20,9 @@ from coord.workers.app.catalog import Catalog
 from coord.workers.app.pipeline_data import pipeline_from
 from coord.workers.codecs.params import stored_params
 from coord.workers.jobs.calls.options import JobOptions
+from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.job_settings import JOB_OPTIONS, job_options_of, with_job
-from coord.workers.schedules.pauses.gaps import coming_stops
 from coord.workers.schedules.schedule import (
     NO_JOB,
     Cron,
@@ -38,6 +38,7 @@ from coord.workers.timetable.relative_time import relative_text
 from coord.workers.timetable.times import iso, parse_time, zone_name
 
 WHEN = ("cron", "every_ms", "anchor", "at")
+RETRY_FOR = "retry_for"  # files have the time of a call in place of its `max_attempts`
 _OF_THE_JOB = ("job", "queue", "priority", "expires_ms")
 OF_THE_EDIT = ("note", "edited_by", "edited_unix_ms", "edited_user")
 _OWN = {
@@ -161,16 +162,22 @@ def stated_settings(schedule: Schedule, catalog: Catalog) -> dict[str, Any]:
             defaults = {name: defaults[name] for name in defaults if name not in JOB_OPTIONS}
     found = settings_of(schedule)
     del found["days_off"], found["gaps"]
+    if schedule.job.retry_for_ms:
+        del found["attempts_max"]
+        found["retry_for_ms"] = schedule.job.retry_for_ms
     return {name: value for name, value in found.items() if defaults.get(name, ...) != value}
 
 
-def left_out(schedule: Schedule, now_unix_ms: int) -> str:
-    """Return what an export lacks because it is no setting, for people; "" for nothing."""
-    parts = [coming_stops(schedule.rule, now_unix_ms)]
-    if time_ms := schedule.job.retry_for_ms:
-        count = schedule.job.attempts_max
-        parts.append(f"its retry_for of {exact_text(time_ms)} (a copy makes {count} attempts)")
-    return ", ".join(filter(None, parts))
+def with_retry_for(schedule: Schedule, given: object, catalog: Catalog) -> Schedule:
+    """Return a schedule with the RETRY_FOR of a file, and with the attempts that fill that time.
+
+    Raises:
+        Misuse: it is no duration, or the schedule starts a pipeline.
+    """
+    timed = resolved_names({RETRY_FOR: given}, ("retry_for_ms",))
+    options = JobOptions(backoff=schedule.job.backoff, **timed)
+    made = with_settings(schedule.name, schedule, {"attempts_max": options.attempts_max}, catalog)
+    return replace(made, job=retry_time.with_time(made.job, options.retry_for_ms))
 
 
 def _rule_settings(rule: Rule) -> dict[str, Any]:

@@ -19,7 +19,7 @@ from coord.workers.schedules.schedule import (
     Schedule,
 )
 from coord.workers.schedules.sheets.cells import DateOrder
-from coord.workers.schedules.sheets.changes import ChangePlan, SheetPlanner
+from coord.workers.schedules.sheets.changes import ChangePlan, SheetPlanner, origin_of
 from coord.workers.schedules.sheets.csv_file import Separator
 from coord.workers.schedules.sheets.export import exported
 
@@ -78,8 +78,9 @@ class BulkActions(ScheduleReads):
     ) -> ActionResult:
         """Create, change and remove many schedules, all or none, as one action with one undo.
 
-        It may pause a schedule, but ends no pause or skip. All changes are checked first, and then
-        take effect one by one. After a failure or a crash, those that were made are set back.
+        It may pause a schedule, but ends no pause or skip. All changes are first checked, and then
+        made one by one; a changed schedule that falls due waits for the end of the action. After
+        a failure or a crash, those that were made are set back.
 
         Args:
             changes: for up to 50,000 names, a function from the current schedule to the wanted
@@ -154,7 +155,8 @@ class BulkActions(ScheduleReads):
         ";", numbers have a decimal comma.
         """
         found = await find_all(manual_runs.site_of(self._context), Search(text, paused, failed))
-        return await exported(found, await self._catalog(), separator, self.timer.now_unix_ms())
+        catalog, origin = await self._catalog(), await origin_of(self._context)
+        return await exported(found, catalog, separator, self.timer.now_unix_ms(), origin)
 
     async def plan_import(
         self,

@@ -11,13 +11,15 @@ from attrs import Factory, evolve, field, frozen
 
 from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
+from coord.workers.interfaces import cluster_of
 from coord.workers.jobs.concurrently import AT_ONCE, with_each
 from coord.workers.jobs.fields.encoded import split_encoded
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.secret_patterns import HIDDEN
-from coord.workers.schedules.changes.edits import Change, EditAuthor, NeverDue, there
+from coord.workers.schedules.changes.edits import Change, EditAuthor, EditContext, NeverDue, there
 from coord.workers.schedules.changes.history import Version, read_history
 from coord.workers.schedules.many.action_plans import Planned
+from coord.workers.schedules.many.action_records import find_action
 from coord.workers.schedules.many.action_work import Progress
 from coord.workers.schedules.many.actions import Actions
 from coord.workers.schedules.message import has_secret
@@ -33,7 +35,7 @@ from coord.workers.schedules.sheets.csv_file import (
     text_cell,
 )
 from coord.workers.schedules.sheets.encodings import decoded
-from coord.workers.schedules.sheets.exported_rows import merged_row
+from coord.workers.schedules.sheets.exported_rows import Origin, merged_row
 from coord.workers.schedules.sheets.rows import (
     ARGS,
     DATE_COLUMNS,
@@ -49,6 +51,10 @@ from coord.workers.timetable.times import find_zone, next_due, zone_name
 FILE_BYTES_MAX = 32 * 1024 * 1024
 NAMES_TOLD = 5
 _UNKNOWN = "the schedule never had this revision, so the row replaces any later edit"
+_DELETED = (
+    "the exported schedule has been deleted since, so the row is left out; "
+    "to import it all the same, empty its revision"
+)
 _LOST = "?? may stand for characters that were lost in saving; save the file as CSV UTF-8"
 
 
@@ -144,6 +150,12 @@ class _Request:
     is_lossy: bool = False
     conflicts: dict[str, str] = Factory(dict)
     kept: set[str] = Factory(set)
+    is_import: dict[str, bool] = Factory(dict)  # by action
+
+
+async def origin_of(context: EditContext) -> Origin:
+    """Return the origin of the rows that are exported from a space."""
+    return Origin(await cluster_of(context.client), context.places.specs)
 
 
 @frozen
@@ -171,31 +183,49 @@ class SheetPlanner:
         days = (row.get(each, "") for row in rows.values() for each in DATE_COLUMNS)
         style = Style(zone, dates or date_order(days), decimal_mark_of(table.separator))
         signed = await self.actions.context.with_user(self.actions.signed)
+        origin = await origin_of(self.actions.context)
         changes = await with_each(
-            [*rows], lambda it: self._of_row(it, rows[it], style, signed, request)
+            [*rows], lambda it: self._of_row(it, rows[it], style, signed, origin, request)
         )
         request.changes.update(zip(rows, changes, strict=True))
         return await self._with_twins(await self._plan(request), rows)
 
     async def _of_row(
-        self, name: str, row: dict[str, str], style: Style, signed: EditAuthor, request: _Request
+        self,
+        name: str,
+        row: dict[str, str],
+        style: Style,
+        signed: EditAuthor,
+        origin: Origin,
+        request: _Request,
     ) -> Change:
         """Return the change that a row asks for. One of an export keeps what has changed since."""
-        context, revision = self.actions.context, cell_text(row.pop(REVISION, ""))
+        context, cell = self.actions.context, cell_text(row.pop(REVISION, ""))
+        revision, is_from_here = origin.read(name, cell)
         apply = partial(with_cells, name, row=row, catalog=self.catalog, style=style)
-        history = await read_history(context.client, context.places, name) if revision else ()
-        at = next((at for at, it in enumerate(history) if str(it.revision) == revision), None)
+        history = await read_history(context.client, context.places, name) if cell else ()
+        at = next((at for at, it in enumerate(history) if it.revision == revision), None)
         since: Sequence[Version] = () if at is None else history[at:]
+        for action in {it.edit.action for it in since[1:]} - {"", *request.is_import}:
+            record = await find_action(context.client, context.places, action)
+            request.is_import[action] = record is not None and record.what == "import"
+        imports = {it.edit.action for it in since if request.is_import.get(it.edit.action)}
 
         def change(old: Schedule | None) -> Schedule | None:
             base = since[0].edit.schedule if since else None
+            # One that has the name now began later. One that was set as a key has no history.
+            is_gone = history[0].revision > revision if history else old is None
+            if is_from_here and is_gone:
+                if old is None or apply(old) != old:
+                    request.conflicts[name] = _DELETED
+                return old
             if base is None or (base == old and not since[1:]):
                 new = apply(old)
                 if base is None and history and new != old:
                     request.conflicts[name] = _UNKNOWN
                 return new
             kind, author = self.actions.planner.kind, (signed.by, signed.user)
-            merged, conflict = merged_row(kind, since, old, wanted := apply(base), author)
+            merged, conflict = merged_row(kind, since, old, wanted := apply(base), author, imports)
             if conflict:
                 request.conflicts[name] = conflict
             elif not has_same_settings(merged, wanted):

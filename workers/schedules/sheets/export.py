@@ -8,10 +8,10 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.model import KeyValue
 from coord.workers.app.catalog import Catalog
 from coord.workers.jobs.concurrently import AT_ONCE
-from coord.workers.schedules.pauses.gaps import LEFT_OUT
+from coord.workers.schedules.pauses.gaps import LEFT_OUT, coming_stops
 from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.settings import left_out
 from coord.workers.schedules.sheets.csv_file import Separator, decimal_mark_of, write_table
+from coord.workers.schedules.sheets.exported_rows import Origin
 from coord.workers.schedules.sheets.rows import FIRST_COLUMNS, REVISION, cells_of, in_order
 
 
@@ -20,6 +20,7 @@ async def exported(
     catalog: Catalog,
     separator: Separator,
     now_unix_ms: int,
+    origin: Origin,
 ) -> bytes:
     """Return the file for schedules and their keys, with the columns that any of them needs."""
     if separator not in get_args(Separator):
@@ -29,8 +30,8 @@ async def exported(
     rows = []
     for number, (schedule, kv) in enumerate(schedules, 1):
         rows.append(cells_of(schedule, catalog, decimal_mark_of(separator)))
-        rows[-1][REVISION] = str(kv.mod_revision)
-        if lacks := left_out(schedule, now_unix_ms):
+        rows[-1][REVISION] = origin.cell(schedule.name, kv.mod_revision)
+        if lacks := coming_stops(schedule.rule, now_unix_ms):
             rows[-1][LEFT_OUT] = lacks
         if not number % AT_ONCE:
             await asyncio.sleep(0)

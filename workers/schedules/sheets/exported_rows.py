@@ -1,7 +1,10 @@
 """Merges the row of an export with what people have changed since. Pure functions."""
 
-from collections.abc import Sequence
+import hashlib
+from collections.abc import Collection, Sequence
 from itertools import pairwise
+
+from attrs import frozen
 
 from coord.workers.reconcile.merge import ABSENT, changed_fields, field_label, merge, same
 from coord.workers.schedules.changes.history import Version
@@ -10,12 +13,36 @@ from coord.workers.schedules.many.action_plans import did, why_set_back
 from coord.workers.schedules.schedule import Schedule
 
 
+@frozen
+class Origin:
+    """The cluster and the space that rows are exported from.
+
+    The cell `revision` ends in a hash of these and the name. So the row of a schedule that has
+    been deleted with its history differs from a copied row, and from that of another space.
+    """
+
+    cluster: int
+    space: bytes
+
+    def cell(self, name: str, revision: int) -> str:
+        """Return the cell for a revision of a schedule."""
+        digest = hashlib.sha256(repr((self.cluster, self.space, name)).encode())
+        return f"{revision}_{digest.hexdigest()[:6]}"
+
+    def read(self, name: str, cell: str) -> tuple[int, bool]:
+        """Return the revision in a cell, or 0, and whether it was exported here for this name."""
+        number = cell.partition("_")[0]
+        revision = int(number) if number.isdecimal() and len(number) < 20 else 0
+        return revision, cell == self.cell(name, revision)
+
+
 def merged_row(
     kind: ScheduleKind,
     since: Sequence[Version],
     present: Schedule | None,
     wanted: Schedule,
     author: tuple[str, str],
+    imports: Collection[str],
 ) -> tuple[Schedule | None, str]:
     """Return what a row makes of a schedule, and which of its changes are left out, or "".
 
@@ -24,8 +51,9 @@ def merged_row(
         since: the exported version, and all edits after it.
         present: the schedule now.
         wanted: what the row makes of the exported version.
-        author: `by` and `user` of the import. A new value replaces what this person has set since,
-            so that one can go on working in the same file.
+        author: `by` and `user` of the import. A new value replaces what this person has imported
+            since, so that one can go on working in the same file. The file knows of no other edit.
+        imports: those actions in `since` that were imports.
     """
     if present is None:
         return None, f"{did(since[-1], 'removed')} since the export, so it stays removed"
@@ -42,7 +70,7 @@ def merged_row(
         is_own = (last.edit.by, last.edit.user) == author
         is_withdrawn = last.edit.what == "undo" and (is_own or last.edit.why in failures)
         is_exported = same(base.get(name, ABSENT), theirs.get(name, ABSENT))
-        if is_new and is_own:
+        if is_new and is_own and (is_withdrawn or last.edit.action in imports):
             base[name] = ours.get(name, ABSENT)
         elif not (is_new or is_exported or is_withdrawn):
             # The row's value was corrected, if only back to the exported one: both sides differ.

@@ -28,10 +28,12 @@ from coord.workers.schedules.job_settings import readable_args
 from coord.workers.schedules.message import has_secret
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.settings import (
+    RETRY_FOR,
     SETTING_TYPES,
     checked_settings,
     settings_of,
     stated_settings,
+    with_retry_for,
     with_settings,
 )
 from coord.workers.schedules.sheets.cells import (
@@ -51,7 +53,12 @@ DATE_COLUMNS = ("date", "first_day", "last_day")
 FIRST_COLUMNS = ("name", "title", "job", "date", "days", "time", "zone", "paused")
 _NO_CELLS = ("args", "pipeline", "days_off", "gaps")
 _SETTINGS = {alias_of(each) or each: each for each in SETTING_TYPES if each not in _NO_CELLS}
-_COLUMNS = (*FIRST_COLUMNS, *(each for each in _SETTINGS if each not in FIRST_COLUMNS), REVISION)
+_COLUMNS = (
+    *FIRST_COLUMNS,
+    *(each for each in _SETTINGS if each not in FIRST_COLUMNS),
+    RETRY_FOR,
+    REVISION,
+)
 _FAILED_FORMULA = re.compile(r"#(NAME\?|(VALUE|WERT|REF|BEZUG|NUM|ZAHL|DIV/0)!|N/A|NV)|Err:\d{3}")
 _ROUNDED = re.compile(r"\d([.,]\d+)?E\+\d\d")
 
@@ -102,7 +109,7 @@ def cells_of(schedule: Schedule, catalog: Catalog, decimal_mark: str = ".") -> d
         cells[column] = text_cell(cell) if column == "cron" else cell
     for name, value in stated_settings(schedule, catalog).items():
         column = alias_of(name) or name
-        if column in _SETTINGS and column not in (*WHEN_COLUMNS, "zone"):
+        if column in _COLUMNS and column not in (*WHEN_COLUMNS, "zone"):
             if unit_of(name) == "ms" and value is not None:
                 cells[column] = exact_text(value)
             elif column in DATE_COLUMNS:
@@ -146,7 +153,16 @@ def with_cells(
     if any(each.startswith(ARGS) for each in changed):
         settings["args"] = _arguments(function, old, changed, catalog, style)
     new = with_settings(name, old, settings, catalog)
-    return _with_defaults(new, [each for each in changed if not changed[each]], catalog)
+    emptied = [each for each in changed if not changed[each]]
+    if RETRY_FOR in emptied and not changed.get("max_attempts"):
+        emptied.append("max_attempts")
+    new = _with_defaults(new, emptied, catalog)
+    if not given.get(RETRY_FOR):
+        return new
+    with _in_column(RETRY_FOR):
+        if given.get("max_attempts"):
+            raise _invalid("it takes the place of max_attempts; empty one of them")
+        return with_retry_for(new, guess(cell_text(given[RETRY_FOR])), catalog)
 
 
 def _cell(name: str, value: object, decimal_mark: str) -> str:

@@ -126,14 +126,70 @@ def test_an_import_that_was_set_back_can_be_repeated(kit):
     assert texts(kit) == {"a": "new a", "b": "new b"}
 
 
-def test_an_export_names_a_time_for_retries_that_it_lacks():
+@pytest.mark.parametrize("has_successor", [False, True])
+def test_a_forgotten_schedule_stays_away(kit, has_successor):
+    file = kit.schedules.export_csv()
+    kit.schedules.forget("a")
+    kit.schedules.forget("b")
+    if has_successor:
+        load(kit, f"{HEAD}a,push,,daily,9:00,another".encode())
+    plan = load(kit, file)
+    assert texts(kit) == ({"a": "another"} if has_successor else {})
+    assert sorted(each.partition(" since")[0] for each in plan.warnings) == [
+        f"row {row}: the exported schedule has been deleted" for row in ("2 (a)", "3 (b)")
+    ]
+
+
+def test_a_copied_row_is_a_new_schedule(kit):
+    load(kit, kit.schedules.export_csv().replace(b"\na,", b"\ncopy,"))
+    assert texts(kit) == {"a": "old a", "b": "old b", "copy": "old a"}
+
+
+@pytest.mark.parametrize(
+    "correct",
+    [
+        lambda store: store.edit("a", args={"text": "mended"}, by="ann"),
+        lambda store: store.apply_plan(store.plan_edit(["a"], {"args.text": "mended"}), by="ann"),
+    ],
+)
+def test_a_file_does_not_know_what_its_owner_has_corrected_elsewhere(kit, correct):
+    file = kit.schedules.export_csv()
+    correct(kit.schedules)
+    plan = load(kit, file.replace(b"old a", b"old a!"))
+    assert texts(kit)["a"] == "mended"
+    assert "your change of args.text is left out" in plan.warnings[0]
+
+
+def test_a_copy_in_another_cluster_has_the_time_for_retries():
     app = App()
 
     @app.job(name="push", retry_for=timedelta(hours=2))
     async def push() -> None: ...
 
-    with Kit(app):
+    with Kit(app) as kit:
         app.schedule("declared", "0 9 * * *", push.call())
         assert b"retry_for" not in app.schedules.export_csv()
         app.schedule("own", "0 9 * * *", push.options(retry_for=timedelta(hours=6)).call())
-        assert b"its retry_for of 6h (a copy makes 55 attempts)" in app.schedules.export_csv()
+        file, jobs = app.schedules.export_csv(), [it.schedule.job for it in app.schedules.list()]
+        assert load(kit, file).changes == ()
+    with Kit(app) as kit:
+        assert load(kit, file).warnings == ()
+        assert [it.schedule.job for it in app.schedules.list()] == jobs
+        for cells in ("1h,3", "soon,", "-5,", "[1],"):
+            plan = app.schedules.plan_import(f"name,retry_for,max_attempts\nown,{cells}".encode())
+            assert "retry_for" in plan.bad_rows[0].error
+        load(kit, b"name,retry_for\nown,")
+        assert app.schedules.find("own").schedule.job == jobs[0]
+
+
+def test_a_repaired_due_time_is_listed_once_and_a_repeated_one_twice(kit):
+    kit.schedules.edit("a", max_attempts=1)
+    kit.fail_next("push", OSError())
+    kit.schedules.pause("b")
+    kit.advance(hours=3)
+    for outcomes in (["failed"], ["done"], ["done", "done"]):
+        page = kit.schedules.day(name="a")
+        assert ([it.outcome for it in page.due_times], page.count) == (outcomes, len(outcomes))
+        assert kit.schedules.day(name="a", totals=True).totals == {outcomes[0]: len(outcomes)}
+        kit.schedules.run("a", due="2031-03-03T09:00", again=True)
+        kit.run()

@@ -178,7 +178,7 @@ def test_an_export_changes_nothing_and_gives_the_same_again(kit, separator):
     before = {each.schedule.name: each.schedule for each in kit.schedules.list()}
     for name in before:
         kit.schedules.forget(name)
-    anew = kit.schedules.plan_import(data)
+    anew = kit.schedules.plan_import(data.replace(b"revision", b"x-revision"))
     assert [each.name for each in anew.bad_rows] == ["secret", "stages"]
     for each in anew.planned:
         old, new = before[each.name], each.after

@@ -116,6 +116,15 @@ def test_applying_an_export_changes_no_schedule(coord, form):
     assert coord.stored("coord/schedule/") == before
 
 
+def test_an_export_keeps_the_time_for_retries_of_a_call(coord):
+    entry = {"cron": "0 9 * * *", "job": "push", "retry_for": "6h"}
+    Path("own.json").write_text(json.dumps({"schedules": {"own": entry}}))
+    coord("apply", "own.json")
+    assert coord.json("export")["schedules"] == {"own": entry}
+    Path("own.json").write_text(json.dumps({"schedules": {"own": entry | {"max_attempts": 3}}}))
+    assert "takes the place of max_attempts" in coord("apply", "own.json", code=2)
+
+
 @pytest.mark.parametrize("form", ["yaml", "toml", "json"])
 def test_an_export_gives_the_same_elsewhere_and_its_faults_have_lines(coord, form):
     Path("n.yaml").write_text("name: n\nstages: [{name: s, jobs: [{name: push, max_attempts: 5}]}]")
