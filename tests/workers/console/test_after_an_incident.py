@@ -42,6 +42,12 @@ def test_no_wrong_price_goes_out_unless_the_question_says_so(endpoints, tmp_path
         page.run("document.querySelector('.changes').dataset.stale = ''")
         page.run("dispatchEvent(new PopStateEvent('popstate'))")  # drawn again, as after any news
         page.until("!document.querySelector('[data-stale]')")
+        page.type("[name=why]", "new price")
+        page.run("document.querySelector('.changes').dataset.stale = ''")
+        page.choose("[name=dates]", "dmy")  # another preview takes its place
+        page.until("!document.querySelector('[data-stale]')")
+        page.wait_for("[name=why]")
+        assert page.run("return document.forms.apply.why.value") == "new price"
         page.click("button", "Apply to 1 schedule")
         page.wait_for(".changes h2", "1 changed")
         assert (counts(), do(served, lambda it: it.names("3.90"))) == ((1, 0), ("coffee",))

@@ -185,6 +185,8 @@ def test_the_page_repeats_the_steps_of_a_good_day_only_on_request(
     page.click("button", "Backfill these days")
     page.wait_for("body", "Nothing was started")
     page.choose("[name=steps]", "repeat")
+    page.run("document.querySelector('form.backfill').remove()")  # as during somebody's backfill
+    page.run("dispatchEvent(new PopStateEvent('popstate'))")
     page.click("button", "Backfill these days")
     page.click("dialog button", "Start the backfill")
     page.wait_for("button", "Pause the backfill")

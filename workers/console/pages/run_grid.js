@@ -12,10 +12,13 @@ const MARKS = { done: "✓", failed: "✕", running: "•", gate: "!", waiting: 
 const WORDS = { gate: "waits at its gate", missing: "no run recorded" };
 let lastShown = ""; // today if empty
 let period = { first: "", last: "" }; // to run again
+const USUAL = { only: "all", max_running: "", steps: "never repeat" };
+let how = { ...USUAL }; // not only in the form, which gives way while anybody's backfill runs
 
 export function resetGrid() {
   lastShown = "";
   period = { first: "", last: "" };
+  how = { ...USUAL };
 }
 
 /** The query for the days that are shown. */
@@ -210,7 +213,7 @@ function backfillForm(path, revision, today, choose, refresh) {
       ) {
         const { warnings } = await change(subject, path, { ...body, revision, last: dues.at(-1) }); // not what has become due while the question was open
         notify([`The backfill of ${subject} is started`, ...warnings].join("; "), warnings.length ? "bad" : "good");
-        form.steps.value = "never repeat"; // it was meant for these days
+        form.steps.value = how.steps = USUAL.steps; // it was meant for these days
         choose("", "");
         await refresh();
       }
@@ -249,6 +252,13 @@ function backfillForm(path, revision, today, choose, refresh) {
   };
   const monday = addDays(today, -weekdayOf(today));
   const oninput = ({ target: { form } }) => choose(form.first.value, form.last.value);
+  const note = ({ target }) => (how[target.name] = target.value);
+  const select = (name, ...options) =>
+    h(
+      "select",
+      { name, onchange: note, "data-own": true },
+      options.map((each) => h("option", { selected: each === how[name] }, each)),
+    );
   const date = (label, name) =>
     h(
       "label",
@@ -268,16 +278,7 @@ function backfillForm(path, revision, today, choose, refresh) {
     h("button", { type: "button", onclick: () => choose(addDays(monday, -7), addDays(monday, -1)) }, "Last week"),
     date("First day", "first"),
     date("Last day", "last"),
-    h(
-      "label",
-      null,
-      "Due times",
-      h(
-        "select",
-        { name: "only", "data-own": true },
-        ["all", "failed", "missing", "failed or missing"].map((each) => h("option", null, each)),
-      ),
-    ),
+    h("label", null, "Due times", select("only", "all", "failed", "missing", "failed or missing")),
     h(
       "label",
       null,
@@ -288,19 +289,12 @@ function backfillForm(path, revision, today, choose, refresh) {
         min: 1,
         class: "few",
         placeholder: "as usual",
+        value: how.max_running,
+        oninput: note,
         "data-own": true,
       }),
     ),
-    h(
-      "label",
-      null,
-      "Durable steps",
-      h(
-        "select",
-        { name: "steps", "data-own": true },
-        ["never repeat", "repeat"].map((each) => h("option", null, each)),
-      ),
-    ),
+    h("label", null, "Durable steps", select("steps", "never repeat", "repeat")),
     h("button", { class: period.first && "strong" }, "Backfill these days"),
     isAllowed("/api/v1/pipelines") && h("button", { type: "button", onclick: markDone }, "Mark as done"),
   );

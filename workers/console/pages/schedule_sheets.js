@@ -25,7 +25,7 @@ const ENCODINGS = {
 const DATE_ORDERS = { "": "recognize it", dmy: "day/month/year", mdy: "month/day/year" };
 const COLUMNS = ["time", "days", "date", "zone", "title", "first_day", "last_day", "args.text"];
 
-/** The import or edit on the page: {kind, body, rowsShown} and one of progress, error, preview and result. */
+/** The import or edit on the page: {kind, body, answers, rowsShown} and one of progress, error, preview and result. */
 let current = null;
 
 export function forgetChanges() {
@@ -125,7 +125,9 @@ async function base64Of(file) {
 }
 
 async function preview(kind, bodyOf, draw) {
-  const work = { kind, rowsShown: ROWS_SHOWN };
+  // What was entered beside a preview also holds for the one that replaces it.
+  const answers = current?.kind === kind && !current.result ? current.answers : { why: "", stop_runs: false };
+  const work = { kind, answers, rowsShown: ROWS_SHOWN };
   current = work;
   try {
     work.body = await bodyOf();
@@ -139,9 +141,9 @@ async function preview(kind, bodyOf, draw) {
   draw();
 }
 
-async function apply(work, answers, draw) {
+async function apply(work, draw) {
   try {
-    const body = { ...work.body, ...answers, fingerprint: work.preview.fingerprint };
+    const body = { ...work.body, ...work.answers, fingerprint: work.preview.fingerprint };
     work.result = await send(work, `${PATH}/${work.kind}`, body, draw);
   } catch (error) {
     work.error = errorText(error);
@@ -265,12 +267,14 @@ const CHANGE_COLUMNS = [
 ];
 
 function applyForm(work, draw) {
+  const { answers } = work;
   const { changes } = work.preview;
   const onsubmit = (event) => {
     event.preventDefault();
-    const { why, stop_runs: stop } = event.currentTarget.elements;
-    if (!work.progress) apply(work, { why: why.value, stop_runs: Boolean(stop?.checked) }, draw);
+    if (!work.progress) apply(work, draw);
   };
+  const stop = { checked: answers.stop_runs, onchange: ({ target }) => (answers.stop_runs = target.checked) };
+  const why = { value: answers.why, oninput: ({ target }) => (answers.why = target.value) };
   const onchange = ({ target }) =>
     preview(work.kind, async () => ({ ...work.body, next_period: target.checked }), draw);
   const first = Math.min(...changes.map((each) => each.next_unix_ms ?? Infinity));
@@ -292,13 +296,13 @@ function applyForm(work, draw) {
       h(
         "label",
         { class: "choice" },
-        h("input", { type: "checkbox", name: "stop_runs", form: "apply", "data-own": true }),
+        h("input", { type: "checkbox", name: "stop_runs", ...stop }),
         "Stop the runs that still have an old text",
       ),
     h(
       "form",
       { class: "filters", id: "apply", onsubmit },
-      h("label", { class: "wide" }, "Reason, for the history", h("input", { name: "why", "data-own": true })),
+      h("label", { class: "wide" }, "Reason, for the history", h("input", { name: "why", ...why })),
       h("button", { class: "strong" }, `Apply to ${plural(changes.length, "schedule")}`),
     ),
   ];
