@@ -6,9 +6,10 @@ from attrs import evolve
 
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_keys
+from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import DAY_MS, WAITS_FOR, Job, JobId, decode_job
 from coord.workers.jobs.lifecycle import attempts
-from coord.workers.jobs.lifecycle.error_kinds import is_retrying, kind_of, last_failure
+from coord.workers.jobs.lifecycle.error_kinds import TEXT_CHARS_MAX, is_retrying, last_failure
 from coord.workers.jobs.queries.error_groups import longest_retrying
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
@@ -104,7 +105,8 @@ def _failing(job_id: JobId, job: Job, overview: Overview, successes: Successes) 
     which = f"{count} jobs of {job.name} have" if count > 1 else f"1 job of {job.name} has"
     debt = Debt(
         f"queue {queue}", "waiting", f"{which} kept failing", since, count=count,
-        advice=f"{SEE}job show {job_id}", detail=kind_of(job).text,
+        advice=f"{SEE}job show {job_id}",
+        detail=short_headline(last_failure(job).cause, TEXT_CHARS_MAX),
     )  # fmt: skip
     if age_ms > max(DAY_MS, job.retry_for_ms + HOUR_MS):  # the success of others is no hope
         return debt

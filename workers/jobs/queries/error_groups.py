@@ -180,10 +180,10 @@ async def checked_groups(site: Site, queues: Iterable[str]) -> list[ErrorGroup]:
                 await _repair(site, queue)
             groups = await error_groups(site, queue)
         found += groups
-    return await _with_whole_lines(site, sorted(found, key=_largest_first))
+    return await with_whole_lines(site, sorted(found, key=_largest_first))
 
 
-async def _with_whole_lines(site: Site, groups: Sequence[ErrorGroup]) -> list[ErrorGroup]:
+async def with_whole_lines(site: Site, groups: Sequence[ErrorGroup]) -> list[ErrorGroup]:
     """Give the groups of one job its own line, since nothing in them varies."""
     single = [it for it in groups if it.dead + it.retrying == 1 and "#" in it.text][:KINDS_MAX]
     lines = {}

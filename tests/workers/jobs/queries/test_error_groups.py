@@ -74,7 +74,7 @@ def test_the_error_of_a_single_job_is_shown_whole(shop):
         found = {it.text: it.dead for it in read(app, checked_groups, ["default"])}
         assert found == {"TimeoutError: order 0": dead, "KeyError: 10": dead}
         kit.advance(minutes=2)
-    assert "KeyError: #" in counted(app)  # the overview and the doctor read no jobs for it
+    assert "KeyError: #" in counted(app)  # the overview reads no jobs for it
 
 
 def test_the_counts_follow_the_jobs(shop):

@@ -45,7 +45,7 @@ def test_findings_end_with_1_and_tell_no_values(coord_command: JobCommands) -> N
 
 def test_values_are_told_when_asked_for(coord_command: JobCommands) -> None:
     asyncio.run(_ill(coord_command))
-    assert "1 x ValueError: #" in coord_command("doctor", "--with-values").output
+    assert "1 x ValueError: s3cret" in coord_command("doctor", "--with-values").output
     assert "s3cret" in coord_command("doctor", "--with-values").output.partition("by pause")[2]
     assert "s3cret" in coord_command("doctor", "--with-values", "-w", "json").output
 
