@@ -17,8 +17,8 @@ from coord.workers import App, Context
 app = App(strict=True)
 
 
-# A push that is half an hour late does more harm than good.
-@app.job(queue="push", max_attempts=5, expires_after=timedelta(minutes=30))
+# A late push does harm. `expires_after` limits its first start, and `total_limit` its retries.
+@app.job(queue="push", expires_after=timedelta(minutes=30), total_limit=timedelta(minutes=10))
 def push(
     ctx: Context,
     text: Annotated[str, Meta(min_length=1, max_length=178)],

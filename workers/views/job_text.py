@@ -113,7 +113,7 @@ def _detail_lines(job: Job) -> Iterator[str]:
         yield f"overdue   {when(job.overdue_unix_ms(job.started_unix_ms))}"
     if 0 < job.due_unix_ms < UNIX_MS_MAX:
         yield f"due       {when(job.due_unix_ms)}"
-    if job.expires_unix_ms:
+    if job.expires_unix_ms and not job.was_started:  # it does not limit retries
         yield f"expires   {when(job.expires_unix_ms)}"
 
 
