@@ -20,7 +20,7 @@ from django.utils.module_loading import import_string, module_has_submodule
 
 from coord.client.config.credentials import Access
 from coord.config import address_fault
-from coord.django.commits import enqueue_at_commit, on_commit, open_transaction
+from coord.django.commits import enqueue_at_commit, is_forbidden, on_commit, open_transaction
 from coord.django.framework import (
     IS_BACKPORT,
     MAIN,
@@ -50,7 +50,7 @@ from coord.django.running import job_function
 from coord.django.schedules import TaskApp, check_schedules, scheduled_tasks
 from coord.django.shortcut import take_shortcut
 from coord.django.signals import send, send_async
-from coord.django.signatures import misfit
+from coord.django.signatures import is_decorated, misfit
 from coord.errors import Misuse
 from coord.workers.app.call import Call
 from coord.workers.app.context import body_here
@@ -69,6 +69,7 @@ from coord.workers.jobs.operations.ids import is_row_id, parsed, resolved
 from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.outbox.outbox import Outbox, Pending
+from coord.workers.outbox.restrictions import checked_text
 from coord.workers.outbox.rows import decode_row
 from coord.workers.worker_registry import read_entry
 
@@ -221,24 +222,36 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         if self.app.strict and (why := misfit(task, args, kwargs, below_decorators=False)):
             raise BadArguments(f"{task.module_path}: {why}")
 
+    def _checked_call(self, task: Any, args: Any, kwargs: Any) -> Call[Any]:
+        """Return `call_of`, after `check_arguments` unless that can find nothing new."""
+        call = self.call_of(task, args, kwargs)
+        if not call.checked or is_decorated(task):
+            self.check_arguments(task, args, kwargs)
+        return call
+
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
         """Enqueue a task when the option `enqueue` says; errors as for `App.enqueue`."""
         shared, app = self._shared, self.app
         databases = () if shared.mode == "immediate" else shared.databases
         using = open_transaction(databases, skip_tests=app.is_borrowed)
         is_recorded = using is None and body_here.get() is not None  # or each replay adds a row
-        is_row = shared.mode == "outbox" and not is_recorded
-        if is_row and not (app.is_borrowed and using is None and _is_barred(databases[0])):
+        if shared.mode == "outbox" and not is_recorded:
+            if app.is_borrowed and using is None and is_forbidden(databases[0]):
+                return self._enqueue_without_database(task, args, kwargs)
             return self.add_to_outbox(task, args, kwargs, using or databases[0])[1]
         call = self._dated_call(task, args, kwargs)
-        if is_row:  # a test without a database has no transaction, so only the checks matter
-            Outbox(app)._row(app.new_jobs([call])[0], call, [], "")
         if using is None:
             return self.enqueued(task, call, app.enqueue(call).id)
         row_id = uuid.uuid4().hex
         enqueue_at_commit(app, call.with_headers({ROW_ID: row_id}), row_id, using)
         on_commit(app, lambda: self.enqueued(task, call, row_id), using, robust=True)
         return self._new_result(task, call, row_id)
+
+    def _enqueue_without_database(self, task: Any, args: Any, kwargs: Any) -> Any:
+        """Such a test has no transaction to wait for, so only the checks of the outbox matter."""
+        app, call = self.app, self._dated_call(task, args, kwargs)
+        checked_text(app, uuid.uuid4().hex, app.new_jobs([call])[0])
+        return self.enqueued(task, call, app.enqueue(call).id)
 
     def add_to_outbox(
         self, task: Any, args: Any, kwargs: Any, using: str
@@ -377,10 +390,8 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             raise ImproperlyConfigured(f"for the outbox, {self.alias!r} needs a space of its own")
 
     def _dated_call(self, task: Any, args: Any, kwargs: Any) -> Call[Any]:
-        self.check_arguments(task, args, kwargs)
-        return evolve(
-            self.call_of(task, args, kwargs), created_unix_ms=self.app.timer.now_unix_ms()
-        )
+        call = self._checked_call(task, args, kwargs)
+        return evolve(call, created_unix_ms=self.app.timer.now_unix_ms())
 
     def _new_result(self, task: Any, call: Call[Any], result_id: str) -> Any:
         created_unix_ms = call.created_unix_ms or self.app.timer.now_unix_ms()
@@ -507,9 +518,7 @@ def get_app(alias: str = "default") -> App:
 
 def call_of(task: Any, /, *args: Any, **kwargs: Any) -> Call[Any]:
     """Return the call of a task: for schedules, pipelines, `enqueue_many` and `spawn`."""
-    backend = backend_of(task.backend)
-    backend.check_arguments(task, args, kwargs)
-    return backend.call_of(task, args, kwargs)
+    return backend_of(task.backend)._checked_call(task, args, kwargs)
 
 
 def job_id_of(result: Any) -> JobId | None:
@@ -520,12 +529,3 @@ def job_id_of(result: Any) -> JobId | None:
     """
     app = get_app(result.backend)
     return app.wait(_job_id(app, result.id))
-
-
-def _is_barred(alias: str) -> bool:
-    """Whether a test may not use a database, as a `SimpleTestCase` or one without `django_db`."""
-    try:
-        connections[alias].cursor().close()
-    except (AssertionError, RuntimeError):  # of Django, and of pytest-django
-        return True
-    return False

@@ -30,6 +30,15 @@ def open_transaction(aliases: Sequence[str], *, skip_tests: bool = False) -> str
     return None
 
 
+def is_forbidden(alias: str) -> bool:
+    """Whether a test may not use a database, as a `SimpleTestCase` or one without `django_db`."""
+    try:
+        connections[alias].cursor().close()
+    except (AssertionError, RuntimeError):  # of Django, and of pytest-django
+        return True
+    return False
+
+
 def on_commit(app: App, work: Callable[[], object], using: str, *, robust: bool = False) -> None:
     """Like `transaction.on_commit`, unless undone; in the kit, the end of a request commits."""
     # In the kit once, although the test may run the callbacks too.

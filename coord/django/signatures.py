@@ -18,6 +18,11 @@ def misfit(task: Any, args: Any, kwargs: Any, *, below_decorators: bool = True) 
     return ""
 
 
+def is_decorated(task: Any) -> bool:
+    """Tell whether a task's function wraps another, which may take other arguments."""
+    return hasattr(task.func, "__wrapped__")
+
+
 def was_refused(task: Any, error: BaseException) -> bool:
     """Tell whether Python has refused the call of the function below a task's decorators.
 

@@ -17,11 +17,10 @@ from coord.workers.app.context import refuse_in_body
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
 from coord.workers.codecs.chain import unblocking
 from coord.workers.facade.app import App
-from coord.workers.jobs.calls.checks import check_job
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.operations.ids import is_row_id, job_of_row
+from coord.workers.jobs.operations.ids import job_of_row
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.connection import TIMEOUT_S
 from coord.workers.outbox.databases import (
@@ -38,14 +37,12 @@ from coord.workers.outbox.databases import (
     is_local_engine,
 )
 from coord.workers.outbox.receipts import enqueue_rows, receipts_of
-from coord.workers.outbox.restrictions import refusal
+from coord.workers.outbox.restrictions import checked_text
 from coord.workers.outbox.rows import (
     READ_COMMITTED,
     TABLE,
     Row,
     Table,
-    decode_row,
-    encode_row,
     keys_of,
     stored_rows,
 )
@@ -292,14 +289,8 @@ class Outbox:
         self, new: NewJob, call: Call[R], now: Sequence[Sequence[int]], row_id: str
     ) -> tuple[Pending[R], tuple[str, int, str]]:
         """Return a row and its values; `now` is what `Table.clock` has selected, if anything."""
-        check_job(new.job)
-        if row_id and not is_row_id(row_id):
-            raise Misuse(f"row_id {row_id!r:.100}: 32 hexadecimal digits", ErrorCode.INVALID_OPTION)
         row, time_us = row_id or uuid.uuid4().hex, now[0][0] if now else time.time_ns() // 1000
-        text = encode_row(new, self.app.places.space)
-        as_relayed = (decode_row(text) if keys_of(new) else None) or new
-        if why := refusal(self.app, row, as_relayed):
-            raise Misuse(f"job {new.job.name}: {why}", ErrorCode.INVALID_OPTION)
+        text = checked_text(self.app, row, new)
         pending: Pending[R] = Pending(row, self.app, new, call.returns, time_us, self.table)
         return pending, (row, time_us, text)
 

@@ -5,10 +5,11 @@ from itertools import chain, islice, product
 
 from msgspec.structs import replace
 
-from coord.errors import CoordError
+from coord.errors import CoordError, ErrorCode, Misuse
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.call import unique_hash
 from coord.workers.facade.app import App
+from coord.workers.jobs.calls.checks import check_job
 from coord.workers.jobs.calls.isolation import shared_name
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.calls.order import with_order
@@ -16,8 +17,25 @@ from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.job import Job, own_args
 from coord.workers.jobs.operations.ids import is_row_id
 from coord.workers.jobs.queries.queue_patterns import best_match
+from coord.workers.outbox.rows import decode_row, encode_row, keys_of
 
 FORMS_MAX = 256
+
+
+def checked_text(app: App, row: str, new: NewJob) -> str:
+    """Return the text of a row, after the checks that a relay will make.
+
+    Raises:
+        Misuse: no relay would enqueue it.
+    """
+    check_job(new.job)
+    if not is_row_id(row):
+        raise Misuse(f"row_id {row!r:.100}: 32 hexadecimal digits", ErrorCode.INVALID_OPTION)
+    text = encode_row(new, app.places.space)
+    as_relayed = (decode_row(text) if keys_of(new) else None) or new
+    if why := refusal(app, row, as_relayed):
+        raise Misuse(f"job {new.job.name}: {why}", ErrorCode.INVALID_OPTION)
+    return text
 
 
 def refusal(app: App, row: str, new: NewJob) -> str:
