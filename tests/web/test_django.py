@@ -14,7 +14,7 @@ SITE = Path(__file__).with_name("django_site")
 
 def test_the_backend_passes_its_cases(manage, tmp_path):
     manage("test", "shop.cases")
-    assert "Ran 53 tests" in (tmp_path / "log").read_text()
+    assert "Ran 57 tests" in (tmp_path / "log").read_text()
 
 
 def test_declaring_a_task_opens_no_socket_even_before_django_is_set_up(start, tmp_path):
@@ -70,12 +70,12 @@ def test_jobs_of_all_kinds_go_on_after_the_server_has_ended_their_connections(
     )
     empty: dict[str, object] = {"args": [], "kwargs": {}}
     jobs = [Job(f"shop.tasks.{name}", empty, attempts_max=1) for name in ("query", "query_async")]
-    jobs.append(Job("query_in_thread", attempts_max=1))
+    jobs += [Job(name, attempts_max=1) for name in ("query_in_thread", "query_in_step")]
     with App(endpoints, space=f"{tmp_path.name}/") as app, closing(database.connect()) as own:
         own.autocommit = True
         for _ in range(2):
             endings = [app.handle(app.jobs.enqueue("default", job)).wait(60) for job in jobs]
-            assert [(each.state, each.cause) for each in endings] == [(State.DONE, "")] * 3
+            assert [(each.state, each.cause) for each in endings] == [(State.DONE, "")] * 4
             ended = own.execute(
                 "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity"
                 " WHERE pid <> pg_backend_pid() AND backend_type = 'client backend'"

@@ -5,7 +5,7 @@ import contextvars
 import logging
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from datetime import timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol
@@ -303,6 +303,10 @@ class Context(HidesPlumbing):
     """Those of its application."""
     is_coroutine = False
     """Whether the function is an `async def`."""
+    _before_step: Callable[[], None] | None = None
+    """Lets a web framework refuse a call of `step`, by raising in the body."""
+    _around_plain_step: Callable[[], AbstractContextManager[None]] | None = None
+    """What a web framework needs around a step that is no coroutine, on the thread of the step."""
 
     def __init__(self, running: Running, timer: Timer, hooks: Sequence[EnqueueHook] = ()) -> None:
         self._hooks = hooks

@@ -5,21 +5,24 @@ import json
 import os
 import runpy
 import sys
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
     asynccontextmanager,
     contextmanager,
-    nullcontext,
 )
+from functools import partial
+from typing import Any
 
+from coord.errors import ErrorCode, Misuse
 from coord.workers.app.context import Context
 from coord.workers.app.hooks import Hooks
 from coord.workers.facade.base import AppBase
 
 LAUNCH = "COORD_DJANGO_LAUNCH"
 """The variable in which a management command passes on its `sys.path`, and how to run manage.py."""
+_POSTGRESQL_IN_TRANSACTION = (2, 3)  # idle within one, or in error
 
 
 def set_up_django() -> bool:
@@ -62,7 +65,7 @@ def _repeat_launch(path: list[str], argv: list[str]) -> None:
 
 
 class DjangoConnections(Hooks):
-    """Closes broken and old connections around each job, and forgets earlier queries."""
+    """Closes broken and old connections around each job, and ends what it has left open."""
 
     def __init__(self, app: AppBase | None = None) -> None:
         self._app = app
@@ -71,18 +74,91 @@ class DjangoConnections(Hooks):
         self, context: Context
     ) -> AbstractContextManager[object] | AbstractAsyncContextManager[object]:
         """See Hooks."""
-        if self._app is not None and self._app.is_borrowed and not context.is_coroutine:
-            return nullcontext()  # the connections are those of the test
-        return _around_coroutine() if context.is_coroutine else _around_function()
+        if context.is_coroutine:
+            context._around_plain_step = _around_thread
+            return _around_coroutine()
+        return _around_function(context, is_test=self._app is not None and self._app.is_borrowed)
 
 
 @contextmanager
-def _around_function() -> Iterator[None]:
-    _begin()
+def _around_function(context: Context, *, is_test: bool) -> Iterator[None]:
+    if not is_test:  # or the connections are those of the test
+        _begin()
+    context._before_step = partial(_refuse_in_atomic, _depths())
+    context._around_plain_step = partial(_ending_transactions, "step")
+    try:
+        with _ending_transactions("job"):
+            yield
+    finally:
+        if not is_test:
+            _close_old()
+
+
+@contextmanager
+def _around_thread() -> Iterator[None]:
+    """Give a plain step of a coroutine its own connection; its thread serves other jobs next."""
+    from django.db import connections
+
+    try:
+        with _ending_transactions("step"):
+            yield
+    finally:
+        connections.close_all()
+
+
+def _depths() -> dict[str, int]:
+    from django.db import connections
+
+    return {each.alias: _depth(each) for each in connections.all(initialized_only=True)}
+
+
+def _depth(connection: Any) -> int:
+    """Return the number of open `atomic` blocks, or 1 after a plain BEGIN."""
+    driver = connection.connection
+    if connection.in_atomic_block or driver is None or not connection.autocommit:
+        return len(connection.atomic_blocks)
+    if connection.vendor == "postgresql":
+        return int(driver.info.transaction_status in _POSTGRESQL_IN_TRANSACTION)
+    return int(connection.vendor == "sqlite" and driver.in_transaction)
+
+
+def _refuse_in_atomic(outer: Mapping[str, int]) -> None:
+    if any(depth > outer.get(alias, 0) for alias, depth in _depths().items()):
+        detail = "a step within `atomic` would count as done even if that is rolled back"
+        detail += ", as at every wait and retry; put the transaction into the step"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+
+
+@contextmanager
+def _ending_transactions(what: str) -> Iterator[None]:
+    """Roll back what a block leaves open, or it would swallow the writes of all later jobs.
+
+    Raises:
+        Misuse: the block has left a transaction open, and has not raised anything itself.
+    """
+    from django.db import connections
+
+    outer = _depths()
     try:
         yield
     finally:
-        _close_old()
+        used = connections.all(initialized_only=True)
+        left = [each.alias for each in used if _roll_back(each, outer.get(each.alias, 0))]
+    if left:
+        detail = f"the {what} has left a transaction of the database {left[0]!r} open"
+        raise Misuse(f"{detail}, which is now rolled back", ErrorCode.INVALID_OPTION)
+
+
+def _roll_back(connection: Any, depth: int) -> bool:
+    """Roll back what is open beyond a depth; return whether there was anything."""
+    if _depth(connection) <= depth:
+        return False
+    for block in reversed(connection.atomic_blocks[depth:]):
+        block.__exit__(Misuse, None, None)
+    if _depth(connection) > depth:
+        with connection.cursor() as cursor:
+            cursor.execute("ROLLBACK")
+    return True
 
 
 @asynccontextmanager

@@ -306,8 +306,10 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
             return result
 
     async def _call_step(self, step: Step) -> object:
-        call = partial(step.function, *step.args, **step.kwargs)
-        result = call() if step.is_async else await self._in_thread(call)
+        if step.is_async:
+            result = step.function(*step.args, **step.kwargs)
+        else:
+            result = await self._in_thread(partial(self._call_plain, step))
         if isinstance(result, Coroutine):
             return await within_limit(result, step.options)
         return result

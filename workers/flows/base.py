@@ -516,7 +516,17 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         call = self._replay.steps.call(self._strand(), Kind.UNDO, step)
         self._replay.compensation.plan(call, step)
 
+    def _call_plain(self, step: Step) -> object:
+        """Call the function of a step, on a thread that may block."""
+        if self._around_plain_step is None:
+            return step.function(*step.args, **step.kwargs)
+        with self._around_plain_step():
+            return step.function(*step.args, **step.kwargs)
+
     def _step(self, step: Step) -> Any:
+        # A job that an older release has brought past this place may go on.
+        if self._before_step is not None and not self._replay.run.matcher.due:
+            self._before_step()
         steps = self._replay.steps
         return self._call(steps.step(steps.call(self._strand(), Kind.STEP, step), step))
 

@@ -283,13 +283,19 @@ class Flow(FlowBase[None, Winner]):
     def _invoke(self, invoke: Invoke) -> object:
         with self._in_step(invoke):
             if not self._step_hooks:
-                return _call_step(invoke.step)
+                return self._call_step(invoke.step)
             result = None  # if a hook suppresses an exception
             with ExitStack() as around:
                 for each in self._around_step(invoke):
                     around.enter_context(as_blocking(each, cast("Any", self.app).wait))
-                result = _call_step(invoke.step)
+                result = self._call_step(invoke.step)
             return result
+
+    def _call_step(self, step: Step) -> object:
+        result = self._call_plain(step)
+        if isinstance(result, Coroutine):
+            return asyncio.run(within_limit(result, step.options))
+        return result
 
     def _on_flow_message(self, body: bytes) -> None:
         """Take an answer, on any thread."""
@@ -311,13 +317,6 @@ class Flow(FlowBase[None, Winner]):
         if answer.refusal:
             raise Suspended
         return answer
-
-
-def _call_step(step: Step) -> object:
-    result = step.function(*step.args, **step.kwargs)
-    if isinstance(result, Coroutine):
-        return asyncio.run(within_limit(result, step.options))
-    return result
 
 
 async def within_limit(work: Coroutine[Any, Any, R], options: StepOptions) -> R:

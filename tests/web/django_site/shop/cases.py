@@ -38,6 +38,7 @@ from coord.django import (
 from coord.django.commits import enqueue_at_commit
 from coord.django.framework import IS_BACKPORT, MAIN
 from coord.django.models import OutboxRow
+from coord.django.signatures import misfit
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers import (
     AsyncFlow,
@@ -47,6 +48,7 @@ from coord.workers import (
     DuplicateJob,
     Encryption,
     Flow,
+    Hooks,
     Job,
     JobFailed,
     Kit,
@@ -665,6 +667,82 @@ class StrictInKit(TestCase):
             assert await OutboxRow.objects.acount() == 1
             await kit.run()
         assert tasks.ran == [("async",)]
+
+
+class StrictWithoutDatabase(SimpleTestCase):
+    def test_a_task_passes_the_checks_of_the_outbox_and_is_bound_once(self):
+        with with_tasks(OPTIONS={"strict": True, "outbox_queues": ["default"]}):
+            root.default_task_backend.discover()
+            with Kit(get_app()) as kit:
+                with self.assertRaisesMessage(Misuse, "'mail' is not in outbox_queues"):
+                    tasks.echo_async.enqueue(1)
+                with mock.patch("coord.django.backend.misfit", wraps=misfit) as bound:
+                    result = tasks.echo.enqueue()
+                kit.run()
+                assert (bound.call_count, tasks.echo.get_result(result.id).is_finished) == (1, True)
+
+
+class OpenTransactions(TransactionTestCase):
+    def setUp(self):
+        self.enterContext(with_tasks(OPTIONS={"strict": True}))
+
+    def test_a_transaction_that_is_left_open_fails_its_job_and_swallows_no_other(self):
+        def write(name: str):
+            if name == "atomic":
+                transaction.atomic().__enter__()
+            elif name == "begin":
+                connections["default"].cursor().execute("BEGIN")
+            User.objects.create(username=name)
+
+        def plain(flow: Flow, name: str):
+            flow.step(write, name)
+
+        async def awaiting(flow: AsyncFlow, name: str):
+            await flow.step(write, name)
+
+        jobs = [get_app().job(max_attempts=1)(each) for each in (write, plain, awaiting)]
+        with Kit(get_app()):
+            for job in jobs:
+                for name in ("atomic", "begin"):
+                    with self.assertRaisesMessage(JobFailed, "database 'default' open"):
+                        job.enqueue(name).result()
+                job.enqueue(job.name).result()
+        connections.close_all()
+        assert {each.username for each in User.objects.all()} == {each.name for each in jobs}
+
+    def test_a_step_is_refused_within_a_transaction_of_the_body(self):
+        def write():
+            User.objects.create(username="ann")
+
+        @get_app().job(max_attempts=1)
+        def order(flow: Flow):
+            with transaction.atomic():
+                flow.step(write)
+                flow.sleep(days=1)  # which would roll the step back
+
+        with Kit(get_app(), check_flows=False) as kit:
+            handle = order.enqueue()
+            kit.advance(days=1)
+            with self.assertRaisesMessage(JobFailed, "put the transaction into the step"):
+                handle.result()
+
+    def test_a_step_may_be_within_the_transaction_of_a_hook_or_of_the_test(self):
+        class Atomic(Hooks):
+            def around_step(self, context, step):
+                return transaction.atomic()
+
+        def write():
+            User.objects.create(username="ann")
+
+        with with_tasks(OPTIONS={"strict": True, "hooks": [Atomic]}):
+
+            @get_app().job(max_attempts=1)
+            def order(flow: Flow):
+                flow.step(write)
+
+            with Kit(get_app()), transaction.atomic():
+                order.enqueue().result()
+        assert User.objects.count() == 1
 
 
 class WithoutKit(SimpleTestCase):

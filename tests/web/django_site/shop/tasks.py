@@ -11,7 +11,7 @@ from django.db import connection
 
 from coord.django import get_app, job_options, periodic
 from coord.django.framework import MAIN
-from coord.workers import Backoff, Unique, current_job
+from coord.workers import AsyncFlow, Backoff, Unique, current_job
 
 task = MAIN.root.task
 ran = []
@@ -104,3 +104,8 @@ def publish(price):
 
 
 query_in_thread = get_app().job(name="query_in_thread", run_in="thread", attempts_max=1)(query.func)
+
+
+@get_app().job(name="query_in_step")
+async def query_in_step(flow: AsyncFlow):
+    return await flow.step(query.func)
