@@ -4,6 +4,7 @@ import asyncio
 import functools
 import logging
 import sys
+import warnings
 from collections.abc import (
     AsyncGenerator,
     Callable,
@@ -136,11 +137,16 @@ class Producer(AppBase):
     ) -> AsyncJobHandle[R]:
         """Signal the durable function with the unique key of a call; without one, enqueue the call.
 
-        See `JobStore.signal_or_start`.
+        See `JobStore.signal_or_start`. A strict application warns if the code of the function has
+        no wait for this name.
 
         Raises:
             Misuse: also if the function is not durable, or the body of one is calling.
         """
+        self._check_signalled(call, name)
+        return await self._signal_or_start(call, name, value, by, idempotency_key)
+
+    def _check_signalled(self, call: Call[Any], name: str) -> None:
         refuse_in_body("signal_or_start")
         if not isinstance(cast("object", call), Call):
             detail = f"signal_or_start({call!r:.100}): a call, such as digest.call('ann')"
@@ -148,6 +154,12 @@ class Producer(AppBase):
         if (known := self._runnables.get(call.name)) and not known.version:
             detail = f"job {call.name} takes no signals: its first parameter is not a Flow"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        if self.strict and (doubt := self._doubt_name(call.name, name)):
+            warnings.warn(doubt, stacklevel=3)
+
+    async def _signal_or_start(
+        self, call: Call[R], name: str, value: object, by: str, idempotency_key: str | None
+    ) -> AsyncJobHandle[R]:
         sending = Sending([call])
         with sending.within(self.hooks) as given:
             store, (new,) = await self.store(), await self.new_jobs_async(given)
@@ -167,9 +179,9 @@ class Producer(AppBase):
         idempotency_key: str | None = None,
     ) -> JobHandle[R]:
         """Signal a durable function or start it, blocking; see `signal_or_start_async`."""
-        refuse_in_body("signal_or_start")
+        self._check_signalled(call, name)  # in this thread, which has the caller's line
         self._warn_in_a_loop("signal_or_start")
-        sent = self.signal_or_start_async(call, name, value, by=by, idempotency_key=idempotency_key)
+        sent = self._signal_or_start(call, name, value, by, idempotency_key)
         return self._blocking(self.wait(sent))
 
     async def results_async(
@@ -334,20 +346,28 @@ class Producer(AppBase):
             handle._doubt_signal = self._doubt_signal
         return handle
 
-    async def _doubt_signal(self, job_id: JobId, name: str) -> str:
-        """Return a warning if the code of a job has waits, but none for a signal; else ""."""
-        from coord.workers.flows.foreseen_waits import signal_names  # which is slow to import
+    async def _doubt_signal(self, job_id: JobId | str, name: str) -> str:
+        """Return what `_doubt_name` says of a job, unless it already waits for the signal."""
         from coord.workers.flows.plaintext import find_if_allowed
+        from coord.workers.jobs.operations.ids import resolved
 
-        found = await find_if_allowed((await self.store()).site, job_id)
-        known = None if found is None else self._jobs.get(found.name)
-        if found is None or found.job is None or known is None or known.signature.flow is None:
+        site = (await self.store()).site
+        found = await find_if_allowed(site, await resolved(site, job_id))
+        if found is None or found.job is None or name in found.job.signals:
+            return ""
+        return self._doubt_name(found.name, name)
+
+    def _doubt_name(self, job: str, name: str) -> str:
+        """Return a warning if the code of a function has waits, but none for a signal; else ""."""
+        from coord.workers.flows.foreseen_waits import signal_names  # which is slow to import
+
+        if (known := self._jobs.get(job)) is None or known.signature.flow is None:
             return ""
         names = signal_names(known.function, getattr(known.function, "__module__", ""))
-        if not names or name in names or name in found.job.signals:
+        if not names or name in names:
             return ""
         waits = ", ".join(map(repr, sorted(names)))
-        return f"job {found.name} has no wait for the signal {name!r}; it waits for {waits}"
+        return f"job {job} has no wait for the signal {name!r}; it waits for {waits}"
 
     def _children(self, ids: list[JobId], calls: list[Call[Any]]) -> list[AsyncJobHandle[Any]]:
         """Return handles that connect only when they are asked for more than the result."""

@@ -4,8 +4,11 @@ Each is imported on first use, so that a program that only enqueues starts quick
 """
 
 import functools
+import inspect
+import warnings
 from collections.abc import (
     Callable,
+    Mapping,
     Sequence,
 )
 from typing import (
@@ -109,7 +112,15 @@ class Stores(AppBase):
         kind: type = type(store)
         made = wrap(self._connections.portal, store, _guarded(kind))
         vars(made)["_cluster_of"] = None if self.is_borrowed else self
+        vars(made)["_strict_app"] = self if self.strict else None
         return made
+
+
+def _doubt(app: Any, given: Mapping[str, Any]) -> str:
+    """Return the warning for the arguments of `JobStore.signal` or `signal_or_start`, or ""."""
+    if "new" in given:
+        return str(app._doubt_name(given["new"].job.name, given["name"]))
+    return str(app.wait(app._doubt_signal(given["job_id"], given["name"])))
 
 
 @functools.cache
@@ -143,6 +154,20 @@ def _guarded(store: type) -> "type[BlockingProxy]":
 
         return change
 
+    def check_signal(name: str) -> Callable[..., Any]:
+        method = changes[name]
+
+        @functools.wraps(method)
+        def send(self: "BlockingProxy", /, *args: Any, **kwargs: Any) -> Any:
+            refuse_in_body(f"{kind}.{name}()")
+            if (app := vars(self)["_strict_app"]) is not None:
+                given = inspect.signature(getattr(store, name)).bind(self, *args, **kwargs)
+                if doubt := _doubt(app, given.arguments):
+                    warnings.warn(doubt, stacklevel=2)
+            return method(self, *args, **kwargs)
+
+        return send
+
     def portal(self: "BlockingProxy") -> object:
         if (app := vars(self)["_cluster_of"]) is not None and app.is_borrowed:
             detail = f"this {kind} is from before the test kit, and would reach the real cluster"
@@ -150,6 +175,8 @@ def _guarded(store: type) -> "type[BlockingProxy]":
         return super(guarded, self)._portal
 
     changes = {name: guard_change(name) for name in changing_methods(store)}
+    if "signal_or_start" in changes:  # a store of jobs
+        changes |= {name: check_signal(name) for name in ("signal", "signal_or_start")}
     waits = {name: guard(name) for name in ("wait", "endings") if hasattr(plain, name)}
     guarded: Any = type(kind, (plain,), {**changes, **waits, "_portal": property(portal)})
     return cast("type[BlockingProxy]", guarded)

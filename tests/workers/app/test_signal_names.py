@@ -1,5 +1,7 @@
 """A strict application reports a misspelt signal, in the line that sends it."""
 
+from collections.abc import Callable
+
 import pytest
 
 from coord.testing.local import in_loop
@@ -29,15 +31,37 @@ def test_each_handle_warns() -> None:
         assert first.result() == 3
 
 
+def test_the_application_and_its_store_warn() -> None:
+    app = App(strict=True)
+    job = app.job(unique=Unique(key="{number}"))(order)
+    with Kit(app):
+        first, (new,) = job.enqueue(1), app.new_jobs([job.call(1)])
+        ways: list[Callable[[str], object]] = [
+            lambda name: app.jobs.signal(str(first.id), name, 1),
+            lambda name: app.jobs.signal(job_id=first.id, name=name, value=1),
+            lambda name: app.jobs.signal_or_start(new, name, 1),
+            lambda name: app.signal_or_start(job.call(1), name, 1),
+        ]
+        for send in ways:
+            with pytest.warns(UserWarning, match="no wait for the signal 'piad'") as warned:
+                send("piad")
+            assert [each.filename for each in warned] == [__file__]
+            send("paid")  # a warning would be an error
+        first.signal("returned", 1)
+        assert first.result() == 2
+
+
 @in_loop
 async def test_an_async_handle_warns_too() -> None:
     app = App(strict=True)
-    job = app.job(order)
+    job = app.job(unique=Unique(key="{number}"))(order)
     async with AsyncKit(app):
         handle = await job.enqueue_async(1)
         with pytest.warns(UserWarning, match="no wait for the signal 'piad'") as warned:
             await handle.signal("piad", 1)
-    assert warned[0].filename == __file__
+        with pytest.warns(UserWarning, match="no wait for the signal 'piad'") as again:
+            await app.signal_or_start_async(job.call(2), "piad", 1)
+    assert [each.filename for each in (*warned, *again)] == [__file__] * 2
 
 
 @pytest.mark.parametrize("strict", [True, False])
