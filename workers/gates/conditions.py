@@ -163,6 +163,10 @@ class JobExists(msgspec.Struct, frozen=True, tag="job", forbid_unknown_fields=Tr
     job: str
     ended: bool = False
 
+    def __post_init__(self) -> None:
+        if isinstance(self.job, JobId):  # msgspec encodes no subclass of `str`
+            msgspec.structs.force_setattr(self, "job", str(self.job))
+
 
 JobThere = JobExists  # its former name
 

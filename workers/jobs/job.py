@@ -24,6 +24,7 @@ from coord.workers.jobs.states import State
 PRIORITY_MAX = 9
 PRIORITY_DEFAULT = 4
 _ITEM = re.compile(r"[0-9][0-7][0-9a-f]{19}")  # revisions have 63 bits
+ROW_ID_FORM = re.compile("[0-9a-f]{32}")
 HISTORY_MAX = 10  # attempts stored in full; older ones are only counted
 HISTORY_LOG_CHARS_MAX = 256 * 1024  # of all those; ten logs of the default size fit
 ARGS_KEPT_BYTES_MAX = 16 * 1024  # in an ending, which stays in the memory of every member
@@ -79,6 +80,10 @@ class JobId(str):
             Misuse: the text is not an id.
         """
         queue, colon, item = text.partition(":")
+        if not colon and ROW_ID_FORM.fullmatch(text):
+            detail = f"{text} is the id of a row in an outbox or of a Django task; give the job's"
+            detail += " own id here, which `app.handle(id).id` and `coord job show` tell"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
         if not colon or not _ITEM.fullmatch(item):
             detail = f"job id {text!r}: a queue, a colon, a digit and 20 hexadecimal digits"
             raise error_from(ErrorCode.INVALID_OPTION, detail)

@@ -11,7 +11,7 @@ import pytest
 
 from coord.errors import Misuse
 from coord.testing.local import LocalCluster, in_loop
-from coord.workers import App, AsyncKit, Kit, Outbox, Quota, Relay, State
+from coord.workers import App, AsyncKit, Gate, JobExists, Kit, Outbox, Quota, Relay, State
 
 
 class Shop:
@@ -57,6 +57,27 @@ def test_a_run_takes_what_is_committed_also_by_its_own_jobs(shop: Shop, kit: Kit
         shop.outbox.add(db, shop.ship.call(7))
     kit.run()
     assert (shop.shipped, shop.rows()) == ([201, 101, 1], 0)
+
+
+def test_an_uncommitted_row_waits_as_it_does_for_a_real_relay(shop: Shop, kit: Kit) -> None:
+    with closing(sqlite3.connect(shop.path)) as db:
+        shop.outbox.add(db, shop.ship.call(7))
+        kit.run()
+        assert (shop.shipped, Relay(shop.outbox).run_once()) == ([], 0)
+        db.commit()
+    kit.run()
+    assert shop.shipped == [7]
+
+
+def test_a_gate_refuses_the_id_of_a_row_and_names_the_way_to_that_of_its_job(
+    shop: Shop, kit: Kit
+) -> None:
+    with closing(sqlite3.connect(shop.path)) as db, db:
+        row = shop.outbox.add(db, shop.ship.call(7)).id
+    kit.run()
+    with pytest.raises(Misuse, match=r"id of a row .* `app.handle\(id\).id`"):
+        shop.app.gates.set(Gate("next", JobExists(row, ended=True)))
+    shop.app.gates.set(Gate("next", JobExists(shop.app.handle(row).id, ended=True)))
 
 
 @in_loop

@@ -3,22 +3,18 @@
 Django's tasks have the ids of their rows. A receipt leads from there to the job; see `receipts`.
 """
 
-import re
-
 from coord.errors import Misuse
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.workers.jobs.errors import MalformedId, UnknownJob
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import ROW_ID_FORM, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.operations.receipts import Receipt, jobs_at
 from coord.workers.jobs.site import Site
 
-_ROW_ID = re.compile("[0-9a-f]{32}")
-
 
 def is_row_id(text: str) -> bool:
     """Tell whether a text can be the id of a row."""
-    return _ROW_ID.fullmatch(text) is not None
+    return ROW_ID_FORM.fullmatch(text) is not None
 
 
 def row_receipt(places: Places, row: str) -> Receipt:
