@@ -7,9 +7,11 @@ application names an outbox writes an empty one, so that the same holds for the 
 from collections.abc import Iterable, Iterator
 
 import msgspec
+import structlog
 
 from coord.client import ops
 from coord.diagnostics.finding import Finding, error, warning
+from coord.errors import CoordError
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.store import JobStore
@@ -17,6 +19,8 @@ from coord.workers.overview.debts import MEND, PATIENCE_MS
 from coord.workers.overview.text import span_text
 
 REPORT_S = 10.0
+
+log = structlog.get_logger("workers")
 
 
 class RelayReport(msgspec.Struct, frozen=True):
@@ -57,6 +61,14 @@ async def expect_reports(store: JobStore, names: Iterable[str]) -> None:
             RelayReport(name, store.site.timer.now_unix_ms()),
         )
         await store.client.txn([ops.missing(key)], [ops.put(key, msgspec.json.encode(report))])
+
+
+async def expect_relays(store: JobStore, names: Iterable[str]) -> None:
+    """Do what `expect_reports` does for a worker, which must go on if that fails."""
+    try:
+        await expect_reports(store, names)
+    except CoordError as failure:
+        log.warning("the doctor may miss an absent relay", why=str(failure))
 
 
 async def read_reports(store: JobStore) -> tuple[RelayReport, ...]:

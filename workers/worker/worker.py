@@ -27,6 +27,7 @@ from coord.version import VERSION
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.queue_patterns import is_pattern
+from coord.workers.jobs.store import JobStore
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker.children.child_pool import ChildPool, RunTimes
 from coord.workers.worker.held_job import Draw
@@ -54,6 +55,7 @@ class Worker:
     """Runs jobs until told to stop.
 
     Call `await worker.run()`, and `worker.shutdown.request(Urgency.STOP)` from a signal handler.
+    Unlike `coord worker start`, it relays no outbox; run a `Relay` beside it.
     """
 
     def __init__(
@@ -90,6 +92,7 @@ class Worker:
         """The lease of the last session, until it has surely ended in the cluster, too."""
         self._to_tell: dict[str, str] = {}
         """The job functions whose queue this worker does not serve, with that queue."""
+        self._owes_relay_notice = crew is None  # whoever brings a pool sees to the relays too
         self.shutdown = Shutdown()
         self.tally = WorkerCounters()
         self._statistics = StatisticsWriter(client, self._timer, self.entry)
@@ -244,6 +247,16 @@ class Worker:
             jobs = ", ".join(sorted(name for name, own in queues.items() if own == queue))
             log.warning("no living worker runs this queue so far", queue=queue, jobs=jobs)
 
+    async def _tell_of_outboxes(self) -> None:
+        """Log once that it runs no relay, and let the doctor report it if nobody else does."""
+        if self._owes_relay_notice and (names := self._pool.application.outboxes):
+            from coord.workers.overview.relays import expect_relays
+
+            hint = "start a Relay, or `coord outbox relay`, unless one runs elsewhere"
+            log.warning("this worker runs no relay", outboxes=", ".join(names), hint=hint)
+            self._owes_relay_notice = False
+            await expect_relays(JobStore(self._client, self.places, self._timer), names)
+
     async def _work_one_session(self) -> None:
         settings = self._settings
         try:
@@ -311,6 +324,7 @@ class Worker:
         )
         if await self._unless_stopped(registration.enter()):
             await self._unless_stopped(self._log_unserved())
+            await self._unless_stopped(self._tell_of_outboxes())
             # This needs a task of its own: a task group that fails while it is ending leaves its
             # task marked as cancelled.
             working = self._session.run(self.shutdown, registration)

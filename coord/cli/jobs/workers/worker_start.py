@@ -39,7 +39,6 @@ from coord.client.config.credentials import Access
 from coord.client.config.settings import ReadFrom, names_cluster
 from coord.client.ops import key_bytes
 from coord.config import LOG_FORMATS, LOG_LEVELS
-from coord.errors import CoordError
 from coord.monitoring.address import http_address_fault
 from coord.process.echo import end_if_unread
 from coord.process.parent_death import die_with_parent
@@ -51,7 +50,7 @@ from coord.workers.facade.project import claim_space
 from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.relays import expect_reports
+from coord.workers.overview.relays import expect_relays
 from coord.workers.worker.children.child_pool import ChildPool, RunTimes
 from coord.workers.worker.settings import (
     APP_PATTERN,
@@ -564,22 +563,13 @@ async def _work(
         tasks.append(warn_of_limits(client, places, pool, follows_reloads=reload))
         if reload:
             tasks.append(call_on_change(Path.cwd(), lambda: _restart(worker, relays), saved))
-        tasks.append(_watch_outboxes(JobStore(client, places), pool.application.outboxes))
+        tasks.append(expect_relays(JobStore(client, places), pool.application.outboxes))
         if applying:
             tasks.append(keeper.run(follows_reloads=follows_reloads))
         for each in tasks:
             stack.push_async_callback(_cancel, asyncio.create_task(each))
         await worker.run()
     return worker.tally
-
-
-async def _watch_outboxes(store: JobStore, names: Sequence[str]) -> None:
-    try:
-        await expect_reports(store, names)
-    except CoordError as error:
-        structlog.get_logger("workers").warning(
-            "the doctor may miss an absent relay", why=str(error)
-        )
 
 
 def _places(settings: WorkerSettings, pool: ChildPool, expected: str | None) -> Places:
