@@ -13,6 +13,7 @@ from typing import Annotated, TypeAlias
 
 import msgspec
 from attrs import field, frozen
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.protocol.limits import RANGE_LIMIT_MAX
@@ -40,12 +41,17 @@ class Mark(msgspec.Struct, frozen=True, omit_defaults=True):
         done: by queue, how many of its successes do not count.
         number: the gate's number of openings, or the newest due time that the stage has counted.
         before: the mark that the last opening of a gate has replaced.
+        lasted_ms: the longest that the count of a stage without a timeout has lasted beyond a due
+            time for which it had to wait; 0 if it never had to.
+        carried_unix_ms: when such a stage last counted jobs that may be those of another due time.
     """
 
     revision: int
     done: dict[str, int] = {}
     number: int = 0
     before: "Mark | None" = None
+    lasted_ms: Annotated[int, Since(3)] = 0
+    carried_unix_ms: Annotated[int, Since(3)] = 0
 
 
 class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -61,6 +67,8 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
         is_overtaken: whether such successes have come after the stage had opened.
         opened_revision: when it opened, if this record was written again since.
         used: by signal, when a repair last ran all work of the stage that may depend on it.
+        unsure_unix_ms: until when later successes may belong to it, see `stragglers`; 0 if none
+            may, or if that is decided.
     """
 
     unix_ms: int
@@ -71,6 +79,12 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
     opened_revision: Annotated[int, Since(3)] = 0
     is_overtaken: Annotated[bool, Since(3)] = False
     used: Annotated[dict[str, int], Since(3)] = {}
+    unsure_unix_ms: Annotated[int, Since(3)] = 0
+
+    @property
+    def ends_unix_ms(self) -> int:
+        """From when on it can be decided whose the later successes are; 0 if it is decided."""
+        return max(self.closes_unix_ms, self.unsure_unix_ms)
 
     def has_missed(self, name: str, signal: KeyValue, opened_revision: int) -> bool:
         """Tell whether some work of the stage may have been done before a signal was given."""
@@ -80,6 +94,11 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
 def opening_key(places: Places, schedule: str, due_unix_ms: int, stage: str = "") -> bytes:
     """Return the key of an `Opening`; without a stage, the prefix for a due time."""
     return places.openings(schedule) + b"due/%016x/" % max(due_unix_ms, 0) + stage.encode()
+
+
+def mark_key(places: Places, schedule: str, stage: str) -> bytes:
+    """Return the key of the `Mark` of a stage."""
+    return places.openings(schedule) + b"mark/" + stage.encode()
 
 
 def counted_leaves(condition: Condition | None) -> list[CountedLeaf]:
@@ -175,9 +194,7 @@ async def _completed(
         before_deaths = min(before_deaths, before)
         if queue in totals:
             done[queue] = totals[queue] - count
-    return (
-        Mark(stored.revision, done, stored.number) if stored else Mark(before_deaths, done, number)
-    )
+    return replace(stored, done=done) if stored else Mark(before_deaths, done, number)
 
 
 @frozen

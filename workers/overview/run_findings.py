@@ -19,6 +19,14 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
     for each in health.schedules:
         yield from _schedule(each, now_unix_ms)
     yield from map(_lost, health.lost)
+    for name, stage, unix_ms in health.carried:
+        if now_unix_ms - unix_ms < RECENT_MS:
+            yield warning(
+                f"schedule {name}",
+                f"stage {stage} has counted jobs that may be those of another run, so its runs may "
+                "begin too early or late. Give it a gate_timeout, at which a run's count ends"
+                f"{SEE}schedule intervals {name} --outdated",
+            )
     for name in health.unreadable:
         text = "cannot be read by this version, and never fires with it"
         yield error(f"schedule {name}", text).named("unrunnable")

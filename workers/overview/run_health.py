@@ -13,7 +13,9 @@ from coord.workers.errors import UnknownGate
 from coord.workers.gates.evaluation import STILL_FILLING, GateExplanation
 from coord.workers.gates.gate import Gate, GateState
 from coord.workers.gates.store import GateStore
+from coord.workers.gates.windows import Mark, counted_leaves, mark_key
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
@@ -81,6 +83,8 @@ class RunHealth:
         shut: what each gate that is shut waits for.
         open: the gates that are open.
         lost: of each schedule, the due times that were missed, and those whose runs have expired.
+        carried: the schedules and stages without a `gate_timeout` that have counted jobs which may
+            be those of another run, each with the last time of that.
     """
 
     schedules: tuple[ScheduleHealth, ...] = ()
@@ -93,6 +97,7 @@ class RunHealth:
     shut: tuple[GateExplanation, ...] = ()
     open: tuple[tuple[Gate, GateState], ...] = ()
     lost: tuple[LostDue, ...] = ()
+    carried: tuple[tuple[str, str, int], ...] = ()
 
 
 async def read_run_health(site: Site, schedules: Sequence[Listed] | None = None) -> RunHealth:
@@ -114,7 +119,25 @@ async def read_run_health(site: Site, schedules: Sequence[Listed] | None = None)
         shut,
         opened,
         await read_lost_dues(site, schedules),
+        await _carried(site, schedules),
     )
+
+
+async def _carried(site: Site, schedules: Sequence[Listed]) -> tuple[tuple[str, str, int], ...]:
+    stages = [
+        (each.schedule.name, stage.name)
+        for each in schedules
+        for stage in (each.schedule.pipeline.stages if each.schedule.pipeline else ())
+        if not stage.gate_timeout and counted_leaves(stage.gate)
+    ]
+    with if_permitted():
+        kvs = await read_keys(site.client, [mark_key(site.places, *each) for each in stages])
+        return tuple(
+            (name, stage, mark.carried_unix_ms)
+            for (name, stage), kv in zip(stages, kvs, strict=True)
+            if kv and (mark := decode_as(kv.value, Mark)) and mark.carried_unix_ms
+        )
+    return ()
 
 
 async def _gates(

@@ -2,8 +2,8 @@
 
 In the run of a schedule, ended jobs count since the stage last stopped waiting in any run of that
 schedule; see `gates.windows`. What succeeds soon after the opening still belongs to that run, so a
-surplus job cannot shift all later counts; see `_closes_unix_ms`. Signals may have been given to its
-day.
+surplus job cannot shift all later counts; see `gates.stragglers`. Signals may have been given to
+its day.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -31,8 +31,9 @@ from coord.workers.gates.conditions import (
     store_leaves,
     timeout_ms,
 )
-from coord.workers.gates.counts import counting, last_success_unix_ms, read_totals, successes_after
+from coord.workers.gates.counts import counting, last_success_unix_ms
 from coord.workers.gates.run_reads import RuleVersions, RunHistory
+from coord.workers.gates.stragglers import find_stragglers
 from coord.workers.gates.windows import (
     CountedLeaf,
     Mark,
@@ -41,6 +42,7 @@ from coord.workers.gates.windows import (
     count,
     counted_keys,
     counted_leaves,
+    mark_key,
     opening_key,
     read_mark,
     success_queues,
@@ -98,7 +100,7 @@ def stage_triggers(places: Places, stage: Stage, run: Run) -> list[Trigger]:
     found = [each for leaf in store_leaves(stage.gate) for each in triggers(places, leaf)]
     if run.schedule and (counted := counted_leaves(stage.gate)):
         found += (Trigger((counted_keys(places, leaf),)) for leaf in counted)
-        found.append(Trigger((_mark_key(places, run.schedule, stage.name),)))
+        found.append(Trigger((mark_key(places, run.schedule, stage.name),)))
     if run.schedule and signal_names_of(stage.gate):
         found.append(Trigger((places.day_signals(run.schedule),)))
     return found
@@ -138,8 +140,24 @@ async def noting_repair(
     return steps
 
 
-def _mark_key(places: Places, schedule: str, stage: str) -> bytes:
-    return places.openings(schedule) + b"mark/" + stage.encode()
+@frozen
+class _CountEnd:
+    """How a count ends if its stage opens now.
+
+    Attributes:
+        closes_unix_ms, unsure_unix_ms: for its `Opening`.
+        lasted_ms: for the `Mark`.
+        is_overdrawn: whether it has waited for a job that may be one of the next run.
+    """
+
+    closes_unix_ms: int = 0
+    unsure_unix_ms: int = 0
+    lasted_ms: int = 0
+    is_overdrawn: bool = False
+
+    @property
+    def unix_ms(self) -> int:
+        return max(self.closes_unix_ms, self.unsure_unix_ms)
 
 
 class RunGates:
@@ -200,81 +218,86 @@ class RunGates:
     ) -> StoredMark | None:
         if not (counted := counted_leaves(stage.gate)):
             return None
-        key, began = _mark_key(self._places, info.schedule, stage.name), partial(self._began, info)
         if self._is_steward and not run.is_partial:
-            await self._inherit_mark(run, info, key, success_queues(counted))
+            await self._inherit_mark(run, info, stage.name, counted, now_unix_ms)
+        return await self._settled_mark(info, stage.name, counted, now_unix_ms)
+
+    async def _settled_mark(
+        self, info: RunInfo, stage: str, counted: Sequence[CountedLeaf], now_unix_ms: int
+    ) -> StoredMark:
+        """Return the mark of a stage, beyond the stragglers of its last opening if that is over."""
+        key, began = mark_key(self._places, info.schedule, stage), partial(self._began, info)
         while True:
             at = await read_mark(
                 self._client, self._places, key, counted, began, is_steward=self._is_steward
             )
-            last_key = opening_key(self._places, info.schedule, at.mark.number, stage.name)
+            last_key = opening_key(self._places, info.schedule, at.mark.number, stage)
             kv = only(await self._client.get(last_key))
             last = decode_as(kv.value, Opening) if kv else None
-            if not (kv and last and 0 < last.closes_unix_ms <= now_unix_ms):
+            if not (kv and last and 0 < last.ends_unix_ms <= now_unix_ms):
                 return at
-            mark, late = await self._past_stragglers(at.mark, last.closes_unix_ms)
+            late = await find_stragglers(self._client, self._places, counted, at.mark, last)
+            mark = late.mark
+            if late.are_carried:
+                mark = replace(mark, carried_unix_ms=now_unix_ms)
             if not self._is_steward:
                 return evolve(at, mark=mark)
             opened = last.opened_revision or kv.mod_revision
             last = replace(
-                last, closes_unix_ms=0, opened_revision=opened, is_overtaken=late > opened
+                _ended(last), opened_revision=opened, is_overtaken=late.revision > opened
             )
             guards = [at.unchanged, ops.modified(last_key, "==", kv.mod_revision)]
             await self._client.txn(guards, [at.moved(mark), _storing(last_key, last)])
 
-    async def _inherit_mark(self, run: Run, info: RunInfo, key: bytes, queues: list[str]) -> None:
+    async def _inherit_mark(
+        self, run: Run, info: RunInfo, stage: str, counted: Sequence[CountedLeaf], now_unix_ms: int
+    ) -> None:
         """Let a renamed stage go on with the count that it had for the previous due time."""
-        prefix = _mark_key(self._places, info.schedule, "")
-        kvs = {kv.key: kv for kv in (await self._client.get(prefix, prefix=True)).kvs}
-        own = kvs.get(key)
+        prefix = mark_key(self._places, info.schedule, "")
+        found = (await self._client.get(prefix, prefix=True)).kvs
+        kvs = {kv.key.removeprefix(prefix).decode(): kv for kv in found}
+        own = kvs.get(stage)
         counted_until = mark.number if own and (mark := decode_as(own.value, Mark)) else 0
-        for kv in (
-            it for it in kvs.values() if it.key.removeprefix(prefix).decode() not in run.stages
-        ):
-            former = decode_as(kv.value, Mark)
-            is_last = former is not None and counted_until < former.number == info.previous_unix_ms
-            if former and is_last and sorted(former.done) == queues:
-                unchanged = ops.modified(key, "==", own.mod_revision if own else 0)
-                await self._client.txn([unchanged], [ops.put(key, kv.value)])
+        for name, kv in kvs.items():
+            former = None if name in run.stages else decode_as(kv.value, Mark)
+            if not former or former.number <= counted_until:
+                continue
+            if sorted(former.done) != success_queues(counted):
+                continue
+            # Its last opening is stored under its former name.
+            at = await self._settled_mark(info, name, counted, now_unix_ms)
+            if at.mark.number == info.previous_unix_ms:
+                key = mark_key(self._places, info.schedule, stage)
+                heir = StoredMark(key, at.mark, own.mod_revision if own else 0)
+                await self._client.txn([heir.unchanged], [heir.moved(at.mark)])
                 return
 
-    async def _past_stragglers(self, mark: Mark, closes_unix_ms: int) -> tuple[Mark, int]:
-        """Return a mark beyond the successes up to a time, and the revision of the last one."""
-        done, last = dict(mark.done), 0
-        totals = await read_totals(self._client, self._places, done, 0)
-        for queue in done:
-            since = await successes_after(self._client, self._places, queue, mark.revision)
-            late = [revision for revision, unix_ms in since if unix_ms <= closes_unix_ms]
-            # The repair of an earlier due time may have taken some.
-            untaken = totals[queue] - done[queue] - (len(since) - len(late))
-            done[queue] += max(min(len(late), untaken), 0)
-            last = max([last, *late])
-        return replace(mark, done=done), last
-
-    async def _closes_unix_ms(
+    async def _count_end(
         self, run: Run, info: RunInfo, stage: Stage, mark: Mark, now_unix_ms: int
-    ) -> int:
-        """Return when the count of a run ends if its stage opens now; 0 for at once.
+    ) -> _CountEnd:
+        """Return how the count of a run ends if its stage opens now.
 
-        That is at its `gate_timeout`. Without one, its jobs may all come before its start, unless
+        It closes at its `gate_timeout`. Without one, its jobs may all come before its start, unless
         it has waited for one, or has counted those of a due time without a run. The second half of
         an interval is always the next one's.
         """
         if not await self._levels.is_reached(3):
-            return 0
+            return _CountEnd()
         since = max(run.stages[name].since_unix_ms for name in (stage.name, *stage.awaits))
         interval_ms = info.due_unix_ms - info.previous_unix_ms
         halfway = info.due_unix_ms + interval_ms // 2
         if stage.gate_timeout:
-            return min(since + timeout_ms(stage.gate_timeout), halfway)
+            return _CountEnd(min(since + timeout_ms(stage.gate_timeout), halfway))
+        if not (queues := success_queues(counted_leaves(stage.gate))):
+            return _CountEnd()
+        soon = min(now_unix_ms + interval_ms // 4, halfway)
+        unsure = min(max(soon, info.due_unix_ms + mark.lasted_ms), halfway)
+        last = max([await last_success_unix_ms(self._client, self._places, it) for it in queues])
+        if last > since:
+            lasted_ms = soon - info.due_unix_ms if soon > now_unix_ms else 0
+            return _CountEnd(soon, unsure, lasted_ms, is_overdrawn=last > halfway)
         follows_hole = mark.number < info.previous_unix_ms
-        for queue in success_queues(counted_leaves(stage.gate)):
-            if (
-                follows_hole
-                or await last_success_unix_ms(self._client, self._places, queue) > since
-            ):
-                return min(now_unix_ms + interval_ms // 4, halfway)
-        return 0
+        return _CountEnd(soon if follows_hole else 0, unsure)
 
     async def _began(self, info: RunInfo) -> tuple[int, int]:
         """Return since when a stage without a mark counts, and from which due time on."""
@@ -292,7 +315,7 @@ class RunGates:
         kvs = (await self._client.get(prefix, prefix=True)).kvs if not run.is_partial else ()
         gone = (kv for kv in kvs if kv.key.removeprefix(prefix).decode() not in run.stages)
         found = next(filter(None, (decode_as(kv.value, Opening) for kv in gone)), None)
-        return found and replace(found, closes_unix_ms=0)
+        return found and _ended(found)
 
     async def _in_run(
         self,
@@ -314,11 +337,16 @@ class RunGates:
         is_past, is_repair = info.due_unix_ms < mark.number, run.retries or info.cause in _ASKED
         if earlier is None and is_repair:
             earlier = await self._under_former_name(run, info)
-        closes_unix_ms = earlier.closes_unix_ms if earlier else 0
+        end = _CountEnd(earlier.closes_unix_ms, earlier.unsure_unix_ms) if earlier else _CountEnd()
         if not (is_past or (earlier and earlier.is_open)):
-            closes_unix_ms = await self._closes_unix_ms(run, info, stage, mark, now_unix_ms)
-        if closes_unix_ms > now_unix_ms or (earlier and earlier.closes_unix_ms):
-            opening = Opening(now_unix_ms, is_open=True, closes_unix_ms=closes_unix_ms)
+            end = await self._count_end(run, info, stage, mark, now_unix_ms)
+        if end.unix_ms > now_unix_ms or (earlier and earlier.ends_unix_ms):
+            opening = Opening(
+                now_unix_ms,
+                is_open=True,
+                closes_unix_ms=end.closes_unix_ms,
+                unsure_unix_ms=end.unsure_unix_ms,
+            )
             opened = Move((), (_storing(key, opening),))
         if earlier.is_open if earlier else is_past and is_repair:
             states = dict(found.states)
@@ -329,22 +357,26 @@ class RunGates:
         taken = {queue: total - mark.done[queue] for queue, total in since.totals.items()}
         # A run on request may take the jobs of later holes too, which must not wait for them then.
         has_surplus = any(taken[it] > _lacking(counted, had, it) for it in taken)
-        is_late = info.cause in _ASKED and not is_past and closes_unix_ms <= now_unix_ms
+        is_late = info.cause in _ASKED and not is_past and end.unix_ms <= now_unix_ms
         if is_past:  # the rest is for the due times that are to come
             taken = {it: min(taken[it], _lacking(counted, had, it)) for it in taken}
         done = {queue: had.done.get(queue, 0) + taken[queue] for queue in taken}
         revisions = had.revisions if is_past else (had.revisions[0], found.revision)
-        moved = Mark(
-            mark.revision if is_past else found.revision,
-            {queue: mark.done[queue] + taken[queue] for queue in taken},
-            max(mark.number, info.due_unix_ms, now_unix_ms if is_late and has_surplus else 0),
+        counted_until = now_unix_ms if is_late and has_surplus else 0
+        moved = replace(
+            mark,
+            revision=mark.revision if is_past else found.revision,
+            done={queue: mark.done[queue] + taken[queue] for queue in taken},
+            number=max(mark.number, info.due_unix_ms, counted_until),
+            lasted_ms=max(mark.lasted_ms, end.lasted_ms),
         )
+        taking = replace(moved, carried_unix_ms=now_unix_ms) if end.is_overdrawn else moved
         closed = _storing(key, Opening(now_unix_ms, False, done, revisions))
         return evolve(
             found,
             states={**found.states, **since.states},
             guards=(*found.guards, *since.guards),
-            opening=Move((at.unchanged,), (at.moved(moved), *opened.ops)),
+            opening=Move((at.unchanged,), (at.moved(taking), *opened.ops)),
             closing=Move((at.unchanged,), (at.moved(moved), closed)),
             counted=frozenset(counted),
         )
@@ -353,6 +385,10 @@ class RunGates:
 def _lacking(counted: Sequence[CountedLeaf], had: Opening, queue: str) -> int:
     sizes = (it for it in counted if isinstance(it, QueueSize) and it.place == "done")
     return max(0, max(it.at_least for it in sizes if it.queue == queue) - had.done.get(queue, 0))
+
+
+def _ended(opening: Opening) -> Opening:
+    return replace(opening, closes_unix_ms=0, unsure_unix_ms=0)
 
 
 def _storing(key: bytes, opening: Opening) -> TxnOp:

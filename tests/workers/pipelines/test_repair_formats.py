@@ -69,7 +69,8 @@ def test_a_repaired_run_keeps_the_fields_of_a_newer_release() -> None:
     "value",
     [
         StageRun(StageState.SKIPPED, is_outworn=True, has_run_before=True, is_stale=True),
-        Opening(5, True, {}, (1, 2), 9, 7, True, {"north": 8}),
+        Opening(5, True, {}, (1, 2), 9, 7, True, {"north": 8}, 11),
+        Mark(9, {"uploads": 40}, 2, lasted_ms=6, carried_unix_ms=3),
         Run("night", {}, 5, has_own_definition=True),
         RunDone("load", same_day=False),
         _Stages({"load": _Stage("done", 5)}),

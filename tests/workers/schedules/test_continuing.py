@@ -32,6 +32,8 @@ from coord.workers.errors import NotEnded, NothingToRetry, Repetition, UnknownPi
 from coord.workers.gates.awaited_dues import awaited_dues
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.run_info import RunInfo
+from coord.workers.overview.run_findings import run_findings
+from coord.workers.overview.run_health import read_run_health
 from coord.workers.pipelines.run import LEFT_BEHIND, STALE
 from coord.workers.timetable.calendar import Calendar, Gap
 from coord.workers.timetable.intervals import Cause, Fired, Interval
@@ -303,17 +305,94 @@ def test_failures_in_two_stages_are_given_up_one_by_one(kit: Kit) -> None:
     assert (ran, days(holes=True)) == (["report 1"], [])
 
 
+def warned(kit: Kit) -> list[str]:
+    """Return what the doctor says about the schedule."""
+    health = app.wait(read_run_health(app.wait(app.store()).site))
+    return [it.text for it in run_findings(health, kit.now_unix_ms) if it.about == "schedule s"]
+
+
+def begins_early(kit: Kit, before: int, after: int, hours: int = 1) -> bool:
+    """Upload before the due time and hours after it; return whether the run began in between."""
+    had = len(ran)
+    for _ in range(before):
+        upload.enqueue()
+    kit.advance(hours=1 + hours)
+    has_begun = len(ran) > had
+    for _ in range(after):
+        upload.enqueue()
+    kit.advance(hours=23 - hours)
+    return has_begun
+
+
+@pytest.mark.parametrize("hours", [1, 9])
+def test_a_double_before_the_run_shifts_no_count_of_a_stage_that_has_waited(
+    kit: Kit, hours: int
+) -> None:
+    release(stage("load", gate=all_done("uploads", 2)))
+    assert [begins_early(kit, before, 1, hours) for before in (1, 2, 2)] == [False, True, True]
+    assert days(outdated=True) == [2, 3]
+    assert not begins_early(kit, 1, 1, hours)
+    assert (len(ran), days(outdated=True), warned(kit)) == (4, [2, 3], [])
+
+
+@pytest.mark.parametrize("timeout", ["6h", 0])
+def test_a_renamed_stage_does_not_count_the_straggler_of_its_last_night(
+    kit: Kit, timeout: Any
+) -> None:
+    for name, before in (("load", 1), ("load", 2), ("read", 1), ("load", 1)):
+        release(stage(name, gate=all_done("uploads", 2), gate_timeout=timeout))
+        assert begins_early(kit, before, 1) == (before == 2)
+    assert (len(ran), days(outdated=True)) == (4, [2])
+
+
+def test_jobs_that_may_be_of_either_run_are_shown_until_a_timeout_decides(kit: Kit) -> None:
+    release(stage("load", gate=all_done("uploads", 2)))
+    assert begins_early(kit, 2, 1)
+    assert begins_early(kit, 1, 1)
+    assert days(outdated=True) == [1, 2]
+    assert "Give it a gate_timeout" in warned(kit)[0]
+    release(stage("load", gate=all_done("uploads", 2), gate_timeout="6h"))
+    assert [begins_early(kit, 1, 1) for _ in range(2)] == [True, False]
+    assert (days(outdated=True), warned(kit)) == ([1, 2, 3], [])
+
+
+def test_a_whole_early_count_is_kept_but_shown_if_the_stage_has_waited(kit: Kit) -> None:
+    release(stage("load", gate=all_done("uploads", 1)))
+    assert [begins_early(kit, *it) for it in ((0, 1), (1, 1), (0, 0))] == [False, True, True]
+    assert (days(outdated=True), len(warned(kit))) == ([2], 1)
+
+
+def test_a_run_that_is_redone_at_once_leaves_its_straggler_to_no_other(kit: Kit) -> None:
+    release(stage("load", gate=all_done("uploads", 2)))
+    begins_early(kit, 1, 1)
+    for count, hours in ((2, 2), (1, 1)):
+        app.enqueue_many([upload.call()] * count)
+        kit.advance(hours=hours)
+    assert len(app.schedules.start_backfill("s", DAY, outdated=True)) == 1
+    kit.advance(hours=21)
+    assert (begins_early(kit, 1, 1), days(outdated=True)) == (False, [])
+
+
+def test_the_doctor_warns_of_a_run_that_has_waited_for_the_jobs_of_the_next(kit: Kit) -> None:
+    release(stage("load", gate=all_done("uploads", 2)))
+    begins_early(kit, 1, 0)
+    assert warned(kit) == []
+    begins_early(kit, 2, 0)
+    assert (ran, len(warned(kit))) == (["load 1"], 1)
+
+
 def test_a_count_without_a_timeout_keeps_early_jobs_for_the_next_night(
     kit: Kit, caplog: Any
 ) -> None:
     release(stage("load", gate=all_done("uploads", 1)))
-    assert "has no gate_timeout" in caplog.text
+    assert "gate_timeout" not in caplog.text
     upload.enqueue()
     kit.advance(hours=2)
     for _ in range(2):
         upload.enqueue()  # an hour after a run that has not had to wait
         kit.advance(hours=24)
     assert (ran, days(outdated=True)) == (["load 1", "load 2", "load 3"], [])
+    assert warned(kit) == []
 
 
 @pytest.mark.parametrize("timeout", ["6h", 0])

@@ -5,6 +5,6 @@ under_way, removed  stops the runs of a paused or removed schedule; lists remove
 retries             whether a dead job may still be retried
 manual_runs         runs on request, and backfills
 days                a signal to a day, and marking one as done
-long_waits          warns of a wait for the coming night, and of a count without an end
+long_waits          warns of a wait for the coming night
 kind                schedules that a program or a file declares
 """

@@ -36,7 +36,7 @@ from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.run_gates import counting_for
 from coord.workers.pipelines.start import check_gates, fitted
 from coord.workers.schedules.changes.history import read_history
-from coord.workers.schedules.changes.long_waits import long_waits, open_counts
+from coord.workers.schedules.changes.long_waits import long_waits
 from coord.workers.schedules.checks import as_editor, as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.gaps import adding, gaps_of, with_gaps
@@ -196,7 +196,6 @@ class EditContext:
         """Return what an edit would do against the likely intention of its author."""
         late = [_COUNTED_LATE] if await self._is_counted_late(old, new) else []
         if old is None or (old.rule, old.pipeline) != (new.rule, new.pipeline):
-            late += open_counts(new)
             late += await long_waits(self.client, self.places.space, new, self.timer.now_unix_ms())
         if old is None:
             return late

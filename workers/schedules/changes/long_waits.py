@@ -7,7 +7,6 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.gates.awaited_dues import awaited_dues
 from coord.workers.gates.conditions import RunDone
 from coord.workers.gates.run_reads import read_schedule_as
-from coord.workers.gates.windows import counted_leaves, success_queues
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
@@ -19,16 +18,6 @@ from coord.workers.timetable.times import interval_start, next_due
 
 class _Awaited(msgspec.Struct, frozen=True):
     rule: Rule
-
-
-def open_counts(schedule: Schedule) -> list[str]:
-    """Return a warning for each stage that does not say until when jobs belong to its run."""
-    return [
-        f"stage {stage.name} counts jobs, but has no gate_timeout. If a doubled job completes the "
-        "count before the run begins, the missing one counts for the next run, and so on"
-        for stage in (schedule.pipeline.stages if schedule.pipeline else ())
-        if not stage.gate_timeout and success_queues(counted_leaves(stage.gate))
-    ]
 
 
 async def long_waits(

@@ -3,14 +3,17 @@
 from collections.abc import Sequence
 
 from attrs import evolve
+from msgspec.structs import replace
 
 from coord.protocol.model import KeyValue
 from coord.recipes.mirror import read_all
+from coord.recipes.parts.interfaces import only
 from coord.workers.gates.conditions import Leaf, QueueSize, RunDone, Signal, leaves
 from coord.workers.gates.counts import successes_after
 from coord.workers.gates.run_reads import AwaitedRun, RuleVersions, RunHistory
 from coord.workers.gates.run_states import due_of
-from coord.workers.gates.windows import Opening, opening_key
+from coord.workers.gates.stragglers import find_stragglers
+from coord.workers.gates.windows import Mark, Opening, mark_key, opening_key
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.site import Site
@@ -84,7 +87,11 @@ class _Inputs:
             case QueueSize(queue=queue, place="done"):
                 closes = opening.closes_unix_ms
                 later = await successes_after(client, places, queue, revision) if closes else ()
-                if opening.is_overtaken or any(unix_ms <= closes for _, unix_ms in later):
+                if (
+                    opening.is_overtaken
+                    or any(unix_ms <= closes for _, unix_ms in later)
+                    or await self._last_straggler(leaf, own, kv.key, opening) > revision
+                ):
                     return f"a further job of queue {queue} has succeeded"
             case RunDone():
                 history = self._histories[leaf.schedule]
@@ -92,6 +99,21 @@ class _Inputs:
                     if await _is_newer(history, leaf, run, opening.unix_ms, revision):
                         return f"{leaf.schedule} of {due_of(own, run.due_unix_ms)} has succeeded"
         return ""
+
+    async def _last_straggler(
+        self, leaf: QueueSize, own: RunInfo, key: bytes, opening: Opening
+    ) -> int:
+        """Return the revision of the last job that may be a run's, while that is undecided."""
+        if not opening.unsure_unix_ms:
+            return 0
+        client, places = self._site.client, self._site.places
+        stage = key.removeprefix(opening_key(places, own.schedule, own.due_unix_ms)).decode()
+        kv = only(await client.get(mark_key(places, own.schedule, stage)))
+        mark = decode_as(kv.value, Mark) if kv else None
+        if mark is None or mark.number != own.due_unix_ms or leaf.queue not in mark.done:
+            return 0
+        mark = replace(mark, done={leaf.queue: mark.done[leaf.queue]})
+        return (await find_stragglers(client, places, [leaf], mark, opening)).revision
 
 
 async def _is_newer(

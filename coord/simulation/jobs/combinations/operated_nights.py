@@ -1,11 +1,13 @@
 """Nights of a bill and a report, with releases, pauses, bad uploads, deaths and repairs.
 
-It runs in the test kit, where a month passes at once. Three rules hold without exceptions:
+It runs in the test kit, where a month passes at once. Four rules hold:
 
 - No job that has succeeded runs again, unless `again` or a changed input has asked for it.
   A job has succeeded once that is stored, so one whose worker dies before then runs again.
 - A run that is done has the data of a plain loop, says what it lacked, or is listed as outdated.
 - The doctor names a day that is stuck for good, and nothing once all are done.
+- A doubled upload shifts no later count. Only a stage without a timeout that has never had to wait
+  cannot tell, and then the doctor warns.
 """
 
 import contextlib
@@ -41,6 +43,7 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.states import State
+from coord.workers.overview.run_health import read_run_health
 from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 from coord.workers.schedules.starting.intervals import FAILED, IntervalRecord
 from coord.workers.testing.kit import Kit
@@ -99,6 +102,13 @@ class _Story:
         self._fate = fate = Random(f"{seed}/deaths")
         self._death_rate = fate.choice((0, 0.005, 0.015))
         self._timeout: Timeout = "6h" if self._gate != "count" or fate.random() < 0.5 else 0
+        self._haste = haste = Random(f"{seed}/early uploads")
+        self._is_early = self._gate == "count" and haste.random() < 0.6
+        """Whether the first shop uploads before the run begins."""
+        self._doubled: set[int] = set()
+        self._paused: set[int] = set()
+        self._incomplete: set[int] = set()
+        """The days that were scanned before all their uploads had come."""
         self.cut_off: list[bytes] = []
         self._declare()
 
@@ -123,7 +133,10 @@ class _Story:
 
         @app.job(name="scan")
         def scan(ctx: Context) -> list[str]:
-            return sorted(self._files[self._work(ctx, "scan")])
+            day = self._work(ctx, "scan")
+            if len(self._files[day]) < len(_SHOPS):
+                self._incomplete.add(day)
+            return sorted(self._files[day])
 
         def send(ctx: Context, shop: str) -> str:
             self._work(ctx, "send", shop)
@@ -203,12 +216,19 @@ class _Story:
         if day > 1 and luck.random() < 0.15:
             self._note(f"pause on day {day}", "pauses")
             self.app.schedules.pause("bill", until=_FIRST.replace(day=day + 1))
-        if (way := luck.random()) < 0.2:
+            self._paused.add(day)
+        if (way := luck.random()) < 0.2 or (self._is_early and self._haste.random() < 0.25):
+            self._doubled.add(day)
             shops.insert(0, shops[0])
             self._note("a doubled upload", "doubled uploads")
         elif way < 0.35 and self._gate != "count":  # a count cannot tell whose a late one is
             late = [shops.pop()]
             self._note("a late upload", "late uploads")
+        if self._is_early:
+            if day in self._doubled:
+                self._note("before the run", f"counts doubled early, timeout {self._timeout}")
+            self._upload(day, *shops[:-1])
+            del shops[:-1]
         kit.advance(hours=2)
         self._upload(day, *shops[:2])
         if shops[2:] or luck.random() < 0.3:
@@ -248,6 +268,7 @@ class _Story:
         else:
             raise Violation(f"no repair helps: {self._days('bill')}")
         self._check()
+        self._check_counts()
         self.counts["operated nights: jobs held at a death"] += len(self.cut_off)
         for name in ("bill", "report"):
             if outdated := self.app.schedules.plan_backfill(name, _FIRST, outdated=True):
@@ -336,6 +357,17 @@ class _Story:
                     raise Violation(f"{name} never ends: {each}")
                 if not (each.error or each.due in outdated or self._is_right(name, each.due.day)):
                     raise Violation(f"{name} of day {each.due.day} is wrong, and does not say so")
+
+    def _check_counts(self) -> None:
+        # The uploads of a night without a run count for the next one.
+        shifted = self._incomplete - self._doubled - {day + 1 for day in self._paused}
+        if self._gate != "count" or not shifted:
+            return
+        if self._timeout or not self._is_early or _DAYS[0] not in self._doubled:
+            raise Violation(f"the counts of the days {sorted(shifted)} were shifted")
+        if not self.app.wait(read_run_health(self.app.wait(self.app.store()).site)).carried:
+            raise Violation(f"the doctor does not warn of the shifted days {sorted(shifted)}")
+        self._note("the doctor warns", "shifts that the doctor shows")
 
     def _deaths_of(self, job: str) -> int:
         return sum(key.endswith(JobId.parse(job).item.encode()) for key in self.cut_off)
