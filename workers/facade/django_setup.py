@@ -84,7 +84,7 @@ class DjangoConnections(Hooks):
 def _around_function(context: Context, *, is_test: bool) -> Iterator[None]:
     if not is_test:  # or the connections are those of the test
         _begin()
-    context._before_step = partial(_refuse_in_atomic, _depths())
+    context._before_step = partial(_refuse_in_atomic, _depths() if is_test else {})
     context._around_plain_step = partial(_ending_transactions, "step")
     try:
         with _ending_transactions("job"):
@@ -182,9 +182,12 @@ def _begin() -> None:
     reset_queries()
     _close_old()
     for each in connections.all(initialized_only=True):
-        # A worker may be idle for hours, in which the server has ended the connection.
-        if each.connection is not None and not each.in_atomic_block and not each.is_usable():
+        if each.connection is None or each.in_atomic_block:
+            continue
+        if not each.is_usable():  # a worker may be idle for hours, and the server ends it
             each.close()
+        elif each.vendor not in ("postgresql", "sqlite"):  # `_depth` sees no plain BEGIN there
+            each.rollback()
     _check_pools()
 
 
