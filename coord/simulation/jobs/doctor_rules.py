@@ -46,10 +46,13 @@ class Expectation:
         stuck: the subjects, such as "pipeline ID", that nothing but a repair will move; without
             any, there must be no problem at all.
         is_at_rest: whether no more work will come, so that it can be judged a month later.
+        open_counts: the schedules whose counted jobs come at any time, without a `gate_timeout`;
+            the doctor cannot tell whose those are, and may advise one.
     """
 
     stuck: tuple[str, ...] = ()
     is_at_rest: bool = False
+    open_counts: tuple[str, ...] = ()
 
     async def check(self, client: JobClient, places: Places, timer: Timer) -> str:
         """Ask the doctor, and return a name under which to count that.
@@ -61,6 +64,8 @@ class Expectation:
         _, found = await _problems(JobStore(client, places, later))
         # Only the doctor's clock has moved, so the steward seems to neglect its due entries.
         found = [each for each in found if each.about != "steward"]
+        advised = {f"schedule {name}" for name in self.open_counts}
+        found = [it for it in found if not (it.about in advised and "gate_timeout" in it.text)]
         if missing := set(self.stuck) - {each.about for each in found}:
             raise Violation(f"{sorted(missing)} is stuck, and the doctor says: {found}")
         if found and not self.stuck:

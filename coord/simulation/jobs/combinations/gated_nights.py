@@ -163,7 +163,7 @@ class GatedNights:
         )
         if self._faults:
             raise Violation(self._faults[0])
-        self._record.expectations.append(Expectation())
+        self._record.expectations.append(Expectation(open_counts=("load",)))
         for condition in (self._uploaded, self._rows):
             self._record.counts[f"gated nights: {type(condition).__name__}"] += _NIGHTS
 
