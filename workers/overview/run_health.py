@@ -23,6 +23,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.overview.lost_dues import LostDue, read_lost_dues
 from coord.workers.overview.values import SCHEDULES_MAX
+from coord.workers.pipelines import cleanup
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 from coord.workers.pipelines.run import Run, RunState, decode_run
 from coord.workers.pipelines.store import PipelineStore
@@ -237,14 +238,9 @@ async def are_made_up(site: Site, dead: Iterable[JobStatus]) -> bool:
     if not all(stages):
         return False
     places, ids = PipelinePlaces(site.places), sorted({each[0] for each in stages if each})
-    entries = []
-    ends = await read_keys(site.client, [places.end(each) for each in ids])
-    for pipeline, kv in zip(ids, ends, strict=True):
-        run = decode_run(kv.value) if kv else None
-        if run is None or run.state is not RunState.FAILED or not (run.info and run.info.schedule):
-            return False
-        entries.append(places.failed_of(run.info) + pipeline.encode())
-    return not any(await read_keys(site.client, entries))
+    ends = zip(ids, await read_keys(site.client, [places.end(it) for it in ids]), strict=True)
+    runs = {pipeline: run for pipeline, kv in ends if kv and (run := decode_run(kv.value))}
+    return len(runs) == len(ids) and await cleanup.are_made_up(site.client, places, runs)
 
 
 async def _living(pipelines: PipelineStore) -> AsyncIterator[tuple[str, Run]]:

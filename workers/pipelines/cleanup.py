@@ -7,7 +7,7 @@ The failed run of a schedule is kept day by day, for as long as it counts for it
 is any failed pipeline that nobody has acknowledged, unless it was given a shorter time to be kept.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -18,7 +18,7 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.recipes.parts.paging import read_keys
+from coord.recipes.parts.paging import Pages, read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.condition_reads import run_prefix
 from coord.workers.jobs.job import DAY_MS, JobId, decode_job
@@ -84,6 +84,8 @@ async def _forget_one(tenure: Tenure, site: Site, places: PipelinePlaces, entry:
         if not is_kept and not (await tenure.client.txn([tenure.guard()])).succeeded:
             raise NotLeader
         return
+    if run is not None and await are_made_up(tenure.client, places, {pipeline: run}):
+        await _purge_dead(tenure.client, places, pipeline, run, guards)
     steps = removal(places, pipeline, run.once if run else "", run.info if run else None)
     if run is not None:
         steps += await tombstone(tenure.client, places, pipeline, run.name)
@@ -94,6 +96,30 @@ async def _forget_one(tenure: Tenure, site: Site, places: PipelinePlaces, entry:
     if not done and only(await tenure.client.get(entry.key)) is not None:
         raise NotLeader
     log.info("forgot a pipeline", pipeline=pipeline)
+
+
+async def are_made_up(client: KeyStore, places: PipelinePlaces, runs: Mapping[str, Run]) -> bool:
+    """Tell whether some ended pipelines all have failed for due times that have since succeeded."""
+    if not all(
+        it.state is RunState.FAILED and it.info and it.info.schedule for it in runs.values()
+    ):
+        return False
+    entries = [places.failed_of(run.info) + pipeline.encode() for pipeline, run in runs.items()]
+    return not any(await read_keys(client, entries))
+
+
+async def _purge_dead(
+    client: KeyStore, places: PipelinePlaces, pipeline: str, run: Run, guards: Sequence[Compare]
+) -> None:
+    """Delete the dead jobs of a run; without it, nothing would tell that their work is done."""
+    for stage in run.stages:
+        ended = places.space.group_ended(group_of(pipeline, stage))
+        async for page in Pages(client, ended, limit=PAGE_ENTRIES, keys_only=True):
+            jobs = [JobId.parse(kv.key.removeprefix(ended).decode()) for kv in page.kvs]
+            if purges := await _purges(client, places.space, jobs):
+                await send(
+                    client, places.space, guards, [ops.txn(it.compare, it.ops) for it in purges]
+                )
 
 
 async def _is_needed(site: Site, places: PipelinePlaces, pipeline: str, run: Run) -> bool:

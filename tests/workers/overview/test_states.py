@@ -837,6 +837,11 @@ async def a_failed_night_is_run_again(shop):
     await shop.store.replay(other)
     await shop.kit.run()
     yield ()  # the dead jobs of the first run stay as long as it does
+    assert (await shop.kit.counts("mail"))[State.DEAD] == 60
+    await shop.kit.schedules.pause("nightly")
+    await shop.kit.advance(days=8)
+    assert (await shop.kit.counts("mail"))[State.DEAD] == 0
+    yield ()
 
 
 @state
