@@ -6,8 +6,9 @@ from itertools import filterfalse, islice
 
 from attrs import frozen
 
+from coord.client import ops
 from coord.recipes.mirror import read_all
-from coord.recipes.parts.paging import Pages, read_keys
+from coord.recipes.parts.paging import Pages, read_each, read_keys
 from coord.workers.app.catalog import Catalog
 from coord.workers.errors import UnknownGate
 from coord.workers.gates.evaluation import STILL_FILLING, GateExplanation
@@ -125,18 +126,21 @@ async def read_run_health(site: Site, schedules: Sequence[Listed] | None = None)
 
 
 async def _carried(site: Site, schedules: Sequence[Listed]) -> tuple[tuple[str, str, int], ...]:
-    stages = [
-        (each.schedule.name, stage.name)
+    timed = {
+        each.schedule.name: {stage.name for stage in pipeline.stages if stage.gate_timeout}
         for each in schedules
-        for stage in (each.schedule.pipeline.stages if each.schedule.pipeline else ())
-        if not stage.gate_timeout and counted_leaves(stage.gate)
-    ]
+        if (pipeline := each.schedule.pipeline)
+        and any(not stage.gate_timeout and counted_leaves(stage.gate) for stage in pipeline.stages)
+    }
+    # All marks, because a renamed stage has none of its own before its next run.
+    reads = [ops.get(mark_key(site.places, name, ""), prefix=True) for name in timed]
     with if_permitted():
-        kvs = await read_keys(site.client, [mark_key(site.places, *each) for each in stages])
         return tuple(
             (name, stage, mark.carried_unix_ms)
-            for (name, stage), kv in zip(stages, kvs, strict=True)
-            if kv and (mark := decode_as(kv.value, Mark)) and mark.carried_unix_ms
+            for name, reply in zip(timed, await read_each(site.client, reads), strict=True)
+            for kv in reply.kvs
+            if (stage := kv.key.rpartition(b"/")[2].decode(errors="replace")) not in timed[name]
+            if (mark := decode_as(kv.value, Mark)) and mark.carried_unix_ms
         )
     return ()
 
