@@ -17,7 +17,7 @@ from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.options import ARGS, JobOptions, Unique
 from coord.workers.jobs.calls.order import skips_dead, with_order
 from coord.workers.jobs.fields.headers import MODULE
-from coord.workers.jobs.fields.templates import filled, limit_names
+from coord.workers.jobs.fields.templates import filled, has_several_fields, limit_names
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.run_info import PER_RUN
 
@@ -80,6 +80,7 @@ def _job_builder(
         early_ms = job.due_unix_ms - job.expires_unix_ms
         detail = f"job {name}: it expires {early_ms} ms before it is due, so it could never run"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
+    template = unique.key if unique and isinstance(unique.key, str) else ""
     new = NewJob(
         options.queue,
         job,
@@ -87,6 +88,7 @@ def _job_builder(
         unique.policy if unique else WhenTaken.REJECT,
         unique.wait_max_ms if unique else 0,
         quota_wait_ms=options.quota_wait_ms,
+        key_template=template if template and has_several_fields(template) else "",
     )
 
     def build(args: dict[str, object]) -> NewJob:

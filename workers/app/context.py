@@ -264,6 +264,7 @@ class Running(Protocol):
         stage: str = "",
         when_taken: WhenTaken = WhenTaken.REJECT,
         wait_max_ms: int = 0,
+        key_template: str = "",
     ) -> None:
         """Enqueue a job when this one is completed, in the same group or in a later stage."""
         ...
@@ -477,8 +478,9 @@ class Context(HidesPlumbing):
         with Sending([call]).within(self._hooks) as (call,):
             new = call.new_job(self._timer.now_unix_ms())
             self._running.enqueue_when_done(
-                new.queue, new.priority, new.job, stage, new.when_taken, new.wait_max_ms
-            )
+                new.queue, new.priority, new.job, stage, new.when_taken, new.wait_max_ms,
+                new.key_template,
+            )  # fmt: skip
 
 
 @frozen

@@ -31,6 +31,7 @@ from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import ARGS, JobOptions
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fields.templates import clashes
 from coord.workers.jobs.queries.queue_patterns import best_match
 
 if TYPE_CHECKING:
@@ -158,7 +159,8 @@ class JobType(Generic[P, R]):
         """Enqueue a job and return its handle.
 
         Raises:
-            BadArguments: the arguments do not match the function; nothing was enqueued.
+            BadArguments: the arguments do not match the function, or give the unique key that
+                another job has for other values; nothing was enqueued.
             DuplicateJob: its unique key is taken; nothing was enqueued.
             QuotaExceeded: a quota has no room, also after `quota_wait`; nothing was enqueued.
             NotDone: nothing was enqueued.
@@ -202,6 +204,8 @@ class JobType(Generic[P, R]):
 
         store = await self._app.store()
         if (found := await find_by_key(store.site, unique)) is None:
+            return None
+        if isinstance(key := options.unique.key, str) and clashes(key, args, found.args or {}):
             return None
         handle = AsyncJobHandle[R](store, found.id, self.signature.returns, codecs=codecs)
         if checking := getattr(self._app, "_checking", None):

@@ -321,6 +321,7 @@ class JobContext:
         stage: str = "",
         when_taken: WhenTaken = WhenTaken.REJECT,
         wait_max_ms: int = 0,
+        key_template: str = "",
     ) -> None:
         """Enqueue a job in the transaction that completes this one; not at all if this one fails.
 
@@ -336,7 +337,9 @@ class JobContext:
         if self._spawned_bytes > SPAWNED_BYTES_MAX:
             detail = f"jobs of more than {SPAWNED_BYTES_MAX} bytes"
             raise _too_much(detail, ErrorCode.REQUEST_TOO_LARGE)
-        self.spawned.append(Spawned(queue, priority, value, when_taken, wait_max_ms, job.unique))
+        self.spawned.append(
+            Spawned(queue, priority, value, when_taken, wait_max_ms, job.unique, key_template)
+        )
 
     def close(self) -> None:
         """Send no more: the attempt has ended."""

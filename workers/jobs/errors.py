@@ -3,6 +3,7 @@
 from typing import Self, cast
 
 from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse, NotDone, Refused
+from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.quota import Quota
@@ -41,6 +42,19 @@ class BeingCancelled(DuplicateJob):
         super().__init__(job_id)
         problem = f"its unique key is taken by job {job_id}, which is cancelled but still runs"
         self.args = (f"{problem}; wait for its end, and enqueue again",)
+
+
+class KeyClash(BadArguments):
+    """Another job has the unique key for other values of its template; nothing was enqueued.
+
+    Not a DuplicateJob, which programs take to mean that the work is under way.
+    """
+
+    def __init__(self, name: str, template: str, holder: JobId) -> None:
+        super().__init__(
+            f"{name}: {template!r} gives the same unique key as job {holder} has for other values; "
+            "separate its fields by a character that no value contains"
+        )
 
 
 class QuotaExceeded(Refused):

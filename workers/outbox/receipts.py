@@ -20,6 +20,7 @@ from coord.recipes.errors import Contended
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import BeingCancelled, DuplicateJob, QuotaExceeded
 from coord.workers.jobs.fields.headers import ROW_ID
+from coord.workers.jobs.fields.templates import clashes
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.operations.ids import row_receipt
 from coord.workers.jobs.operations.receipts import Receipt, jobs_at
@@ -128,6 +129,9 @@ def _coalesced(rows: Sequence[Row]) -> dict[str, list[Row]]:
         if _gives_way(last)
         and not last.new.wait_max_ms  # which counts from the first call
         and all(each.new.when_taken is last.new.when_taken for each in earlier)
+        and not any(
+            clashes(last.new.key_template, last.new.job.args, each.new.job.args) for each in earlier
+        )
     }
 
 

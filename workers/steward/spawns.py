@@ -1,6 +1,8 @@
 """The chore for pending spawns: enqueues each under the policy of its unique key.
 
-Keys are handled at the same time, the spawns of one key in the order of their parents' ends.
+Keys are handled at the same time, the spawns of one key in the order of their parents' ends. A
+spawn has no caller to refuse: it waits for a holder that is being cancelled, and is dead if the
+holder has the key for other values.
 """
 
 import asyncio
@@ -16,17 +18,19 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.calls.new_job import NewJob, Origin
-from coord.workers.jobs.errors import DuplicateJob
-from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.errors import BeingCancelled, DuplicateJob, KeyClash
+from coord.workers.jobs.job import JobId, JobOutcome, decode_job
+from coord.workers.jobs.lifecycle.transitions import Move, end_waiting
 from coord.workers.jobs.operations.enqueue import limited, try_enqueue
 from coord.workers.jobs.operations.spawns import Policy, merged, origin_of, read_entry
 from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
 from coord.workers.steward.chore import LONG_AGO, EarliestDueWatch, Tenure, make_moves
 
 PAGE_ENTRIES = 256
 TRIES_MAX = 3  # in a row for one key; then the others have their turn
 STUCK_PAUSE_MS = 100  # if no spawn could be carried out
+CANCEL_PAUSE_MS = 1_000  # if all wait for holders to stop, which an undo can make long
 
 log = structlog.get_logger("steward")
 
@@ -37,6 +41,7 @@ class _Pending:
 
     new: NewJob
     origin: Origin
+    kv: KeyValue
 
 
 class SpawnChore:
@@ -62,12 +67,13 @@ class SpawnChore:
             if not outcomes:
                 await earliest.sleep(None, self._timer)
             elif True not in outcomes:
-                await earliest.sleep(self._timer.now_unix_ms() + STUCK_PAUSE_MS, self._timer)
+                pause_ms = STUCK_PAUSE_MS if False in outcomes else CANCEL_PAUSE_MS
+                await earliest.sleep(self._timer.now_unix_ms() + pause_ms, self._timer)
 
 
-async def _sweep(tenure: Tenure, site: Site) -> set[bool]:
-    """Handle the first spawns of each key; return for each whether that has succeeded."""
-    outcomes: set[bool] = set()
+async def _sweep(tenure: Tenure, site: Site) -> set[bool | None]:
+    """Handle the first spawns of each key; return the answers of `_handle`."""
+    outcomes: set[bool | None] = set()
     async for page in Pages(tenure.client, tenure.places.spawns, limit=PAGE_ENTRIES):
         by_key: dict[str, list[_Pending]] = {}
         for pending in await _read(tenure, page.kvs):
@@ -102,18 +108,24 @@ async def _read(tenure: Tenure, kvs: Sequence[KeyValue]) -> list[_Pending]:
     for (entry, job_id, policy), later in zip(entries, stored, strict=True):
         revision = entry.create_revision
         job = decode_job(later.value) if later and later.mod_revision == revision else None
-        if job is None:  # it was cancelled or woken
+        if later is None or job is None:  # it was cancelled or woken
             stale.append(entry)
             continue
         new = NewJob(job_id.queue, job, job_id.priority, policy.when_taken, policy.wait_max_ms)
+        if isinstance(policy.key_template, str):
+            new = replace(new, key_template=policy.key_template)
         new = limited(new) if job_id.queue in under_limit else new
-        found.append(_Pending(new, origin_of(places, job_id, entry, job)))
+        found.append(_Pending(new, origin_of(places, job_id, entry, job), later))
     await make_moves(tenure, [Move((), (ops.delete(kv.key),)) for kv in stale])
     return found
 
 
-async def _handle(tenure: Tenure, site: Site, spawns: Sequence[_Pending]) -> bool:
-    """Carry out the first spawn of one key that counts; return whether it is no longer pending."""
+async def _handle(tenure: Tenure, site: Site, spawns: Sequence[_Pending]) -> bool | None:
+    """Carry out the first spawn of one key that counts.
+
+    Returns:
+        Whether it is no longer pending; None if it waits for the holder of its key to stop.
+    """
     counting = merged([each.new for each in spawns])
     at, *later = counting
     own, policy = spawns[at].origin, counting[at].when_taken
@@ -127,6 +139,11 @@ async def _handle(tenure: Tenure, site: Site, spawns: Sequence[_Pending]) -> boo
     for _ in range(TRIES_MAX):
         try:
             job_id = await try_enqueue(site, new)
+        except BeingCancelled:
+            return None
+        except KeyClash as error:
+            await make_moves(tenure, [_dying(site, spawns[at], str(error))])
+            return True
         except DuplicateJob as error:
             job_id = error.job_id
         if job_id is not None:
@@ -134,3 +151,17 @@ async def _handle(tenure: Tenure, site: Site, spawns: Sequence[_Pending]) -> boo
                 await make_moves(tenure, [Move(own.compare, own.ops)])
             return True
     return False
+
+
+def _dying(site: Site, spawn: _Pending, cause: str) -> Move:
+    """Return the step that makes a pending spawn a dead job; `_read` then deletes its entry."""
+    job = spawn.new.job
+    ending = JobOutcome(
+        State.DEAD,
+        job.name,
+        cause=cause,
+        created_unix_ms=job.created_unix_ms,
+        ended_unix_ms=site.timer.now_unix_ms(),
+        tags=job.tags,
+    )
+    return end_waiting(site.places, spawn.origin.id, spawn.kv, job, ending)

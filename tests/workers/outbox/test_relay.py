@@ -118,6 +118,27 @@ def test_a_row_waits_while_a_cancelled_job_has_its_key(db, url):
     assert seen == [1, 0, 2]
 
 
+@pytest.mark.parametrize("policy", ["reject", "debounce"])
+def test_a_row_waits_while_a_job_has_its_key_for_other_values(db, url, policy):
+    own, seen = App(), []
+    box = Outbox(own)
+
+    @own.job(unique=Unique(key="{a}-{b}", policy=policy))
+    def pair(a: str, b: str) -> None:
+        seen.append((a, b))
+
+    with Kit(own) as kit:
+        relay = Relay(box, url)
+        box.add(db, pair.call("a-b", "c"))
+        box.add(db, pair.call("a", "b-c"))
+        for _ in range(2):
+            db.execute("UPDATE coord_outbox SET retry_us = 0")
+            db.commit()
+            assert relay.run_once() == 1
+            kit.run()
+    assert sorted(seen) == [("a", "b-c"), ("a-b", "c")]
+
+
 def test_a_restored_row_and_one_enqueued_after_the_commit_are_not_enqueued_again(kit, db, url):
     pending = outbox.add(db, ship.call(1))
     db.commit()

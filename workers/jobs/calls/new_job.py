@@ -50,6 +50,7 @@ class NewJob(msgspec.Struct, frozen=True):
         origin: for a pending spawn, where it comes from; not for `enqueue_many`.
         quota_wait_ms: how long to wait for room in a full quota.
         receipts: prefixes like `note`, which are also written if another job stands for it.
+        key_template: the template of its unique key, if different values may give the same key.
     """
 
     queue: str
@@ -63,6 +64,7 @@ class NewJob(msgspec.Struct, frozen=True):
     origin: Origin | None = None
     quota_wait_ms: int = 0
     receipts: tuple[bytes, ...] = ()
+    key_template: str = ""
 
 
 def check_debounce(policy: WhenTaken, wait_max_ms: int, *, has_window: bool) -> None:

@@ -1,11 +1,14 @@
 """Names built from a job's arguments, such as "tenant.{tenant}"."""
 
 from collections.abc import Collection, Mapping
+from functools import lru_cache
 from string import Formatter
 
 from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.limit_names import limit_name, name_of_text
+
+_FIELDS_MAX = 32  # of a template whose fillings are compared; it may come from an outbox
 
 
 def filled(job: str, template: str, args: Mapping[str, object]) -> str:
@@ -71,6 +74,58 @@ def named_early(
 def without(templates: tuple[str, ...], awaited: Collection[str]) -> tuple[str, ...]:
     """Return the templates that need none of the arguments in `awaited`."""
     return tuple(each for each in templates if not _arguments(each) & set(awaited))
+
+
+def has_several_fields(template: str) -> bool:
+    """Tell whether a template has fields enough for different values to give one text."""
+    return bool(_pieces(template))
+
+
+def may_clash(template: str, args: Mapping[str, object]) -> bool:
+    """Tell whether other values might fill a template to the same text as these.
+
+    They cannot if no value contains the first character of a separator.
+    """
+    if not (texts := _texts(template, args)):
+        return False
+    values = "".join(texts[1::2])
+    return any(separator[:1] in values for separator in texts[2::2])
+
+
+def clashes(template: str, args: Mapping[str, object], other: Mapping[str, object]) -> bool:
+    """Tell whether different values fill a template to one text; encoded values never do."""
+    ours, theirs = _texts(template, args), _texts(template, other)
+    return ours != theirs and "".join(ours) == "".join(theirs) and bool(ours and theirs)
+
+
+def _texts(template: str, args: Mapping[str, object]) -> list[str]:
+    """Return separators and values in turns; none if a value is missing."""
+    texts: list[str] = []
+    try:
+        for separator, field in _pieces(template):
+            texts += (separator, str(Formatter().get_field(field, (), args)[0]))
+    except (LookupError, ValueError, TypeError):
+        return []
+    return texts
+
+
+@lru_cache(maxsize=1024)
+def _pieces(template: str) -> tuple[tuple[str, str], ...]:
+    """Return each plain field with the text before it; none unless there are several.
+
+    A field with a format is left out: it is meant to give one text for several values.
+    """
+    pieces: list[tuple[str, str]] = []
+    separator = ""
+    try:
+        for text, field, spec, conversion in Formatter().parse(template):
+            separator += text
+            if field and "." not in field and not spec and conversion in (None, "s"):
+                pieces.append((separator, field))
+                separator = ""
+    except ValueError:  # invalid template; `filled` reports it
+        return ()
+    return tuple(pieces) if 1 < len(pieces) <= _FIELDS_MAX else ()
 
 
 def _arguments(template: str) -> set[str]:

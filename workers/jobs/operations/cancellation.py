@@ -10,17 +10,14 @@ from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.lifecycle.durable import AT_ONCE, FlowKeys
 from coord.workers.jobs.lifecycle.transitions import Move, ask_to_end, cancel_dead_job, end_waiting
-from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.jobs.operations.wakeup import act, resuming
 from coord.workers.jobs.queries.lookup import JobStatus, find_moved
-from coord.workers.jobs.role_fallback import if_permitted, send
+from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, State
 
 WAITING = (State.READY, State.LATER, State.PARKED)
 """The states of a job that has not ended and is not held by a worker."""
-NO_CALL = b"0"
-"""In the entry of a unique key, as the revision of the last call that its job stands for."""
 UNDONE = "it was dead, and retried to run its undos"
 
 
@@ -37,28 +34,14 @@ async def cancel(site: Site, job_id: JobId, reason: str, now: bool = False, by: 
                 return State.HELD
             continue
         if found.state is State.HELD:
-            if await _ask_to_end(site, found, AT_ONCE * now + reason):
+            move = ask_to_end(site.places, job_id, found.kv, AT_ONCE * now + reason)
+            if (await site.client.txn(move.compare, move.ops)).succeeded:
                 return State.HELD
             continue
         move = await cancelled(site, found, reason)
         if await take(site, move):
             return State.CANCELLED
     raise Contended
-
-
-async def _ask_to_end(site: Site, found: JobStatus, reason: str) -> bool:
-    """Ask a running job to stop, and mark its unique key; return whether it still ran.
-
-    It keeps the key, so that its successor cannot run beside it. A window outlasts the job anyway,
-    and a debounced call never joins a running job.
-    """
-    move, job = ask_to_end(site.places, found.id, found.kv, reason), found.job
-    if job and job.unique and not (job.unique_until_unix_ms or is_debounced(job)):
-        entry = site.places.unique(job.unique) + found.id.encode()
-        marking = ops.txn([ops.exists(entry)], [ops.put(entry, NO_CALL)])
-        with if_permitted():
-            return (await site.client.txn(move.compare, (*move.ops, marking))).succeeded
-    return (await site.client.txn(move.compare, move.ops)).succeeded
 
 
 async def cancel_dead(site: Site, job_id: JobId, reason: str) -> State:

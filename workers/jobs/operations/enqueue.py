@@ -10,7 +10,6 @@ from collections import deque
 from collections.abc import Awaitable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
-from itertools import takewhile
 from typing import cast
 
 import msgspec
@@ -48,7 +47,8 @@ from coord.workers.jobs.keys import Places, QueueKeys
 from coord.workers.jobs.lifecycle.durable import DEAD, FlowKeys
 from coord.workers.jobs.lifecycle.transitions import DueKind, Move, due_delete, queue_limit
 from coord.workers.jobs.lifecycle.transitions import enqueue as enqueue_step
-from coord.workers.jobs.operations.cancellation import NO_CALL, WAITING, cancelled
+from coord.workers.jobs.operations.cancellation import WAITING, cancelled
+from coord.workers.jobs.operations.collisions import being_cancelled, collision, objections
 from coord.workers.jobs.operations.debounce import (
     can_join,
     can_stand_for,
@@ -59,7 +59,6 @@ from coord.workers.jobs.operations.debounce import (
 )
 from coord.workers.jobs.operations.filling import CallMarks
 from coord.workers.jobs.operations.wakeup import act, resuming
-from coord.workers.jobs.queries.business_keys import has_key
 from coord.workers.jobs.queries.lookup import JobStatus, find, find_moved, range_replies
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
@@ -241,10 +240,16 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
 
     Raises:
         DuplicateJob: neither is wanted, or the other job can no longer be replaced.
+        KeyClash: the other job has the key for other values.
     """
-    has_it = has_key(site.places.unique(new.job.unique), taken)
-    if _is_refused(new, taken):
-        raise _refusal(has_it, taken)
+    met = collision(site, new, taken)
+    if not (objected := await objections(site, [met])):
+        return None
+    if error := objected[new.job.unique]:
+        raise error
+    has_it = met.holder
+    if new.when_taken is WhenTaken.REJECT:
+        raise DuplicateJob(has_it)
     if new.when_taken is WhenTaken.KEEP:
         await _record_dropped(site, [(new, has_it)])
         return has_it
@@ -260,22 +265,10 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
     if new.when_taken is WhenTaken.DEBOUNCE and found and found.job and is_debounced(found.job):
         return await _debounce(site, new, taken, found)
     if found is None or found.job is None or found.state not in WAITING or found.job.is_durable:
-        held_since = await site.client.get(taken.key)
-        if not held_since.kvs:
+        if not (cancelling := await being_cancelled(site, [met])):
             return None  # it has ended in the meantime, and its key is free
-        raise _refusal(has_it, taken)
+        raise BeingCancelled(has_it) if cancelling[has_it] else DuplicateJob(has_it)
     return await _replace(site, new, taken, found)
-
-
-def _is_refused(new: NewJob, taken: KeyValue) -> bool:
-    """Tell whether a call may neither be left to the job that has its key, nor take its place."""
-    if new.when_taken is WhenTaken.KEEP:
-        return taken.value == NO_CALL
-    return new.when_taken is WhenTaken.REJECT
-
-
-def _refusal(has_it: JobId, taken: KeyValue) -> DuplicateJob:
-    return BeingCancelled(has_it) if taken.value == NO_CALL else DuplicateJob(has_it)
 
 
 async def _record_dropped(site: Site, dropped: Iterable[tuple[NewJob, JobId]]) -> None:
@@ -620,12 +613,26 @@ class _Batch:
 
     async def _see_to_taken(self, chunk: _Chunk, entries: dict[str, KeyValue]) -> bool:
         """Apply the policies of jobs whose keys are taken; the others are the next to be sent."""
-        places = self._site.places
-        taken = {unique: has_key(places.unique(unique), kv) for unique, kv in entries.items()}
-        blocked = (each.new for each in chunk.placed if each.new.job.unique in taken)
-        reached = takewhile(lambda new: not _is_refused(new, entries[new.job.unique]), blocked)
-        dropped = (new for new in reached if new.when_taken is WhenTaken.KEEP)
-        await _record_dropped(self._site, ((new, taken[new.job.unique]) for new in dropped))
+        news = (each.new for each in chunk.placed if each.new.job.unique in entries)
+        met = [collision(self._site, new, entries[new.job.unique]) for new in news]
+        taken = {each.new.job.unique: each.holder for each in met}
+        yielding = [each for each in met if not each.new.when_taken.prefers_later]
+        objected = await objections(self._site, yielding)
+        dropped: list[tuple[NewJob, JobId]] = []
+        refusal: CoordError | None = None
+        for new, _, holder in yielding:
+            if new.job.unique not in objected:
+                del taken[new.job.unique]
+                continue
+            refusal = objected[new.job.unique]
+            if refusal is None and new.when_taken is WhenTaken.REJECT:
+                refusal = DuplicateJob(holder)
+            if refusal is not None:
+                break
+            dropped.append((new, holder))
+        await _record_dropped(self._site, dropped)
+        if refusal is not None:
+            raise refusal
         apart = (WhenTaken.REPLACE, WhenTaken.DEBOUNCE)
         if len(chunk.placed) > 1 and any(it.new.when_taken in apart for it in chunk.placed):
             await self.marks.put()
@@ -635,8 +642,6 @@ class _Batch:
             has_it, policy = taken.get(placed.new.job.unique), placed.new.when_taken
             if has_it is None:
                 free.takes(placed)
-            elif _is_refused(placed.new, entry := entries[placed.new.job.unique]):
-                raise _refusal(has_it, entry)
             elif policy is WhenTaken.KEEP:
                 self.ids[placed.at] = has_it
             else:
@@ -647,7 +652,7 @@ class _Batch:
             raise error
         if free.placed:
             self._built.appendleft(free)
-        return bool(taken)
+        return bool(entries)
 
     async def _enqueue_alone(self, placed: _Placed) -> None:
         self.ids[placed.at] = await enqueue(self._site, placed.new)

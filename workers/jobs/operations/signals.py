@@ -39,6 +39,7 @@ from coord.workers.jobs.lifecycle.durable import (
 )
 from coord.workers.jobs.lifecycle.transitions import Move, unchanged_since
 from coord.workers.jobs.operations.cancellation import take
+from coord.workers.jobs.operations.collisions import clash_with
 from coord.workers.jobs.operations.enqueue import enqueuing, limited
 from coord.workers.jobs.operations.receipts import Receipt, check_key, digest, jobs_at
 from coord.workers.jobs.operations.wakeup import author
@@ -211,7 +212,9 @@ async def _deliver(site: Site, new: NewJob, delivery: _Delivery, *guards: Compar
     unique = site.places.unique(new.job.unique)
     taken = only(await site.client.get(unique, prefix=True, limit=1))
     found = await find_by_key(site, new.job.unique)
-    if found is not None and found.job is not None:
+    if (clash := clash_with(new, found)) is not None and taken is not None:
+        raise clash
+    if clash is None and found is not None and found.job is not None:
         source = job_under(site.places.signals, delivery.source)
         if source and found.id.queue not in (source.queue, new.queue):
             raise SignalRefused(f"job {found.id} is in a queue that the sender may not reach")

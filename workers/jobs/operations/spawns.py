@@ -20,6 +20,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
+from coord.workers.jobs.fields.templates import clashes, may_clash
 from coord.workers.jobs.job import Job, JobId, encode_job, rank
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.operations.debounce import can_stand_for
@@ -33,6 +34,7 @@ class Policy(msgspec.Struct, frozen=True):
 
     when_taken: WhenTaken
     wait_max_ms: int = 0
+    key_template: str | msgspec.UnsetType = msgspec.UNSET
 
 
 def spawning(places: Places, new: NewJob, now_unix_ms: int, *, is_contested: bool) -> TxnOp:
@@ -47,7 +49,9 @@ def spawning(places: Places, new: NewJob, now_unix_ms: int, *, is_contested: boo
     """
     job, digit = new.job, rank(new.priority)
     stem, entries = f"{new.queue}:{digit}".encode(), places.spawns_of(job.unique)
-    policy = msgspec.json.encode(Policy(new.when_taken, new.wait_max_ms))
+    is_doubtful = may_clash(new.key_template, job.args)
+    template = new.key_template if is_doubtful else msgspec.UNSET
+    policy = msgspec.json.encode(Policy(new.when_taken, new.wait_max_ms, template))
     pending: list[TxnOp] = [
         ops.put(places.queue(new.queue).later + digit.encode(), encode_job(job), sequence=True),
         ops.put(entries + stem, policy, same_sequence=True),
@@ -57,8 +61,11 @@ def spawning(places: Places, new: NewJob, now_unix_ms: int, *, is_contested: boo
         pending.append(ops.put(places.group_open(job.group) + stem, same_sequence=True))
     if is_contested:
         return ops.txn((), pending)
-    if not new.when_taken.prefers_later:
-        pending = [ops.txn([ops.missing(places.unique(job.unique), prefix=True)], pending)]
+    if not (new.when_taken.prefers_later or is_doubtful):
+        # The holder is not known here, so any request to cancel leaves the decision to the steward.
+        key = places.unique(job.unique)
+        is_taken = replace(ops.exists(key), range_end=ops.prefix_end(key))
+        pending = [ops.txn([is_taken, ops.missing(places.cancels, prefix=True)], (), pending)]
     # In a queue under a limit it is pending too: a third copy would take room in the request.
     move = placing(places, new, now_unix_ms)
     return ops.txn((*move.compare, ops.missing(entries, prefix=True)), move.ops, pending)
@@ -94,7 +101,8 @@ def merged(news: Sequence[NewJob]) -> dict[int, NewJob]:
 
 def _is_alike(first: NewJob, second: NewJob) -> bool:
     is_apart = first.when_taken is WhenTaken.DEBOUNCE and not can_stand_for(second.job, first.job)
-    return first.when_taken is second.when_taken and not is_apart
+    is_other_call = clashes(second.key_template, second.job.args, first.job.args)
+    return first.when_taken is second.when_taken and not (is_apart or is_other_call)
 
 
 def read_entry(places: Places, kv: KeyValue) -> tuple[JobId, Policy]:

@@ -103,6 +103,9 @@ class Rest:
             return
         if stay.state is State.HELD:
             return
+        if self._is_spawn_behind_cancel(trail):
+            yield "spawn", ""
+            return
         if self._is_to_be_cancelled(trail) and not self._awaits_cancelled_child(trail):
             return
         if stay.state is State.LATER and not self._sleeps(trail):
@@ -119,6 +122,18 @@ class Rest:
             yield "order", ""
         if stay.state is State.PARKED:
             yield from (("limit", name) for name in stay.job.limits if self._is_taken(name, trail))
+
+    def _is_spawn_behind_cancel(self, trail: Trail) -> bool:
+        """Tell whether a job is a pending spawn, and the holder of its key is being cancelled."""
+        unique = trail.last.job.unique
+        if not (unique and self._put_at(PLACES.spawns_of(unique) + trail.id.encode())):
+            return False
+        return any(
+            self._put_at(PLACES.cancel(other.id)) or self._put_at(FlowKeys(PLACES, other.id).undo)
+            for other in self._history.trails.values()
+            if other.last.job.unique == unique
+            and self._put_at(PLACES.unique(unique) + other.id.encode())
+        )
 
     def _is_to_be_cancelled(self, trail: Trail) -> bool:
         """Tell whether a job sleeps although a cancel was acknowledged."""

@@ -354,10 +354,11 @@ async def test_no_call_is_left_to_a_job_that_is_being_cancelled(policy: WhenTake
         worker = HandWorker(store.client, session.lease)
         (held,) = await worker.take("mail")
         assert await store.cancel(first) is State.HELD
-        with pytest.raises(DuplicateJob, match="cancelled but still runs") as refusal:
+        why = "is taken by" if policy is WhenTaken.REJECT else "cancelled but still runs"
+        with pytest.raises(DuplicateJob, match=why) as refusal:
             await store.enqueue("mail", unique(), 4, policy)
         assert refusal.value.job_id == first
-        with pytest.raises(DuplicateJob, match="cancelled but still runs"):
+        with pytest.raises(DuplicateJob, match=why):
             await store.enqueue_many([NewJob("mail", JOB), new])
         assert await worker.end(held, State.CANCELLED)
     (second,) = await store.enqueue_many([new])

@@ -5,6 +5,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from coord.recipes.parts.interfaces import next_batch
@@ -15,6 +16,7 @@ from coord.testing.local import in_loop, settle
 from coord.workers import (
     App,
     Context,
+    DuplicateJob,
     Job,
     JobStore,
     Kit,
@@ -30,6 +32,8 @@ from coord.workers import (
 from coord.workers.child_protocol import Finished, Spawned
 from coord.workers.jobs.job import encode_job
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.transitions import ask_to_end
+from coord.workers.jobs.operations.spawns import Policy
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.store import PipelineStore
@@ -324,6 +328,28 @@ async def test_a_debounced_spawn_runs_after_the_run_that_it_finds() -> None:
         assert await world.run() == [1]
 
 
+@pytest.mark.parametrize("policy", [WhenTaken.REJECT, WhenTaken.KEEP, WhenTaken.REPLACE])
+@in_loop
+async def test_calls_mind_a_cancel_whoever_has_asked_for_it(policy: WhenTaken) -> None:
+    world = _World()
+    await world.call(0, policy)
+    running = await world.claim()
+    assert running is not None
+    # The step of pipelines, schedules and the last release.
+    asking = ask_to_end(world.places, read_held(world.places, running)[0], running, "replaced")
+    await world.client.txn(asking.compare, asking.ops)
+    with pytest.raises(DuplicateJob):
+        await world.call(1, policy)
+    await world.spawn(2, policy)
+    async with at_work(world, SpawnChore):
+        await settle()
+        assert await world.claim() is None
+        await world.end(running)
+    await world.client.delete(world.places.steward, prefix=True)
+    async with at_work(world, SpawnChore):
+        assert await world.run() == [2]
+
+
 @in_loop
 async def test_a_pending_spawn_is_explained_and_can_be_cancelled() -> None:
     world = _World()
@@ -363,3 +389,8 @@ async def test_a_steward_that_dies_neither_loses_nor_doubles_a_spawn(
             for _, events in groupby(batch.events, lambda event: event.kv.mod_revision):
                 rules.feed(events)
     assert rules.leftovers() == []
+
+
+def test_an_entry_with_a_template_keeps_its_format() -> None:
+    stored = b'{"when_taken":"keep","wait_max_ms":0,"key_template":"{a}-{b}"}'
+    assert msgspec.json.encode(Policy(WhenTaken.KEEP, 0, "{a}-{b}")) == stored
