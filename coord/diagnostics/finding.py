@@ -53,6 +53,6 @@ def warning(about: str, text: str, detail: str = "") -> Finding:
     return Finding(Severity.WARNING, about, text, detail)
 
 
-def note(about: str, text: str, detail: str = "") -> Finding:
+def note(about: str, text: str) -> Finding:
     """Return a finding for information."""
-    return Finding(Severity.NOTE, about, text, detail)
+    return Finding(Severity.NOTE, about, text)

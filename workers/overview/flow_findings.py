@@ -1,7 +1,4 @@
-"""Explains durable functions from their journals, which only `coord doctor` reads.
-
-These are notes. The problem is that a job is dead, suspended or keeps failing, which all can see.
-"""
+"""Finds durable functions that need attention, for `coord doctor`."""
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -47,17 +44,19 @@ async def find_flow_findings(
     ids = sorted(suspects, key=lambda each: not suspects[each])
     for job_id in ids[:JOBS_LOOKED_AT]:
         with suppress(UnknownJob):  # it has just ended
-            found += flow_findings(await flows.view(job_id), store.site.timer.now_unix_ms())
+            about_job = flow_findings(await flows.view(job_id), store.site.timer.now_unix_ms())
+            found += (each.named("durable") for each in about_job)
     if rest := ids[JOBS_LOOKED_AT:]:
         what = (
             "have stopped, or have large journals" if suspects[rest[0]] else "wait without a limit"
         )
-        found.append(note("durable functions", f"up to {len(rest)} more {what}"))
+        finding = warning if suspects[rest[0]] else note
+        found.append(finding("durable functions", f"up to {len(rest)} more {what}"))
     return tuple(found)
 
 
 async def _suspects(store: JobStore) -> dict[JobId, bool]:
-    """Return the unfinished jobs that may have a finding, and whether it is more than a wait."""
+    """Return the unfinished jobs that may have a finding, and whether that may be a warning."""
     prefix, now_unix_ms = store.places.flows, store.site.timer.now_unix_ms()
     found: dict[JobId, bool] = {}
     last, records, size_bytes, was_dead = None, 0, 0, False
@@ -102,22 +101,24 @@ def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
     see = f"see coord job show {view.found.id}"
     if skipped := view.skipped_undos:
         text = f"{name} is dead, and has not run {len(skipped)} of its undos"
-        yield note(about, text, undo_advice(view.found.id))
+        yield warning(about, text, undo_advice(view.found.id))
     if suspension := view.suspension:
         if not suspension.cause:  # version 0.4.0 has written it, and no entry of the index
-            yield note(about, f"{name} is suspended at {suspension.line}; {see}", suspension.note)
+            yield warning(
+                about, f"{name} is suspended at {suspension.line}; {see}", suspension.note
+            )
         return
     for step, record in view.records.items():
         where = f"{short_name(step)} at {record.line}"
         waited_ms = now_unix_ms - record.started_unix_ms
         if record.is_fatal and record.kind is not Kind.ENDING and view.found.state is State.DEAD:
-            yield note(about, f"{name} has stopped at {where}; {see}", headline(record.error))
-        elif record.is_unreadable:
-            yield note(about, f"{name} waits for a release that can read {where}; {see}")
+            yield warning(about, f"{name} has stopped at {where}; {see}", headline(record.error))
+        elif record.is_unreadable and not (job and job.failed_step):  # that is a debt, as of steps
+            yield warning(about, f"{name} waits for a release that can read {where}; {see}")
         elif _is_endless(record, now_unix_ms) and view.found.state is State.LATER:
             waited = f"has waited {span_text(waited_ms)} for a signal, without a time limit"
             yield note(about, f"{name} {waited}: {where}")
     is_large = _is_large(len(view.records), view.size_bytes)
     if is_large or (job is not None and min(job.snoozes, len(view.records)) > REPLAYS_MANY):
         size = f"{len(view.records)} records of {view.size_bytes >> 10} KiB"
-        yield note(about, f"{name} has {size}, which each replay reads: use flow.repeat")
+        yield warning(about, f"{name} has {size}, which each replay reads: use flow.repeat")

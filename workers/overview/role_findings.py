@@ -1,7 +1,4 @@
-"""Finds roles that are outdated, or that lack what a protection needs.
-
-These are notes, as only the doctor reads roles. Work that stands still for that shows as such.
-"""
+"""Finds roles that are outdated, or that lack what a protection needs."""
 
 import shlex
 from collections.abc import Iterator, Sequence
@@ -13,7 +10,7 @@ from coord.auth.records import ROOT, Access, Permission, RoleRecipe
 from coord.auth.rights import Rights, span_of
 from coord.client.auth import RoleInfo, UserInfo
 from coord.client.ops import prefix_end
-from coord.diagnostics.finding import Finding, note
+from coord.diagnostics.finding import Finding, error, note, warning
 from coord.recipes.builds.status import LISTED
 from coord.workers.jobs.admission.quota_usage import UNREADABLE_VARIABLE
 from coord.workers.jobs.keys import Places
@@ -78,7 +75,7 @@ def role_findings(facts: RoleFacts, places: Places) -> Iterator[Finding]:
     for each in facts.roles:
         about = f"role {each.before.name}"
         if each.standing is Standing.OUTDATED:
-            yield note(about, "is outdated; as root, run coord role renew")
+            yield warning(about, "is outdated; as root, run coord role renew")
         elif each.resembles is not None:
             yield note(about, f"does not follow releases, and {each.hint}")
     for name, recipe in facts.enqueuers_of_some_queues(places).items():
@@ -124,7 +121,7 @@ def _user(user: UserInfo, permissions: Sequence[Permission], places: Places) -> 
         role = shlex.quote(user.roles[0]) if len(user.roles) == 1 else "ROLE"
         grant = f"coord role grant {role} read --prefix {shlex.quote(_text(places.quotas))}"
         text = f"so it cannot add or run jobs, or ignores quotas with {UNREADABLE_VARIABLE}=ignore"
-        yield note(about, f"may not read the quotas, {text}; run {grant}")
+        yield error(about, f"may not read the quotas, {text}; run {grant}")
     optional = (places.subscriptions, places.errors)
     if lacking := [_text(at) for at in optional if not rights.readable(at, prefix_end(at))]:
         text = "its changes of jobs are refused once, and sent again with less"

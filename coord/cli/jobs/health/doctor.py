@@ -11,10 +11,9 @@ from coord.cli.jobs.declarations.apply_source import of_application
 from coord.cli.jobs.parts.application import named_app
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.diagnostics.finding import Finding, note
+from coord.diagnostics.finding import Finding, Severity, warning
 from coord.errors import CoordError, NotDone
 from coord.workers.app.catalog import Catalog
-from coord.workers.jobs.queries.error_groups import with_whole_lines
 from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.overview.facts import find_facts
@@ -62,12 +61,10 @@ async def doctor(
             if prefix != store.places.space
         )
         facts = attrs.evolve(facts, holds=(*facts.holds, *of_celery))
-    if facts.overview is not None and with_values:
-        errors = tuple(await with_whole_lines(store.site, facts.overview.errors))
-        facts = attrs.evolve(facts, overview=attrs.evolve(facts.overview, errors=errors))
     found = findings(facts)
     if facts.overview is not None:
-        found += await _unstored(store)
+        problems = sum(each.severity is not Severity.NOTE for each in found)
+        found[problems:problems] = await _unstored(store)
     endpoints = click.get_current_context().params.get("endpoints")
     report = document(facts, found, endpoints, with_values=with_values)
     if form is Format.JSON:
@@ -89,17 +86,14 @@ async def doctor(
 
 
 async def _unstored(store: JobStore) -> list[Finding]:
-    """Find what the application in -A declares, and neither a worker nor a person has stored.
-
-    These are notes: it may not be deployed yet, and a worker that cannot store them says so itself.
-    """
+    """Find what the application in -A declares, and neither a worker nor a person has stored."""
     if (loaded := named_app()) is None:
         return []
     manifests = ManifestStore(store, Catalog(loaded.app))
     try:
         sources = await of_application(manifests, loaded.app, {"prune": True})
     except CoordError as error:
-        return [note("declarations", f"cannot be compared with the store: {error}")]
+        return [warning("declarations", f"cannot be compared with the store: {error}")]
     text = f"is not stored as {loaded.path} declares it; see coord diff -A {loaded.path}"
     changes = (each for source in sources for each in source.changes if each.action != "keep")
-    return [note(f"{each.kind} {each.name}", text) for each in changes]
+    return [warning(f"{each.kind} {each.name}", text) for each in changes]

@@ -287,7 +287,8 @@ def test_a_claim_changes_each_packed_block_once_and_leaves_the_keys_that_it_skip
 ) -> None:
     feed = ended(640)
     feed.many(Put(b"taken/00070"), Put(DONE + b"00100", b"unpacked"), Put(DONE + b"00100+"))
-    packed, drops = feed.store._space.packed, []
+    packed = feed.store._space.packed
+    drops: list[None] = []
     drop = PackedKeys._drop
     monkeypatch.setattr(PackedKeys, "_drop", lambda *given: drops.append(drop(*given)))
 

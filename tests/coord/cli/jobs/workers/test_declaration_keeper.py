@@ -58,7 +58,7 @@ def test_a_worker_that_may_not_store_warns_until_an_operator_has(monkeypatch):
     async def warnings() -> tuple[str, ...]:
         for _ in range(200):
             await asyncio.sleep(0)
-        return worker.release_warnings
+        return tuple(worker.release_warnings)
 
     async def live() -> None:
         client, places = LocalCluster().client(), Places()
