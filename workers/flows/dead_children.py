@@ -10,15 +10,13 @@ from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import Pages
 from coord.workers.flows.records import ENDINGS, UNDOING, Kind, Record, decode_record
 from coord.workers.jobs.errors import NotReplayable
-from coord.workers.jobs.job import JobId, JobOutcome, decode_job, encode_ending
-from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
+from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.lifecycle.durable import DEAD_ENDING, RECORDS, FlowKeys
 from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.queries.business_keys import replaying
-from coord.workers.jobs.states import State
 from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_CHILDREN = 256
-_DEAD = encode_ending(JobOutcome(State.DEAD, "")).partition(b",")[0]
 
 
 async def retry_children(tenure: Tenure, parent: JobId) -> None:
@@ -61,6 +59,6 @@ def _is_kept_wait(record: Record) -> bool:
 
 
 async def _dead_children(tenure: Tenure, keys: FlowKeys) -> list[JobId]:
-    pages = Pages(tenure.client, keys.children, limit=PAGE_CHILDREN, value_prefix=_DEAD)
+    pages = Pages(tenure.client, keys.children, limit=PAGE_CHILDREN, value_prefix=DEAD_ENDING)
     keys_found = [kv.key async for page in pages for kv in page.kvs]
     return [JobId.parse(key.rpartition(b"/")[2].decode()) for key in keys_found]

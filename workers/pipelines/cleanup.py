@@ -23,12 +23,13 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.gates.condition_reads import run_prefix
 from coord.workers.jobs.job import DAY_MS, JobId, decode_job
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.durable import DEAD_ENDING
 from coord.workers.jobs.lifecycle.transitions import Move, purge_dead
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.site import Site
-from coord.workers.pipelines.journals import forget_stopped
+from coord.workers.pipelines.journals import awaiting_retry, forget_stopped
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of
 from coord.workers.pipelines.run import Run, RunState, decode_run, encode_run
 from coord.workers.pipelines.run_steps import is_awaiting_repair, remembering_steps
@@ -115,11 +116,38 @@ async def _purge_dead(
     for stage in run.stages:
         ended = places.space.group_ended(group_of(pipeline, stage))
         async for page in Pages(client, ended, limit=PAGE_ENTRIES, keys_only=True):
-            jobs = [JobId.parse(kv.key.removeprefix(ended).decode()) for kv in page.kvs]
-            if purges := await _purges(client, places.space, jobs):
-                await send(
-                    client, places.space, guards, [ops.txn(it.compare, it.ops) for it in purges]
-                )
+            await _purge_with_children(client, places.space, _jobs_of(page.kvs), guards)
+
+
+async def _purge_with_children(
+    client: KeyStore, space: Places, jobs: list[JobId], guards: Sequence[Compare]
+) -> bool:
+    """Delete those jobs that are dead, after their dead children; False if a guard failed."""
+    if not await _purge_children(client, space, jobs, guards):
+        return False
+    steps = [ops.txn(it.compare, it.ops) for it in await _purges(client, space, jobs)]
+    return not steps or (await send(client, space, guards, steps)).succeeded
+
+
+async def _purge_children(
+    client: KeyStore, space: Places, jobs: list[JobId], guards: Sequence[Compare]
+) -> bool:
+    """Delete the dead children of failed durable functions; False if a guard failed.
+
+    A new run has its own children, so a replay of these would do the work twice. They must go
+    before the journals, which alone tell whose they are.
+    """
+    for parent in await awaiting_retry(client, space, jobs):
+        pages = Pages(client, parent.children, limit=PAGE_ENTRIES, value_prefix=DEAD_ENDING)
+        async for page in pages:
+            if not await _purge_with_children(client, space, _jobs_of(page.kvs), guards):
+                return False
+    return True
+
+
+def _jobs_of(kvs: Sequence[KeyValue]) -> list[JobId]:
+    """Return the jobs that some keys of groups name."""
+    return [JobId.parse(kv.key.rpartition(b"/")[2].decode()) for kv in kvs]
 
 
 async def _is_needed(site: Site, places: PipelinePlaces, pipeline: str, run: Run) -> bool:
@@ -173,15 +201,17 @@ async def clear_stage(
     added = (
         places.pages(pipeline, fed) + kind for fed in stage.feeds for kind in (b"s", KEYED_PAGES)
     )
-    ended = space.group_ended(group)
+    kept, ended = space.group_kept(group), space.group_ended(group)
     # The endings come last, because the steward takes their absence for the end of this work.
-    for prefix in (*added, places.results(pipeline, stage.name), space.group_kept(group), ended):
+    for prefix in (*added, places.results(pipeline, stage.name), kept, ended):
         some = ops.get(prefix, prefix=True, limit=SLICE_JOBS, keys_only=True)
         if kvs := range_replies(await client.txn(success=[some]))[0].kvs:
+            jobs = _jobs_of(kvs) if prefix in (kept, ended) else []
+            if not await _purge_children(client, space, jobs, guards):
+                return False
             if not await forget_stopped(client, space, [kv.key for kv in kvs], guards):
                 return False
-            names = [kv.key.removeprefix(ended).decode() for kv in kvs] if prefix == ended else []
-            purges = await _purges(client, space, list(map(JobId.parse, names)))
+            purges = await _purges(client, space, jobs if prefix == ended else [])
             gone = ops.delete(prefix, range_end=ops.key_after(kvs[-1].key))
             # If a dead job has changed meanwhile, the next call finds the same slice.
             unchanged = [each for move in purges for each in move.compare]

@@ -116,6 +116,18 @@ def parent(flow: Flow, names: list[str]) -> int:
 
 
 @app.job
+def patient(flow: Flow, name: str) -> int:
+    child = make.enqueue(name)
+    flow.sleep(minutes=30)
+    return child.result()
+
+
+@app.job
+def grandparent(flow: Flow, names: list[str]) -> int:
+    return parent.enqueue(names).result()
+
+
+@app.job
 def idle(flow: Flow) -> None:
     flow.undo(act, "undone")
     raise Skip("nothing new")
@@ -240,6 +252,27 @@ def test_a_retry_runs_the_dead_children_of_a_durable_stage(kit: Kit) -> None:
     retry(kit, made)
     assert results(kit, made, "load") == [6]
     assert sorted(each for each in effects if " " not in each) == ["a", "bb", "begin", "ccc"]
+
+
+@pytest.mark.parametrize("function", [parent, grandparent])
+def test_a_stage_that_runs_anew_leaves_no_dead_child_to_replay(kit: Kit, function: Any) -> None:
+    broken.add("other")
+    parent.enqueue(["other"])
+    made = night(kit, Stage("load", listed(function.call(["a"]))), fails="a")
+    retry(kit, made, "load", again=True)
+    for job in kit.jobs():
+        if job.state.value == "dead" and job.name == "late":
+            app.jobs.replay(job.id)
+    kit.advance(hours=2)
+    assert (effects.count("a"), effects.count("other")) == (1, 1)
+
+
+def test_a_stage_that_runs_anew_deletes_the_dead_child_of_a_stopped_function(kit: Kit) -> None:
+    load = Stage("load", listed(patient.call("a"), late.call("b")))
+    made = night(kit, load, fails="a b", fail_fast=True)
+    assert sorted(it.name for it in kit.jobs() if it.state.value == "dead") == ["late", "make"]
+    retry(kit, made, "load", again=True)
+    assert [it.name for it in kit.jobs() if it.state.value == "dead"] == []
 
 
 def test_what_was_made_from_an_ignored_failure_is_made_again(kit: Kit) -> None:

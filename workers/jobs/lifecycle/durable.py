@@ -23,6 +23,7 @@ from coord.workers.jobs.job import (
     JobId,
     JobOutcome,
     JournalLine,
+    encode_ending,
     encode_job,
     own_args,
 )
@@ -36,6 +37,7 @@ AT_ONCE = "(without undo) "  # begins the reason of a request that also ends a d
 STOPPED = "its pipeline was stopped: "  # begins the cause of each job that is cancelled for it
 # Said wherever repeating recorded steps is offered: people would rely on their idempotency keys.
 WITH_NEW_KEYS = "with new values of flow.key"
+DEAD_ENDING = encode_ending(JobOutcome(State.DEAD, "")).partition(b",")[0]  # how each one begins
 REDO_BYTES_MAX = 256 * 1024
 AWAITED_BYTES_MAX = 512 * 1024
 
