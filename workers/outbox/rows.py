@@ -5,7 +5,7 @@ import hashlib
 import json
 import re
 from collections.abc import Sequence
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 from attrs import field, frozen
@@ -14,6 +14,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.templates import may_clash
 from coord.workers.jobs.job import decode_job, encode_job
 
@@ -236,7 +237,7 @@ class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
     wait_max_ms: int = 0
     job: str = ""
     packed: str = ""
-    key_template: str = ""
+    key_template: Annotated[str, Since(3, is_optional=True)] = ""
 
 
 def encode_row(new: NewJob, space: bytes) -> str:

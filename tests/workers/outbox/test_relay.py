@@ -374,6 +374,13 @@ def test_stored_rows_and_reports_stay_readable(kit, db, url):
     assert (Relay(outbox, url).run_once(), orders(kit)) == (1, [1])
 
 
+def test_a_row_whose_key_other_values_could_give_keeps_its_format():
+    golden = (Path(__file__).parents[2] / "golden/outbox-row-level-3.json").read_text().strip()
+    job = Job("ship", {"a": "x-y", "b": "z"}, unique="u")
+    new = NewJob("default", job, 4, WhenTaken.KEEP, key_template="{a}-{b}")
+    assert (encode_row(new, b"shop/"), decode_row(golden)) == (golden, new)
+
+
 @pytest.mark.parametrize(("path", "name"), [("", "127.0.0.1:1"), ("/shop?user=a@b", "shop")])
 def test_the_name_in_reports_has_no_password(path, name):
     assert database_name(f"postgresql+psycopg://ann:x/secret@127.0.0.1:1{path}") == name

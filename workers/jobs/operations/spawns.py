@@ -8,6 +8,7 @@ its policy and with the same id, or deletes it; see `coord.workers.steward.spawn
 """
 
 from collections.abc import Sequence
+from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
@@ -20,6 +21,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.templates import clashes, may_clash
 from coord.workers.jobs.job import Job, JobId, encode_job, rank
 from coord.workers.jobs.keys import Places
@@ -34,7 +36,7 @@ class Policy(msgspec.Struct, frozen=True):
 
     when_taken: WhenTaken
     wait_max_ms: int = 0
-    key_template: str | msgspec.UnsetType = msgspec.UNSET
+    key_template: Annotated[str | msgspec.UnsetType, Since(3, is_optional=True)] = msgspec.UNSET
 
 
 def spawning(places: Places, new: NewJob, now_unix_ms: int, *, is_contested: bool) -> TxnOp:

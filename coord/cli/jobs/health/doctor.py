@@ -14,6 +14,7 @@ from coord.cli.output import Format, print_json, print_table, write_out
 from coord.diagnostics.finding import Finding, Severity, warning
 from coord.errors import CoordError, NotDone
 from coord.workers.app.catalog import Catalog
+from coord.workers.jobs.queries.error_groups import with_whole_lines
 from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.overview.facts import find_facts
@@ -61,6 +62,9 @@ async def doctor(
             if prefix != store.places.space
         )
         facts = attrs.evolve(facts, holds=(*facts.holds, *of_celery))
+    if facts.overview is not None and with_values:
+        errors = tuple(await with_whole_lines(store.site, facts.overview.errors))
+        facts = attrs.evolve(facts, overview=attrs.evolve(facts.overview, errors=errors))
     found = findings(facts)
     if facts.overview is not None:
         problems = sum(each.severity is not Severity.NOTE for each in found)

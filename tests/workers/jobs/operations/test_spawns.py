@@ -392,5 +392,5 @@ async def test_a_steward_that_dies_neither_loses_nor_doubles_a_spawn(
 
 
 def test_an_entry_with_a_template_keeps_its_format() -> None:
-    stored = b'{"when_taken":"keep","wait_max_ms":0,"key_template":"{a}-{b}"}'
+    stored = (Path(__file__).parents[3] / "golden/spawn-entry-level-3.json").read_bytes().strip()
     assert msgspec.json.encode(Policy(WhenTaken.KEEP, 0, "{a}-{b}")) == stored
