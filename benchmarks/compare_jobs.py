@@ -3,11 +3,13 @@
 Celery, Dramatiq and Huey have four worker processes and a Redis that keeps nothing on disk, the
 fastest they can have. PgQueuer, ChasquiMQ, ArdiQ and taskiq sync before they acknowledge, as coord
 does. coord runs with three members, with the embedded store, and on that with a realistic
-application. Exit code 0: every floor is met.
+application. The run of empty jobs is long, because a burst ends before a server has to tidy up.
+Exit code 0: every floor is met.
 """
 
 import importlib.util
 import json
+import math
 import os
 import platform
 import shutil
@@ -42,15 +44,18 @@ SYSTEMS = {
     "huey": "huey_jobs:HueyJobs",
 }
 OWN = ("coord", "embedded", "realistic")
+LONG_RUN = 400_000
+SHORTER_RUNS = {"ardiq": 50_000, **dict.fromkeys(("taskiq", "celery", "dramatiq", "huey"), 4_000)}
+"""For the systems that would need minutes for the long run."""
 FLOORS = (
-    ("noop_per_s", "coord", "celery", 9.0),
-    ("noop_per_s", "coord", "dramatiq", 2.8),
-    ("noop_per_s", "coord", "huey", 2.2),
-    ("noop_per_s", "embedded", "pgqueuer", 0.9),
-    ("noop_per_s", "embedded", "chasquimq", 0.85),
-    ("bulk_per_s", "coord", "celery", 20.0),
-    ("trip_p50_ms", "celery", "coord", 0.3),
-    ("trip_p50_ms", "celery", "embedded", 0.7),
+    ("noop_per_s", "coord", "celery", 6.0),
+    ("noop_per_s", "coord", "dramatiq", 2.1),
+    ("noop_per_s", "coord", "huey", 1.65),
+    ("noop_per_s", "embedded", "pgqueuer", 1.05),
+    ("noop_per_s", "embedded", "chasquimq", 0.41),
+    ("bulk_per_s", "coord", "celery", 14.0),
+    ("trip_p50_ms", "celery", "coord", 0.58),
+    ("trip_p50_ms", "celery", "embedded", 0.75),
 )
 """A figure, two systems, and the least ratio of the first to the second.
 
@@ -94,8 +99,8 @@ def run(system: JobSystem, sizes: Sizes, folder: Path) -> Run:
         system.start(folder)
         trips_ms = round_trips(system, sizes.trips)
         enqueue_per_s = enqueue_singly(system, sizes.single)
+        small_io_per_s, _ = end_to_end(system, "small_io", max(sizes.bulk // 40, 1))
         noop_per_s, bulk_per_s, cpu_us = in_bulk(system, "noop", sizes.bulk)
-        small_io_per_s, _ = end_to_end(system, "small_io", sizes.bulk // 2)
         pids = system.pids()
         return Run(
             enqueue_per_s,
@@ -229,7 +234,6 @@ def told(name: str, one: Run) -> str:
 @click.option("-w", "form", type=click.Choice(["table", "json"]), default="table")
 def main(rounds: int, share: float, only: tuple[str, ...], form: str) -> None:
     """Compare coord's jobs with other Python queues on this machine."""
-    sizes = Sizes(round(2_000 * share), round(20_000 * share), round(300 * share))
     names = []
     for name in dict.fromkeys(only or SYSTEMS):
         if lacking := lacks(name):
@@ -242,6 +246,8 @@ def main(rounds: int, share: float, only: tuple[str, ...], form: str) -> None:
         for turn in range(rounds):
             for name in names:
                 system = resolve_name(f"benchmarks.job_systems.{SYSTEMS[name]}")()
+                full = (600, SHORTER_RUNS.get(name, LONG_RUN), 300)
+                sizes = Sizes(*(math.ceil(count * share) for count in full))
                 runs[name].append(run(system, sizes, folder / f"{name}-{turn}"))
     finally:
         shutil.rmtree(folder, ignore_errors=True)

@@ -25,7 +25,7 @@ TASKS = 300
 STEP_S = 0.5
 AT_REST_MS = 15  # of processor time in one step
 MEMORY, START = "memory, MiB", "start: processor time, s"
-MOST_BESIDE_CELERY = {MEMORY: 0.7, START: 1.2}
+MOST_BESIDE_CELERY = {MEMORY: 0.55, START: 1.3}
 COMMANDS = {
     "coord": "manage coord_worker -- --preload -c 8",
     "no preload": "manage coord_worker -- -c 8",

@@ -27,7 +27,6 @@ LOADS = {
 SYSTEMS = {
     "coord": "coord, three members",
     "embedded": "coord, embedded",
-    "realistic": "coord, embedded, realistic application",
     "pgqueuer": "PgQueuer {}",
     "chasquimq": "ChasquiMQ {}",
     "ardiq": "ArdiQ {}",
@@ -44,6 +43,7 @@ JOB_FIGURES = {
     "trip_p50_ms": "one job from enqueue to result, median in ms",
     "trip_p99_ms": "one job from enqueue to result, p99 in ms",
 }
+WITH_RANGE = ("noop_per_s",)
 _GENERATED = re.compile(r"(?<=<!-- written by make figures -->\n).*?(?=<!-- end -->)", re.DOTALL)
 
 Runs = list[dict[str, float]]
@@ -62,7 +62,13 @@ def measure(module: str, *options: str) -> Any:
 def median(runs: Runs, field: str) -> str:
     if any(run.get("failed") for run in runs):
         raise click.ClickException("requests have failed; no page was changed")
-    value = float(f"{statistics.median(run[field] for run in runs):.3g}")
+    values = sorted(run[field] for run in runs)
+    spread = f" ({rounded(values[0])} to {rounded(values[-1])})" if field in WITH_RANGE else ""
+    return rounded(statistics.median(values)) + spread
+
+
+def rounded(value: float) -> str:
+    value = float(f"{value:.3g}")
     return f"{value:,.0f}" if value >= 100 else f"{value:.1f}"
 
 
@@ -99,19 +105,19 @@ def write(page: str, *parts: str) -> None:
 
 @click.command()
 @click.option("--rounds", type=click.IntRange(1), default=3, help="Runs of each system.")
-@click.option("--share", type=float, default=0.3, help="Length of the runs; 1.0 is full.")
+@click.option("--share", type=float, default=0.3, help="Length of the runs of keys; 1.0 is full.")
 def main(rounds: int, share: float) -> None:
     """Measure jobs and keys beside other systems, and rewrite the figures of the docs."""
     if lacks := compare_jobs.missing() or compare_etcd.missing():
         raise click.ClickException(f"this machine has no {lacks}")
     size = (f"--rounds={rounds}", f"--share={share}")
-    runs = measure("compare_jobs", *size)["runs"]
+    runs = measure("compare_jobs", size[0], *(f"--only={name}" for name in SYSTEMS))["runs"]
     loads = measure("compare_etcd", *size, *(f"--only={name}" for name in LOADS))["loads"]
     models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     machine = (
         f"Measured with coord {VERSION} and Python {platform.python_version()} on one machine with "
         f"{os.cpu_count()} cores ({models[0] if models else platform.machine()}), as medians of "
-        f"{rounds} runs.\nPgQueuer uses PostgreSQL, and the other job queues Redis "
+        f"{rounds} runs in turns.\nPgQueuer uses PostgreSQL, and the other job queues Redis "
         f"{server_version('redis-server')}. All sync to disk before they answer, unless marked "
         '"in memory".'
     )
@@ -123,9 +129,7 @@ def main(rounds: int, share: float) -> None:
         f"{keys_table(loads, *rates)}\n\n{keys_table(loads, 'latency, p99 in ms', 'p99_ms')}",
     )
     fields = ["noop_per_s", "enqueue_per_s", "trip_p50_ms"]
-    jobs = jobs_table(
-        runs, [each for each in runs if each not in ("realistic", "dramatiq")], fields
-    )
+    jobs = jobs_table(runs, [each for each in runs if each != "dramatiq"], fields)
     write("README.md", f"{machine}\n\n{jobs}\n\n{keys_table(loads[:2], *rates)}")
 
 

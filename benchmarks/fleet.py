@@ -1,4 +1,4 @@
-"""Several workers on several queues, with jobs of 100 ms: coord beside Celery and Dramatiq.
+"""Several workers on several queues, with jobs that take time: coord beside Celery and Dramatiq.
 
 All systems sync to disk before they answer, store results, and acknowledge a job after it has run.
 Each worker is a process of the system's own command. The systems run in turns, and each run starts
@@ -27,10 +27,12 @@ from benchmarks.fleet_systems.loads import JOBS_PER_S, LOADS, Figures, Load
 from coord.testing.local_cluster import free_base_port
 
 PEERS = ("celery", "dramatiq")
-BESIDE_CELERY = ("queues-1", "queues-10", "queues-50")
+BESIDE_CELERY = {"queues-1": (1.25, 1.0), "queues-10": (0.95, 0.8), "queues-50": (1.25, 1.0)}
+"""The most that the processor time and the p95 of the wait may be."""
 BESIDE_SMALLEST = ("queues-1000", "pattern-1000", "workers-40", "tenants")
 WAKE = "wake-100"
-WITH_GOAL = (*BESIDE_CELERY, *BESIDE_SMALLEST, WAKE)
+BACKLOG = "backlog"
+WITH_GOAL = (BACKLOG, *BESIDE_CELERY, *BESIDE_SMALLEST, WAKE)
 HEAD = (
     f"{'load':21}{'system':9}{'wait p50':>12}{'p95':>12}{'longest':>12}{'CPU/job':>11}"
     f"{'wake-ups':>10}{'writes':>8}{'workers':>9}{'busiest':>9}{'foreign cores':>15}"
@@ -70,10 +72,12 @@ def row(load: str, system: str, one: Figures) -> str:
 
 def goals(found: Found, own: str) -> Iterator[tuple[str, float, float]]:
     """Yield what can be judged of one checkout: in words, the figure, the most that it may be."""
-    for load in BESIDE_CELERY:
+    if (ours := found.get((BACKLOG, own))) and (celery := found.get((BACKLOG, "celery"))):
+        yield f"CPU time of a job beside Celery, {BACKLOG}", ours.cpu_ms / celery.cpu_ms, 0.55
+    for load, (cpu, p95) in BESIDE_CELERY.items():
         if (ours := found.get((load, own))) and (celery := found.get((load, "celery"))):
-            yield f"CPU time of a job beside Celery, {load}", ours.cpu_ms / celery.cpu_ms, 1.25
-            yield f"p95 of the wait beside Celery, {load}", ours.p95_ms / celery.p95_ms, 1.0
+            yield f"CPU time of a job beside Celery, {load}", ours.cpu_ms / celery.cpu_ms, cpu
+            yield f"p95 of the wait beside Celery, {load}", ours.p95_ms / celery.p95_ms, p95
     for load in BESIDE_SMALLEST:
         if (ours := found.get((load, own))) and (smallest := found.get(("queues-1", own))):
             yield f"CPU time of a job beside queues-1, {load}", ours.cpu_ms / smallest.cpu_ms, 1.9

@@ -32,7 +32,7 @@ import psutil
 import coord
 from benchmarks.coord_cluster import pause
 from benchmarks.fleet_systems.job import BEGUN, ENDED, GATE, LOAD, Call
-from benchmarks.fleet_systems.loads import JOB_S, JOBS_PER_S, Figures
+from benchmarks.fleet_systems.loads import BACKLOG_PER_S, JOBS_PER_S, Figures
 from benchmarks.job_systems.redis_broker import RedisBroker
 from benchmarks.slow_link import Link, relay
 
@@ -94,19 +94,28 @@ class Run:
 
     def stream(self, seconds: float) -> list[str]:
         """Enqueue jobs at random moments, and return their lines once all have ended."""
-        queues, sent, due_s = LOAD.queue_names, [], time.monotonic()
+        sent, due_s = [], time.monotonic()
         for _ in range(math.ceil(seconds * JOBS_PER_S / LOAD.burst)):
             due_s += self._draw.expovariate(JOBS_PER_S / LOAD.burst)
             pause(max(0, due_s - time.monotonic()))
-            now_s = time.monotonic()
-            calls = [
-                Call(self._draw.choice(queues), self._tenant(), now_s, JOB_S)
-                for _ in range(LOAD.burst)
-            ]
-            sent.append(self._producers.submit(self._send, calls))
+            sent.append(self._producers.submit(self._send, self._calls(LOAD.burst)))
         for each in sent:
             each.result()
         return self._take(ENDED, len(sent) * LOAD.burst)
+
+    def backlog(self, seconds: float) -> list[str]:
+        """Enqueue many jobs at once, and return their lines once all have ended."""
+        count = math.ceil(seconds * BACKLOG_PER_S)
+        self._send(self._calls(count))
+        return self._take(ENDED, count)
+
+    def _calls(self, count: int) -> list[Call]:
+        queues, now_s = LOAD.queue_names, time.monotonic()
+        texts = [os.urandom(LOAD.argument_bytes // 2).hex() for _ in range(count)]
+        return [
+            Call(self._draw.choice(queues), self._tenant(), now_s, LOAD.job_s, text)
+            for text in texts
+        ]
 
     def measure(self, load: Callable[[], list[str]]) -> Figures:
         """Return the figures of the jobs of `load`."""
@@ -272,8 +281,9 @@ def main(system: str, base_port: int, seconds: float) -> None:
         if LOAD.only_wakes:
             figures = run.measure(run.fill_slots)
         else:
-            run.stream(WARM_SHARE * seconds)
-            figures = run.measure(partial(run.stream, seconds))
+            load = run.backlog if LOAD.is_backlog else run.stream
+            load(WARM_SHARE * seconds)
+            figures = run.measure(partial(load, seconds))
         click.echo(json.dumps(attrs.asdict(figures)))
 
 

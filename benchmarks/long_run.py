@@ -14,16 +14,16 @@ from pathlib import Path
 
 import click
 
-from benchmarks.compare_jobs import wait_for_results
-from benchmarks.cpu_time import cpu_seconds
+from benchmarks.compare_jobs import MIB, wait_for_results
+from benchmarks.cpu_time import cpu_seconds, resident_bytes
 from benchmarks.job_systems.coord_jobs import EmbeddedJobs
 
 SLICES = 20
-GROWTH_MAX = 2.3
+GROWTH_MAX = 2.4  # a sixth above what is reached
 
 
-def member_us(jobs: int, folder: Path) -> list[float]:
-    """Return the member's microseconds for a job, in each twentieth of a run."""
+def member_costs(jobs: int, folder: Path) -> tuple[list[float], float]:
+    """Return the member's microseconds for a job in each twentieth of a run, and its last MiB."""
     system, size, used_us = EmbeddedJobs(), jobs // SLICES, []
     try:
         system.start(folder)
@@ -32,9 +32,9 @@ def member_us(jobs: int, folder: Path) -> list[float]:
             system.enqueue_bulk("noop", size)
             wait_for_results(system, done)
             used_us.append(1e6 * (cpu_seconds(system.nodes()) - before_s) / size)
+        return used_us, sum(map(resident_bytes, system.nodes())) / MIB
     finally:
         system.stop()
-    return used_us
 
 
 @click.command()
@@ -43,15 +43,16 @@ def member_us(jobs: int, folder: Path) -> list[float]:
 def main(jobs: int, form: str) -> None:
     """Compare the member's time for a job in the last quarter of a run with that at its start."""
     with tempfile.TemporaryDirectory(prefix="coord-long-run-") as folder:
-        used_us = member_us(jobs, Path(folder))
+        used_us, memory_mib = member_costs(jobs, Path(folder))
     last = used_us[-SLICES // 4 :]
     burst_us, steady_us = used_us[0], sum(last) / len(last)
     growth = steady_us / burst_us if burst_us else 0.0
     if form == "json":
-        click.echo(json.dumps({"member_us": used_us, "growth": growth}))
+        click.echo(json.dumps({"member_us": used_us, "growth": growth, "memory_mib": memory_mib}))
     else:
         click.echo(" ".join(f"{each:.0f}" for each in used_us))
         click.echo(f"burst {burst_us:.1f} us, last quarter {steady_us:.1f} us: {growth:.2f}")
+        click.echo(f"memory at the end: {memory_mib:.0f} MiB")
     sys.exit(growth > GROWTH_MAX)
 
 

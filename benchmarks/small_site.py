@@ -34,7 +34,7 @@ PATIENCE_S = 60.0
 IMPORT_MS, MODULES = "import: processor time, ms", "import: modules"
 START_MS, START_CPU_MS = "first job: after ms", "first job: processor time, ms"
 IDLE_MS, WAKES, WRITTEN = "idle: processor time, ms/s", "idle: wake-ups/s", "idle: written, KB/s"
-MOST_BESIDE_CELERY = {IMPORT_MS: 1.15, START_CPU_MS: 1.0, IDLE_MS: 2.5}
+MOST_BESIDE_CELERY = {IMPORT_MS: 1.15, START_CPU_MS: 1.15, IDLE_MS: 2.0}
 WRITTEN_KB_S_MAX = 4.0
 
 _BODY = """

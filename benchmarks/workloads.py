@@ -43,11 +43,11 @@ WORKLOADS = (
     ),
     Workload(
         name="put, 1000 in flight", op="put", clients=1000,
-        coord_total=120_000, etcd_total=40_000, rate_floor=3.5, p99_lower=True,
+        coord_total=120_000, etcd_total=40_000, rate_floor=3.8, p99_lower=True,
     ),
     Workload(
         name="linearizable get, 1000", op="get", clients=1000,
-        coord_total=200_000, etcd_total=50_000, rate_floor=8.0,
+        coord_total=200_000, etcd_total=50_000, rate_floor=13.0,
     ),
     Workload(
         name="serializable get, 1000", op="sget", clients=1000,

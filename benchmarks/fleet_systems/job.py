@@ -22,9 +22,10 @@ class Call(NamedTuple):
     tenant: int
     since_s: float
     seconds: float | None
+    text: str = ""
 
 
-def work(tenant: int, since_s: float, seconds: float | None) -> int:
+def work(tenant: int, since_s: float, seconds: float | None, text: str) -> int:
     """Sleep, and note the wait. Without `seconds`, keep the slot while the gate is locked."""
     line = f"{time.monotonic() - since_s} {os.environ['FLEET_WORKER']}\n"
     if seconds is None:
@@ -34,7 +35,7 @@ def work(tenant: int, since_s: float, seconds: float | None) -> int:
     else:
         time.sleep(seconds)
     _append(ENDED, line)
-    return tenant
+    return tenant + len(text)
 
 
 def _append(path: Path, line: str) -> None:

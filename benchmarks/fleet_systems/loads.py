@@ -2,18 +2,24 @@
 
 import attrs
 
-JOB_S = 0.1
 JOBS_PER_S = 96.0  # 60 % of what four workers with four slots can do
+BACKLOG_PER_S = 400  # jobs for each second that a run should last
 
 
 @attrs.frozen
 class Load:
-    """A fleet and its jobs. The rate of the jobs is the same for all."""
+    """A fleet and its jobs. Where they arrive as a stream, its rate is the same for all."""
 
     workers: int = 4
     slots: int = 4
     queues: int = 1
     by_pattern: bool = False
+    job_s: float = 0.1
+    argument_bytes: int = 0
+    has_one_attempt: bool = False
+    """As a task of Django has. coord then records the start of each job."""
+    is_backlog: bool = False
+    """Instead of a stream, all jobs are enqueued at once."""
     burst: int = 1
     """Jobs that arrive together."""
     tenants: int = 0
@@ -21,8 +27,8 @@ class Load:
     round_trip_ms: float = 0.0
     """Between the servers and all their clients."""
     members: int = 1
-    affinity: str = "none"
-    """With "auto", a member polls before it sleeps, which counts as processor time."""
+    affinity: str = "auto"
+    """With this default, a member may poll before it sleeps, which counts as processor time."""
     only_wakes: bool = False
     """Instead of a stream, each slot gets one job, all at once."""
     peers: tuple[str, ...] = ("celery", "dramatiq")
@@ -38,7 +44,11 @@ class Load:
         return self.by_pattern or self.tenants > 0
 
 
+_BACKLOG = Load(workers=1, slots=8, job_s=0.01, argument_bytes=1000, is_backlog=True)
 LOADS = {
+    "backlog": attrs.evolve(_BACKLOG, peers=("celery",)),
+    "backlog-one-attempt": attrs.evolve(_BACKLOG, has_one_attempt=True, peers=()),
+    "one-attempt": Load(queues=10, has_one_attempt=True, peers=()),
     "queues-1": Load(),
     "queues-10": Load(queues=10),
     "queues-50": Load(queues=50),
@@ -55,7 +65,7 @@ LOADS = {
     "delay": Load(queues=10, round_trip_ms=20),
     "members-3": Load(queues=10, members=3),
     "members-3-delay": Load(queues=10, members=3, round_trip_ms=20),
-    "pinned": Load(affinity="auto", peers=()),
+    "unpinned": Load(queues=10, affinity="none", peers=()),
     # The round trip is so long that the processor time of 100 workers hardly counts.
     "wake-100": Load(workers=100, slots=1, round_trip_ms=500, only_wakes=True, peers=()),
 }

@@ -9,7 +9,7 @@ from benchmarks.fleet_systems.job import LOAD, Call, work
 app = Celery("fleet", broker=os.environ["FLEET_REDIS"], backend=os.environ["FLEET_REDIS"])
 app.conf.update(
     task_acks_late=True,
-    worker_prefetch_multiplier=1,
+    worker_prefetch_multiplier=32 if LOAD.is_backlog else 1,  # a backlog drains faster so
     worker_enable_remote_control=False,
     broker_connection_retry_on_startup=True,
     broker_pool_limit=32,

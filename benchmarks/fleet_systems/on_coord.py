@@ -5,12 +5,14 @@ from coord.workers import App, Limit
 
 app = App()
 job = app.job(name="work", limits=("tenant.{tenant}",) if LOAD.tenants else ())(work)
+if LOAD.has_one_attempt:
+    job = job.options(max_attempts=1)
 
 
 @app.job(name="hold", queue=LOAD.queue_names[0])
-def hold(tenant: int, since_s: float, seconds: float | None) -> int:
+def hold(tenant: int, since_s: float, seconds: float | None, text: str) -> int:
     """The jobs that fill the slots at the start. Workers would take `work` for a long job."""
-    return work(tenant, since_s, seconds)
+    return work(tenant, since_s, seconds, text)
 
 
 _ON_QUEUE = {queue: job.options(queue=queue) for queue in LOAD.queue_names}

@@ -74,7 +74,7 @@ RUNS = (
         needs=ETCD,
     ),
     Run(
-        f"compare_jobs {ONCE} --only realistic --only huey",
+        "compare_jobs --rounds 1 --share 0.001 --only realistic --only huey",
         "realistic # # # # # ms .* huey # # # # # ms",
         needs=("import huey", "import redis", "redis-server"), judges_speed=True,
     ),
@@ -197,7 +197,11 @@ RUNS = (
         "worker_size --waiting 3", "preload'.: # MiB.* 3 waiting, children: #% of a core, # MiB",
         {"REPLACED": 1, "IDLE_S": 0.1},
     ),
-    Run("long_run --jobs 2000", "burst # us, last quarter # us: #", judges_speed=True),
+    Run("long_run --jobs 2000", "last quarter # us: # memory at the end: # MiB", judges_speed=True),
+    Run(
+        "fleet backlog-one-attempt --seconds 0.1",
+        "backlog-one-attempt coord # ms # ms # ms # ms # # 1 100% #$",
+    ),
 )  # fmt: skip
 
 NOT_RUN = {
