@@ -21,10 +21,11 @@ WARNED = {
     "06_config.py": "the setting 'rate' in Config of 'examples/settings/' is invalid, so its last "
     "valid value is used: Expected `int`, got `str`\n"
 }
-# True, and therefore said, on working days before 07:00 in Berlin.
-EARLY_WARNING = re.compile(
+# True, and therefore said: on working days before 07:00 in Berlin, and if the undo meets a run.
+TRUE_WARNING = re.compile(
     r"schedule greeting: it has run today already, at (?P<day>\S+)T0[0-6]:\S+, "
     r"and runs again at (?P=day)T07:00:00\+0[12]:00\n"
+    r"|schedule greeting: a run has not ended, and keeps its old arguments .*\n"
 )
 PRINTED = {
     "01_put_get.py": """\
@@ -243,7 +244,7 @@ def _run(program: Path, environment: dict[str, str]) -> subprocess.CompletedProc
     ran = subprocess.run(
         [sys.executable, str(program)], env=environment, capture_output=True, text=True, timeout=60
     )
-    ran.stderr = EARLY_WARNING.sub("", ran.stderr)
+    ran.stderr = TRUE_WARNING.sub("", ran.stderr)
     return ran
 
 
