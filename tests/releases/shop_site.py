@@ -15,6 +15,11 @@ ROOT = Path(__file__).resolve().parents[2]
 PREVIOUS_COMMIT = "f23bd380"
 PREVIOUS = ROOT / "tests/golden/releases/0.6.0"
 PATIENCE_S = 200
+_WITH_CHEAP_HASHES = """
+import runpy, coord.auth.scram
+coord.auth.scram.ITERATIONS = 4096
+runpy.run_module("coord.cli", run_name="__main__", alter_sys=True)
+"""
 
 
 def extract_previous(folder: Path) -> Path | None:
@@ -41,6 +46,10 @@ class ShopSite:
     def coord(self, code: Path, *words: str | Path) -> str:
         """Run a command, and return its output."""
         return self._python(code, "-m", "coord.cli", *map(str, words))
+
+    def set_passwords(self, code: Path, *words: str) -> None:
+        """Run a command that sets passwords, so that many log-ins cost little."""
+        self._python(code, "-c", _WITH_CHEAP_HASHES, *words)
 
     @contextmanager
     def running(self, code: Path, *words: str, user: str = "root") -> Iterator[None]:

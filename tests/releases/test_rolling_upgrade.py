@@ -44,10 +44,12 @@ def site(fleet, tmp_path, previous_release, monkeypatch):
     for name in USERS:
         (passwords / name).write_text(f"pw-{name}")
     (tmp_path / "web").write_text("pw-web")
-    site.coord(previous_release, "auth", "set-up", "passwords")
+    site.set_passwords(previous_release, "auth", "set-up", "passwords")
     shutil.move(passwords, tmp_path / "users")
     site.coord(previous_release, "role", "add", "web", "--like=enqueuer", "--queue=mail")
-    site.coord(previous_release, "user", "add", "web", "--role=web", "--new-password-file=web")
+    site.set_passwords(
+        previous_release, "user", "add", "web", "--role=web", "--new-password-file=web"
+    )
     monkeypatch.setenv("COORD_USER", "root")
     monkeypatch.setenv("COORD_PASSWORD", "pw-root")
     return site
