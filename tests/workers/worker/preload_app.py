@@ -1,6 +1,7 @@
 """Jobs that tell where their module was imported; AT_IMPORT names what the import leaves behind."""
 
 import asyncio
+import contextlib
 import os
 import random
 import signal
@@ -23,6 +24,9 @@ elif os.environ.get("AT_IMPORT") == "database":
     database = sqlite3.connect(os.environ["TMPDIR"] + "/shop.db")
 elif os.environ.get("AT_IMPORT") == "folder":
     folder = tempfile.TemporaryDirectory(prefix="scratch")
+with contextlib.suppress(KeyError, FileNotFoundError):
+    os.unlink(os.environ["KILLED_ONCE_IF"])
+    os.kill(IMPORTED_IN, signal.SIGKILL)
 UNSEEDED, SEEDED = random.Random(), random.Random(7)
 SOURCE = os.open(__file__, os.O_RDONLY)
 os.read(SOURCE, 3)

@@ -67,6 +67,20 @@ async def test_a_restart_or_the_death_of_the_server_imports_again(store):
 
 
 @in_loop
+async def test_a_child_that_is_killed_in_its_import_after_a_restart_holds_up_no_other(
+    store, monkeypatch, tmp_path
+):
+    monkeypatch.setenv("KILLED_ONCE_IF", str(mark := tmp_path / "mark"))
+    monkeypatch.setattr("coord.workers.worker.children.edit_gate.AGAIN_S", 3600)
+    async with working(store.client, APP) as worker:
+        first = await origin(store)
+        mark.touch()
+        worker.restart_children()
+        assert await origin(store) != first
+    assert not mark.exists()
+
+
+@in_loop
 async def test_forks_have_their_own_file_positions_and_random_numbers(store):
     async with working(store.client, APP, crew=PRELOAD | {"jobs_per_child_max": 1}):
         first: Any = result(await ended(store, Job("inherited")))

@@ -855,7 +855,10 @@ class ChildPool:
         if child.functions is None and child.killed_for != _STOPPED:
             log.error("a child ended before it was ready", cause=cause)
             self._failed_starts[child.concurrent] = cause
-            self.edits.on_failed()
+            if child.not_loaded:
+                self.edits.on_failed()
+            else:
+                self.edits.on_lost()
         guilty = jobs if child.concurrent else jobs[:1]
         log_text = last_output(child)
         has_crashed = child.is_overgrown or not child.killed_for

@@ -42,6 +42,10 @@ class EditGate:
             self.is_untried = True
             self._close()
 
+    def on_lost(self) -> None:
+        """Let the next child try: one that was killed has found no mistake in the code."""
+        self._open.set()
+
     def _close(self) -> None:
         self._open.clear()
         if self._again is not None:
