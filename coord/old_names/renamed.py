@@ -131,6 +131,9 @@ RENAMED: dict[str, str] = {
         "purge=coord.workers.jobs.operations.purge:purge "
         "drop=coord.workers.jobs.operations.purge:drop"
     ),
+    "coord.workers.jobs.operations.enqueue": (
+        "has_key=coord.workers.jobs.queries.business_keys:has_key"
+    ),
     "coord.workers.jobs.queries.listing": (
         "LOOKED_AT_MAX=coord.workers.jobs.queries.search:SCANNED_MAX "
         "READ_AT_ONCE=coord.workers.jobs.queries.search:READ_AT_ONCE "
