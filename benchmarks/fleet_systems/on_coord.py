@@ -4,9 +4,8 @@ from benchmarks.fleet_systems.job import LOAD, Call, work
 from coord.workers import App, Limit
 
 app = App()
-job = app.job(name="work", limits=("tenant.{tenant}",) if LOAD.tenants else ())(work)
-if LOAD.has_one_attempt:
-    job = job.options(max_attempts=1)
+declared = app.job(name="work", limits=("tenant.{tenant}",) if LOAD.tenants else ())(work)
+job = declared.options(max_attempts=1) if LOAD.has_one_attempt else declared
 
 
 @app.job(name="hold", queue=LOAD.queue_names[0])

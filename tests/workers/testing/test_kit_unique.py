@@ -66,7 +66,7 @@ def test_other_values_that_give_the_same_key_are_refused(policy):
         with pytest.raises(BadArguments, match="same unique key"):
             app.enqueue_many([pair.call("x", "y"), pair.call("a", "b-c")])
         assert pair.find(a="a", b="b-c") is None
-        assert pair.find(a="a-b", b="c").id == first.id
+        assert getattr(pair.find(a="a-b", b="c"), "id", None) == first.id
         kit.run()
         assert first.result() == ["a-b", "c"]
 
@@ -116,7 +116,7 @@ def test_a_spawn_of_other_values_with_the_same_key_is_dead_and_can_be_replayed(
         parent.enqueue()
         kit.run()
         (dead,) = app.jobs.list("pairs", State.DEAD).jobs
-        assert "same unique key" in app.jobs.find(dead.id).ending.cause
+        assert "same unique key" in app.handle(dead.id).wait().cause
         app.jobs.replay(dead.id)
         kit.advance(timedelta(seconds=5))
         kit.run()
