@@ -172,6 +172,25 @@ def test_a_request_drops_nothing_in_silence(api):
     assert stored.schedule.job.args == {"hosts": hosts[1:]}
 
 
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_schedule_and_its_history_are_of_one_moment(api, monkeypatch, is_removed):
+    api.post("/api/schedules/s/set", cron="@daily", job="f")
+    if is_removed:
+        api.post("/api/schedules/s/remove")
+    before, read = api.get("/api/schedules/s"), ScheduleStore.history
+
+    async def after_an_edit(store, name):
+        monkeypatch.undo()
+        await store.set(Schedule("s", Job("f"), Cron("@yearly")))
+        return await read(store, name)
+
+    monkeypatch.setattr(ScheduleStore, "history", after_an_edit)
+    meanwhile, after = api.get("/api/schedules/s"), api.get("/api/schedules/s")
+    assert len(after["history"]) == len(before["history"]) + 1
+    for field in ("revision", "removed", "history", "undo_to"):
+        assert meanwhile[field] == after[field]
+
+
 def test_a_preview_names_each_change_but_no_secret_and_stores_nothing(api):
     args = {"api_key": SECRET, "n": 1, "gone": 0, "same": 2**60 + 1}
     revision = api.post("/api/schedules/s/set", cron="@daily", job="f", args=args)["revision"]

@@ -39,6 +39,7 @@ from coord.workers.jobs.run_info import RunStatus
 from coord.workers.reconcile.merge import same
 from coord.workers.schedules.changes.edits import there
 from coord.workers.schedules.changes.history import (
+    Version,
     last_schedule,
     pauses_in_force,
     settings_versions,
@@ -349,7 +350,7 @@ async def show_schedule(request: Request, name: Name) -> dict[str, Any]:
     A removed schedule has only its history.
     """
     store = console_of(request).schedules
-    listed, history = await store.get(name), await store.history(name)
+    listed, history = await _with_history(store, name)
     if listed is None and not history:
         raise UnknownSchedule(name)
     edits, before, current = [], None, listed.schedule if listed else None
@@ -387,6 +388,18 @@ async def show_schedule(request: Request, name: Name) -> dict[str, Any]:
         "history": edits,
         "next": next_times(console_of(request), listed.schedule),
     }
+
+
+async def _with_history(
+    store: ScheduleStore, name: str
+) -> tuple[Listed | None, tuple[Version, ...]]:
+    """Return a schedule and its edits as of one moment: an action names a part of each."""
+    listed = await store.get(name)
+    while True:
+        history, again = await store.history(name), await store.get(name)
+        if (listed and listed.revision) == (again and again.revision):
+            return again, history
+        listed = again
 
 
 @operation(
