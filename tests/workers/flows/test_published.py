@@ -10,6 +10,7 @@ from coord.errors import Misuse, Refused
 from coord.testing.local import in_loop, settle
 from coord.workers import App, AsyncFlow, AsyncKit, JobFailed, Kit, NoRetry, UnknownJob
 from coord.workers.flows.replay import publisher
+from coord.workers.jobs.queries import waits
 from tests.workers.flows.both import Shop, do
 from tests.workers.flows.test_steps import keys
 
@@ -85,7 +86,9 @@ def test_a_stream_has_no_gaps_and_shows_where_a_step_is_repeated(shop: Shop, kit
 
 
 @in_loop
-async def test_a_reader_gets_items_during_the_step_also_if_its_watch_is_cut() -> None:
+async def test_a_reader_gets_items_during_the_step_also_if_its_watch_is_cut(monkeypatch) -> None:
+    # A waiter reads a new job once after this real time, which would look like polling.
+    monkeypatch.setattr(waits, "SOON_S", 0)
     app, seen, read = App(), list[int](), asyncio.Event()
 
     async def talk(flow: AsyncFlow, first: int) -> None:
