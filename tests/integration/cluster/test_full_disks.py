@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(900
 THREE = ("n1", "n2", "n3")
 PATIENCE_S = 200
 COORD = (sys.executable, "-m", "coord.cli")
+WORKER = (*COORD, "worker", "start", "-A", "pictures", "-c", "1", "--ttl", "60", "--queues")
 APP = """
 from coord.workers import App
 app = App()
@@ -55,17 +56,24 @@ def test_a_worker_stores_its_results_and_a_purge_lets_writes_return(tmp_path, mo
         def logs() -> str:
             return "\n".join(each.read_text()[-2000:] for each in tmp_path.glob("*.log"))
 
-        urgent = {each: scale.enqueue(each) for each in (picture() for _ in range(50))}
-        disks.leave(80 * MIB)
-        assert any(is_refused(add_to_backlog) for _ in range(200))
+        def enqueued(queue: str) -> dict:
+            pictures = (picture() for _ in range(50))
+            return {each: scale.options(queue=queue).enqueue(each) for each in pictures}
 
-        with (tmp_path / "worker.log").open("w") as log:
-            command = [*COORD, "worker", "start", "-A", "pictures", "-c", "1", "--ttl", "60"]
-            worker = subprocess.Popen(command, stdout=log, stderr=log)
-        stack.callback(stop, worker)
-        results = [handle.result(timeout=PATIENCE_S) for handle in urgent.values()]
-        assert results == [each[:100] for each in urgent]
-        assert is_refused(add_to_backlog), "the alarm has lasted"
+        # An alarm ends by itself while a snapshot can free enough of the log. Then fill again.
+        rounds = {queue: enqueued(queue) for queue in ("q1", "q2", "q3", "q4", "q5")}
+        disks.leave(80 * MIB)
+        for queue, urgent in rounds.items():
+            assert any(is_refused(add_to_backlog) for _ in range(200))
+            with (tmp_path / f"{queue}.log").open("w") as log:
+                worker = subprocess.Popen([*WORKER, f"default,{queue}"], stdout=log, stderr=log)
+            stack.callback(stop, worker)
+            results = [handle.result(timeout=PATIENCE_S) for handle in urgent.values()]
+            assert results == [each[:100] for each in urgent]
+            if is_refused(add_to_backlog):
+                break
+        else:
+            pytest.fail("no alarm has lasted while a worker stored its results")
 
         for options in ((), ("--state", "cancelled")):
             purge = [*COORD, "queue", "purge", "backlog", "--yes", *options]
