@@ -219,7 +219,6 @@ class Spawned(msgspec.Struct, frozen=True, array_like=True):
     wait_max_ms: int = 0
     unique: str = ""
     """The hash of its unique key, as in `value`."""
-    key_template: str = ""
 
 
 class Finished(msgspec.Struct, frozen=True, array_like=True, tag=13):

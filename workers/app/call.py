@@ -16,8 +16,9 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.options import ARGS, JobOptions, Unique
 from coord.workers.jobs.calls.order import skips_dead, with_order
+from coord.workers.jobs.fields.fillings import filling_of
 from coord.workers.jobs.fields.headers import MODULE
-from coord.workers.jobs.fields.templates import filled, has_several_fields, limit_names
+from coord.workers.jobs.fields.templates import filled, limit_names
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.run_info import PER_RUN
 
@@ -80,7 +81,6 @@ def _job_builder(
         early_ms = job.due_unix_ms - job.expires_unix_ms
         detail = f"job {name}: it expires {early_ms} ms before it is due, so it could never run"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
-    template = unique.key if unique and isinstance(unique.key, str) else ""
     new = NewJob(
         options.queue,
         job,
@@ -88,13 +88,13 @@ def _job_builder(
         unique.policy if unique else WhenTaken.REJECT,
         unique.wait_max_ms if unique else 0,
         quota_wait_ms=options.quota_wait_ms,
-        key_template=template if template and has_several_fields(template) else "",
     )
 
     def build(args: dict[str, object]) -> NewJob:
         own = replace(job, args=args if codecs is None else codecs.encode_args(name, args))
         if unique:
-            own = replace(own, unique=unique_hash(name, options.queue, unique, args, codecs))
+            key = unique_hash(name, options.queue, unique, args, codecs)
+            own = replace(own, unique=key, key_filling=key_filling(unique, args, codecs))
         if has_templates:
             own = replace(own, limits=limit_names(name, limits, args))
         return replace(new, job=own)
@@ -128,6 +128,13 @@ def unique_hash(
     prefix = (f"{queue}:" if unique.per_queue else "") + (PER_RUN if unique.per_run else "")
     scoped = f"{unique.scope}:{within}".encode() + b"\0" + key
     return prefix + hashlib.sha256(scoped).hexdigest()[:HASH_CHARS]
+
+
+def key_filling(unique: Unique, args: dict[str, object], codecs: Codecs | None) -> str:
+    """Return the filling of a call for which `unique_hash` has succeeded; see `fillings`."""
+    if callable(unique.key):
+        return ""
+    return filling_of(unique.key, args, None if codecs is None else codecs.fingerprint)
 
 
 R_co = TypeVar("R_co", covariant=True)

@@ -264,7 +264,6 @@ class Running(Protocol):
         stage: str = "",
         when_taken: WhenTaken = WhenTaken.REJECT,
         wait_max_ms: int = 0,
-        key_template: str = "",
     ) -> None:
         """Enqueue a job when this one is completed, in the same group or in a later stage."""
         ...
@@ -473,14 +472,14 @@ class Context(HidesPlumbing):
         Raises:
             Misuse: this job's stage does not feed the given one, or the jobs exceed one
                 transaction: at most 900 jobs, with 600 KiB in total.
+            BadArguments: this job has given that stage the same unique key for other values.
             Exception: whatever a `before_enqueue` hook raises; the job is not spawned.
         """
         with Sending([call]).within(self._hooks) as (call,):
             new = call.new_job(self._timer.now_unix_ms())
             self._running.enqueue_when_done(
-                new.queue, new.priority, new.job, stage, new.when_taken, new.wait_max_ms,
-                new.key_template,
-            )  # fmt: skip
+                new.queue, new.priority, new.job, stage, new.when_taken, new.wait_max_ms
+            )
 
 
 @frozen

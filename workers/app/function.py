@@ -21,7 +21,7 @@ from attrs import frozen
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Signature, signature_of
-from coord.workers.app.call import Call, unique_hash
+from coord.workers.app.call import Call, key_filling, unique_hash
 from coord.workers.app.context import refuse_in_body
 from coord.workers.app.habits import OF_FUNCTION, missing_attribute, refuse_foreign_options
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
@@ -31,7 +31,6 @@ from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import ARGS, JobOptions
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.fields.templates import clashes
 from coord.workers.jobs.queries.queue_patterns import best_match
 
 if TYPE_CHECKING:
@@ -200,12 +199,13 @@ class JobType(Generic[P, R]):
             unique = unique_hash(self.name, options.queue, options.unique, args, codecs)
         except TypeError as error:
             raise BadArguments(f"{self.name}: its unique key cannot be made: {error}") from error
-        from coord.workers.jobs.queries.business_keys import find_by_key  # late, like the job store
+        # Late, like the job store.
+        from coord.workers.jobs.queries.business_keys import find_by_key, has_other_values
 
         store = await self._app.store()
         if (found := await find_by_key(store.site, unique)) is None:
             return None
-        if isinstance(key := options.unique.key, str) and clashes(key, args, found.args or {}):
+        if has_other_values(found, key_filling(options.unique, args, codecs), args):
             return None
         handle = AsyncJobHandle[R](store, found.id, self.signature.returns, codecs=codecs)
         if checking := getattr(self._app, "_checking", None):

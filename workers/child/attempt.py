@@ -63,6 +63,8 @@ from coord.workers.facade.app import App
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.checkpoints import encode_position
+from coord.workers.jobs.errors import KeyClash
+from coord.workers.jobs.fields.fillings import clashes, template_hash
 from coord.workers.jobs.fields.headers import trace_id_of
 from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import (
@@ -219,6 +221,7 @@ class JobContext:
         self._send = send
         self.spawned: list[Spawned] = []
         self._spawned_bytes = 0
+        self._fillings: dict[tuple[str, str, str], str] = {}
         self._has_reported = self._is_closed = False
         self.job = job
 
@@ -321,25 +324,28 @@ class JobContext:
         stage: str = "",
         when_taken: WhenTaken = WhenTaken.REJECT,
         wait_max_ms: int = 0,
-        key_template: str = "",
     ) -> None:
         """Enqueue a job in the transaction that completes this one; not at all if this one fails.
 
         Raises:
             Misuse: with the new job, this one has enqueued more than SPAWNED_MAX jobs or
                 SPAWNED_BYTES_MAX bytes; or the new job cannot join that stage.
+            KeyClash: it has added a job to that stage with the same key for other values.
         """
         job = joined(self.job, job, stage, when_taken)
         value = encode_job(job)
         if len(self.spawned) == SPAWNED_MAX:
             raise _too_much(f"more than {SPAWNED_MAX} jobs", ErrorCode.INVALID_OPTION)
+        if (filling := job.key_filling) and job.group not in ("", self.job.group):
+            # One transaction can write the page of a key only once.
+            page = (job.group, job.unique, template_hash(filling))
+            if clashes(filling, self._fillings.setdefault(page, filling)):
+                raise KeyClash(job)
         self._spawned_bytes += spawn_bytes(job, value)
         if self._spawned_bytes > SPAWNED_BYTES_MAX:
             detail = f"jobs of more than {SPAWNED_BYTES_MAX} bytes"
             raise _too_much(detail, ErrorCode.REQUEST_TOO_LARGE)
-        self.spawned.append(
-            Spawned(queue, priority, value, when_taken, wait_max_ms, job.unique, key_template)
-        )
+        self.spawned.append(Spawned(queue, priority, value, when_taken, wait_max_ms, job.unique))
 
     def close(self) -> None:
         """Send no more: the attempt has ended."""

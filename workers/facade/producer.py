@@ -303,7 +303,14 @@ class Producer(AppBase):
         else:
             (new,) = await self.new_jobs_async([call])
         store = await self.store()
-        job_id = await store._enqueue_new(new)
+        job_id = await store.enqueue(
+            new.queue,
+            new.job,
+            new.priority,
+            new.when_taken,
+            new.wait_max_ms,
+            quota_wait_ms=new.quota_wait_ms,
+        )
         return self._handle(store, job_id, call)
 
     def _warn_in_a_loop(self, method: str) -> None:

@@ -80,7 +80,6 @@ class Child(msgspec.Struct, frozen=True, array_like=True):
     priority: int
     when_taken: str
     wait_max_ms: int
-    key_template: str = ""
 
 
 class Enqueue(msgspec.Struct, frozen=True, array_like=True, tag=4):

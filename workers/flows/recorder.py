@@ -525,7 +525,7 @@ class Recorder:
             )
             jobs[number] = NewJob(
                 child.queue, job, child.priority, WhenTaken(child.when_taken), child.wait_max_ms,
-                note, (_fence(held),), key_template=child.key_template,
+                note, (_fence(held),),
             )  # fmt: skip
         missing = [number for number in jobs if number not in ids]
         try:

@@ -4,8 +4,9 @@ from typing import Self, cast
 
 from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse, NotDone, Refused
 from coord.workers.jobs.fields.bad_arguments import BadArguments
+from coord.workers.jobs.fields.fillings import template_in
 from coord.workers.jobs.fields.tracebacks import headline
-from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.quota import Quota
 
 
@@ -50,9 +51,11 @@ class KeyClash(BadArguments):
     Not a DuplicateJob, which programs take to mean that the work is under way.
     """
 
-    def __init__(self, name: str, template: str, holder: JobId) -> None:
+    def __init__(self, job: Job, holder: JobId | None = None) -> None:
+        template = template_in(job.key_filling)
         super().__init__(
-            f"{name}: {template!r} gives the same unique key as job {holder} has for other values; "
+            f"{job.name}: {repr(template) if template else 'its template'} gives the same unique "
+            f"key as {f'job {holder}' if holder else 'an earlier spawn'} has for other values; "
             "separate its fields by a character that no value contains"
         )
 

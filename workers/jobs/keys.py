@@ -23,7 +23,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
 
     due/MS/KIND/ID             what to do with a job at a Unix time (in ms, 16 hex digits)
     cancel/ID                  a request to cancel a running job
-    unique/HASH/ID             the job that has a unique key; value: when it was spawned, or none
+    unique/HASH/ID             the job that has a unique key; value: [when it was spawned] [digest]
     spawn/HASH/ID              a spawned job that has yet to get this key      value: Policy
     limit/NAME/rule            the allowed number at once and per time; NAME may be a pattern
     limit/NAME/bucket          what is left of the rate, as last counted by the steward
@@ -64,6 +64,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     cancel/undo/ID             a request to cancel one, and to undo its work   value: Act
     outbox/ROW/ID              the receipt for a row of an outbox, under a lease for its time
     outbox/ahead/HASH/TIME/ID  a row with this unique key was enqueued ahead of the relay
+                               (TIME is followed by "-DIGEST" if it has one; see `fillings`)
     outbox/relay/NAME          the last report of the relays of a table   value: RelayReport
     log/activity/SEQ           a change by a person, under a lease for its time   value: Activity
     log/event/SEQ              an event that has yet to reach its handlers  value: LifecycleEvent

@@ -102,12 +102,8 @@ class JobStore:
         if quota_wait is not None:
             quota_wait_ms = to_ms("quota_wait", quota_wait, quota_wait_ms, 0)
         new = NewJob(queue, job, priority, when_taken, wait_max_ms, quota_wait_ms=quota_wait_ms)
-        return await self._enqueue_new(new)
-
-    async def _enqueue_new(self, new: NewJob) -> JobId:
-        """Do what `enqueue` does, for a call that may know the template of its unique key."""
         job_id = await enqueue.enqueue(self.site, new)
-        if new.when_taken not in (WhenTaken.KEEP, WhenTaken.DEBOUNCE):  # it may be an old one
+        if when_taken not in (WhenTaken.KEEP, WhenTaken.DEBOUNCE):  # it may be an old one
             self._newest = job_id, self.site.timer.now_unix_ms()
         return job_id
 

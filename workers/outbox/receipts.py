@@ -5,7 +5,8 @@ Once the row is deleted, it is only kept for the sake of relays that have read t
 of restored backups.
 
 Relays keep the order of the rows of one key, but a program may enqueue its own row ahead of them.
-If the later call counts, as with debounce, that row leaves a mark, to which earlier ones give way.
+If the later call counts, as with debounce, that row leaves a mark, to which earlier ones give way,
+unless they have the key for other values.
 """
 
 from collections import defaultdict
@@ -15,19 +16,23 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
+from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
+from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import BeingCancelled, DuplicateJob, QuotaExceeded
+from coord.workers.jobs.fields.fillings import clashes, digest_in
 from coord.workers.jobs.fields.headers import ROW_ID
-from coord.workers.jobs.fields.templates import clashes
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.operations.ids import row_receipt
-from coord.workers.jobs.operations.receipts import Receipt, jobs_at
+from coord.workers.jobs.operations.receipts import Receipt, created_id, jobs_at
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.rows import Row
 
 ROW_KEPT_MS_MAX = 90 * DAY_MS  # the longest time between enqueuing a row and deleting it
+_MARKS_AT_ONCE = 64
 
 
 async def receipts_of(store: JobStore, rows: Sequence[str]) -> dict[str, JobId]:
@@ -100,12 +105,12 @@ async def _enqueue_missing(
 async def _enqueue(
     store: JobStore, rows: Sequence[Row], lease: int, *, is_ahead: bool
 ) -> dict[str, JobId]:
-    jobs = await _superseding(store, rows)
+    jobs, revision = await _superseding(store, rows)
     rest = [row for row in rows if row.id not in jobs]
     earlier = _coalesced(rest)
     last_for = {row.id: last for last, others in earlier.items() for row in others}
     news = {
-        row.id: _guarded(store, row, earlier.get(row.id, ()), lease, is_ahead=is_ahead)
+        row.id: _guarded(store, row, earlier.get(row.id, ()), lease, revision, is_ahead=is_ahead)
         for row in rest
         if row.id not in last_for
     }
@@ -129,9 +134,7 @@ def _coalesced(rows: Sequence[Row]) -> dict[str, list[Row]]:
         if _gives_way(last)
         and not last.new.wait_max_ms  # which counts from the first call
         and all(each.new.when_taken is last.new.when_taken for each in earlier)
-        and not any(
-            clashes(last.new.key_template, last.new.job.args, each.new.job.args) for each in earlier
-        )
+        and not any(clashes(last.new.job.key_filling, each.new.job.key_filling) for each in earlier)
     }
 
 
@@ -141,7 +144,7 @@ async def _after_error(
     if isinstance(error, DuplicateJob) and not isinstance(error, BeingCancelled):
         return await _count_as(store, {row.id: error.job_id}, lease)
     # Somebody else may have been faster.
-    if found := await receipts_of(store, [row.id]) or await _superseding(store, [row]):
+    if found := await receipts_of(store, [row.id]) or (await _superseding(store, [row]))[0]:
         return await _count_as(store, found, lease)
     if isinstance(error, Contended):
         raise error
@@ -156,12 +159,32 @@ async def _count_as(store: JobStore, jobs: Mapping[str, JobId], lease: int) -> d
     return await receipts_of(store, list(jobs))
 
 
-async def _superseding(store: JobStore, rows: Sequence[Row]) -> dict[str, JobId]:
-    """Return the jobs of later rows to which some rows give way."""
-    ranges = {row.id: _later_marks(store, row) for row in rows if _gives_way(row)}
-    return await _jobs_at(
-        store, {row: ops.get(low, range_end=high, limit=1) for row, (low, high) in ranges.items()}
-    )
+async def _superseding(store: JobStore, rows: Sequence[Row]) -> tuple[dict[str, JobId], int]:
+    """Return the jobs of later rows to which some rows give way, and as of which revision."""
+    jobs: dict[str, JobId] = {}
+    if not (yielding := list(filter(_gives_way, rows))):
+        return jobs, 0
+    ranges = (_later_marks(store, row) for row in yielding)
+    reads = [ops.get(low, range_end=high, limit=1) for low, high in ranges]
+    reply = await store.client.txn(success=reads)
+    for row, first in zip(yielding, map(only, reply.replies), strict=True):
+        mark = await _own_mark(store, row) if first and _is_of_others(row, first) else first
+        if mark is not None:
+            jobs[row.id] = JobId.parse(created_id(mark))
+    return jobs, reply.revision
+
+
+async def _own_mark(store: JobStore, row: Row) -> KeyValue | None:
+    """Return the first mark of a later row that can stand for this one."""
+    async for page in Pages(store.client, *_later_marks(store, row), limit=_MARKS_AT_ONCE):
+        for mark in page.kvs:
+            if not _is_of_others(row, mark):
+                return mark
+    return None
+
+
+def _is_of_others(row: Row, mark: KeyValue) -> bool:
+    return clashes(row.new.job.key_filling, mark.key.split(b"/")[-2].decode(errors="replace"))
 
 
 async def _jobs_at(store: JobStore, reads: Mapping[str, TxnOp]) -> dict[str, JobId]:
@@ -207,14 +230,17 @@ def _later_marks(store: JobStore, row: Row) -> tuple[bytes, bytes]:
 
 
 def _guarded(
-    store: JobStore, row: Row, earlier: Sequence[Row], lease: int, *, is_ahead: bool
+    store: JobStore, row: Row, earlier: Sequence[Row], lease: int, revision: int, *, is_ahead: bool
 ) -> NewJob:
     new, receipts = row.new, [_receipt(store, each.id).at for each in (row, *earlier)]
     guards = [Receipt(each).missing for each in receipts]
     if _gives_way(row):
         low, high = _later_marks(store, row)
-        guards.append(replace(ops.missing(low), range_end=high))
-        receipts += [_marks(store, row) + b"%016x/" % row.time_us] if is_ahead else []
+        # Marks up to that revision are of other values, or the row would have given way.
+        guards.append(replace(ops.modified(low, "<", revision + 1), range_end=high))
+        if is_ahead:
+            name = f"{row.time_us:016x}-{digest_in(new.job.key_filling)}".removesuffix("-")
+            receipts.append(_marks(store, row) + f"{name}/".encode())
     # Nobody is there to be told of a duplicate, and one must not fail the others of its batch.
     policy = WhenTaken.KEEP if new.when_taken is WhenTaken.REJECT else new.when_taken
     return replace(

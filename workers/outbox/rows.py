@@ -5,7 +5,7 @@ import hashlib
 import json
 import re
 from collections.abc import Sequence
-from typing import Annotated, Any
+from typing import Any
 
 import msgspec
 from attrs import field, frozen
@@ -14,8 +14,6 @@ from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
-from coord.workers.jobs.fields.stored_fields import Since
-from coord.workers.jobs.fields.templates import may_clash
 from coord.workers.jobs.job import decode_job, encode_job
 
 TABLE = "coord_outbox"
@@ -237,7 +235,6 @@ class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
     wait_max_ms: int = 0
     job: str = ""
     packed: str = ""
-    key_template: Annotated[str, Since(3, is_optional=True)] = ""
 
 
 def encode_row(new: NewJob, space: bytes) -> str:
@@ -245,9 +242,8 @@ def encode_row(new: NewJob, space: bytes) -> str:
     value = encode_job(new.job)
     job, packed = (value, b"") if value[:1] == b"{" else (b"", base64.b64encode(value))
     row = _Row(
-        new.queue, new.priority, new.when_taken, new.wait_max_ms, job.decode(), packed.decode(),
-        new.key_template if may_clash(new.key_template, new.job.args) else "",
-    )  # fmt: skip
+        new.queue, new.priority, new.when_taken, new.wait_max_ms, job.decode(), packed.decode()
+    )
     head = {"space": short_hash(space)} | ({"keys": keys} if (keys := keys_of(new)) else {})
     return json.dumps(head | msgspec.to_builtins(row), separators=(",", ":"))
 
@@ -261,9 +257,7 @@ def decode_row(text: str) -> NewJob | None:
         return None
     if job is None:
         return None
-    return NewJob(
-        row.queue, job, row.priority, row.when_taken, row.wait_max_ms, key_template=row.key_template
-    )
+    return NewJob(row.queue, job, row.priority, row.when_taken, row.wait_max_ms)
 
 
 def stored_rows(found: Sequence[Sequence[Any]]) -> dict[str, Row]:

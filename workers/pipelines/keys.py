@@ -4,6 +4,8 @@
     pipeline/jobs/ID/STAGE/aNNNN   listed jobs that are too many for the spec     value: Calls
     pipeline/jobs/ID/STAGE/sSEQ    jobs added by other jobs, or "kHASH"           value: Calls
     pipeline/jobs/ID/STAGE/kHASH   the added job with a unique key                value: Calls
+    pipeline/jobs/ID/STAGE/kHASH.TEMPLATE   the digest of its values; see `fillings`
+    pipeline/jobs/ID/STAGE/kHASH.DIGEST     a job with that key and other values  value: Calls
     pipeline/jobs/ID/STAGE/rJOB/TOKEN/NNNN   a page of a job's result; see `result_pages`
     pipeline/live/ID               its progress, until it has ended               value: Run
     pipeline/live/ID/cancel        a request to cancel all its stages, with the reason

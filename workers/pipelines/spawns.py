@@ -11,6 +11,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import TxnOp
 from coord.workers.jobs.calls.new_job import WhenTaken
+from coord.workers.jobs.fields.fillings import digest_in, template_hash
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job, decode_job, encode_job
 from coord.workers.jobs.keys import Places
@@ -79,7 +80,8 @@ def adding(
     """Return the operation that adds a job from `joined` to a later stage, to be enqueued by it.
 
     A job with a unique key is stored under that key, so that the stage gets one job for each. Its
-    page only refers to it, and has the position of the first call.
+    page only refers to it, and has the position of the first call. Other values that give the same
+    key get a job of their own.
     """
     family = stage_of(job.group)
     assert family is not None, "joined gave it a stage"
@@ -89,9 +91,19 @@ def adding(
     if not job.unique:
         return ops.put(pages + b"s", value, sequence=True)
     name = KEYED_PAGES + job.unique.encode()
-    put = ops.put(pages + name, value)
-    first = [ops.put(pages + b"s", name, sequence=True), put]
-    return ops.txn([ops.missing(put.key)], first, [put] if when_taken.prefers_later else [])
+
+    def under(name: bytes) -> list[TxnOp]:
+        put, page = ops.put(pages + name, value), ops.put(pages + b"s", name, sequence=True)
+        if when_taken.prefers_later:
+            return [ops.txn([ops.missing(put.key)], [page]), put]
+        return [ops.txn([ops.missing(put.key)], [page, put])]
+
+    if not (digest := digest_in(job.key_filling)):
+        return ops.txn((), under(name))
+    # The first values keep the plain name, under which calls without a digest look for them.
+    mark = pages + name + f".{template_hash(digest)}".encode()
+    apart = under(name + f".{digest}".encode())
+    return ops.txn([ops.value(mark, "!=", digest)], apart, [*under(name), ops.put(mark, digest)])
 
 
 def _wrong(detail: str) -> Exception:

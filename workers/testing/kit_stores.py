@@ -43,7 +43,7 @@ class KitStore(DrivenStore):
     """See JobStore."""
 
     world: World
-    _enqueue_new = _eager("_enqueue_new")  # also for `enqueue`
+    enqueue = _eager("enqueue")
     enqueue_many = _eager("enqueue_many")
     signal = _eager("signal")
     signal_or_start = _eager("signal_or_start")

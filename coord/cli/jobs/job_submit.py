@@ -75,7 +75,14 @@ async def submit(
     await warn_if_unrunnable(store.client, store.places, new.queue, new.job)
     job = msgspec.structs.replace(new.job, needs_hooks=True)
     if signal is None:
-        job_id = await store._enqueue_new(msgspec.structs.replace(new, job=job))
+        job_id = await store.enqueue(
+            new.queue,
+            job,
+            new.priority,
+            new.when_taken,
+            new.wait_max_ms,
+            quota_wait_ms=new.quota_wait_ms,
+        )
         await store.activity.record("start", "job", job_id, name)
     else:
         signal_name, has_value, text = signal.partition("=")

@@ -16,7 +16,7 @@ from coord.client.auth import permission
 from coord.errors import Refused
 from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
-from coord.workers import App, Flow, Gate, Order, Signal, Unique, WhenTaken, roles
+from coord.workers import App, BadArguments, Flow, Gate, Order, Signal, Unique, WhenTaken, roles
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
@@ -270,3 +270,19 @@ def test_its_large_calls_reach_a_batch_gate_as_a_whole(endpoints):
         client.delete("coord/queue/mail/ready/", prefix=True)
     assert first < last
     assert marks == [1, 1, 0]
+
+
+@pytest.mark.parametrize("policy", ["keep", "debounce"])
+def test_it_is_told_that_a_job_it_cannot_read_has_its_key_for_other_values(endpoints, policy):
+    def pair(a: str, b: str) -> None: ...
+
+    name, key = f"pair_{policy}", "{a}-{b}"
+    with App(endpoints, user="root", password=ROOT_PASSWORD) as app:
+        hidden = app.job(name=name, queue="hidden", unique=Unique(key=key, policy=policy))(pair)
+        hidden.enqueue("a-b", "c")
+        first = hidden.enqueue("a-b", "c").id
+    with App(endpoints, user="web", password="web") as app:
+        own = app.job(name=name, queue="mail", unique=Unique(key=key, policy="keep"))(pair)
+        assert own.enqueue("a-b", "c").id == first
+        with pytest.raises(BadArguments, match="same unique key"):
+            own.enqueue("a", "b-c")

@@ -11,12 +11,16 @@ import pytest
 
 from coord.errors import MaybeDone, Misuse, Refused, Unavailable
 from coord.workers import App, Job, Kit, NewJob, Outbox, Relay, State, Unique, WhenTaken
+from coord.workers.jobs.fields.fillings import filling_of
 from coord.workers.jobs.store import JobStore
 from coord.workers.monitoring.metrics import OF_ALL_JOBS
 from coord.workers.outbox import relay as relay_module
 from coord.workers.outbox.databases import database_name
-from coord.workers.outbox.rows import BATCH_ROWS, decode_row, encode_row
+from coord.workers.outbox.receipts import enqueue_rows
+from coord.workers.outbox.rows import BATCH_ROWS, Row, decode_row, encode_row
 from coord.workers.overview.relays import RelayReport, read_reports, relay_findings
+from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.pipelines.spawns import adding
 
 app = App()
 outbox = Outbox(app)
@@ -137,6 +141,30 @@ def test_a_row_waits_while_a_job_has_its_key_for_other_values(db, url, policy):
             assert relay.run_once() == 1
             kit.run()
     assert sorted(seen) == [("a", "b-c"), ("a-b", "c")]
+
+
+@pytest.mark.parametrize("policy", ["replace", "debounce"])
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_an_overtaken_row_gives_way_only_to_its_own_values(db, url, policy, is_repeated):
+    own, seen = App(), []
+    box = Outbox(own)
+
+    @own.job(unique=Unique(key="{a}-{b}", policy=policy))
+    def pair(a: str, b: str, n: int) -> None:
+        seen.append(n)
+
+    with Kit(own) as kit:
+        for n, (a, b) in enumerate([("a-b", "c"), ("a", "b-c"), ("a-b", "c")][: 2 + is_repeated]):
+            pending = box.add(db, pair.call(a, b, n))
+            db.execute("UPDATE coord_outbox SET created_us = ? WHERE id = ?", (n, pending.id))
+            db.commit()
+            if n:
+                pending.enqueue()
+                kit.run()
+        assert Relay(box, url).run_once() == 2 + is_repeated
+        kit.run()
+        assert not kit.client.get(own.places.outbox_marks, prefix=True).kvs
+    assert seen == [1, 2 if is_repeated else 0]
 
 
 def test_a_restored_row_and_one_enqueued_after_the_commit_are_not_enqueued_again(kit, db, url):
@@ -374,11 +402,22 @@ def test_stored_rows_and_reports_stay_readable(kit, db, url):
     assert (Relay(outbox, url).run_once(), orders(kit)) == (1, [1])
 
 
-def test_a_row_whose_key_other_values_could_give_keeps_its_format():
-    golden = (Path(__file__).parents[2] / "golden/outbox-row-level-3.json").read_text().strip()
-    job = Job("ship", {"a": "x-y", "b": "z"}, unique="u")
-    new = NewJob("default", job, 4, WhenTaken.KEEP, key_template="{a}-{b}")
-    assert (encode_row(new, b"shop/"), decode_row(golden)) == (golden, new)
+def test_a_call_whose_key_other_values_could_give_keeps_its_formats(kit):
+    golden = json.loads((Path(__file__).parents[2] / "golden/key-filling-level-3.json").read_text())
+    args = {"a": "x-y", "b": "z"}
+    job = Job("ship", args, unique="u", key_filling=filling_of("{a}-{b}", args, None))
+    new = NewJob("default", job, 4, WhenTaken.REPLACE)
+    assert (encode_row(new, b"shop/"), decode_row(golden["row"])) == (golden["row"], new)
+    app.wait(enqueue_rows(app.wait(app.store()), [Row("0" * 32, 1, new)], is_ahead=True))
+    (mark,) = kit.client.get(app.places.outbox_marks, prefix=True).kvs
+    assert mark.key.startswith(app.places.outbox_marks + golden["mark"].encode())
+    staged = msgspec.structs.replace(job, group=group_of("0" * 20, "s"))
+    other = filling_of("{a}-{b}", {"a": "x", "b": "y-z"}, None)
+    for each in (staged, msgspec.structs.replace(staged, key_filling=other)):
+        kit.client.txn(success=[adding(app.places, "default", 4, each)])
+    pages = PipelinePlaces(app.places).pages("0" * 20, "s")
+    kvs = kit.client.get(pages + b"k", prefix=True).kvs
+    assert [kv.key.removeprefix(pages).decode() for kv in kvs] == golden["pages"]
 
 
 @pytest.mark.parametrize(("path", "name"), [("", "127.0.0.1:1"), ("/shop?user=a@b", "shop")])

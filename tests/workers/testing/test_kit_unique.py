@@ -4,12 +4,14 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, timezone
 
 import pytest
+from msgspec.structs import replace
 
 from coord.workers import (
     App,
     BadArguments,
     Context,
     DuplicateJob,
+    Encryption,
     Flow,
     JobFailed,
     Kit,
@@ -18,6 +20,11 @@ from coord.workers import (
 )
 
 POLICIES = ["reject", "keep", "replace", "debounce"]
+
+
+@pytest.fixture(params=["plain", "encrypted"])
+def app(request):
+    return App(codecs=[Encryption({1: bytes(range(32))})] if request.param == "encrypted" else [])
 
 
 @pytest.mark.parametrize("policy", ["reject", "keep", "replace"])
@@ -52,9 +59,7 @@ def test_calls_during_the_undo_of_a_cancelled_function_are_refused_or_wait(polic
 
 
 @pytest.mark.parametrize("policy", POLICIES)
-def test_other_values_that_give_the_same_key_are_refused(policy):
-    app = App()
-
+def test_other_values_that_give_the_same_key_are_refused(app, policy):
     @app.job(unique=Unique(key="{a}-{b}", policy=policy))
     def pair(a: str, b: str) -> list[str]:
         return [a, b]
@@ -78,9 +83,7 @@ class Route:
 
 
 @pytest.mark.parametrize("window", [0, 60])
-def test_only_the_fields_of_the_template_tell_calls_apart(window):
-    app = App()
-
+def test_only_the_fields_of_the_template_tell_calls_apart(app, window):
     @app.job(unique=Unique(key="{route[start]}{route[end]}{day:.7}", policy="keep", window=window))
     def plan(route: Route, day: str, note: str = "") -> None: ...
 
@@ -96,9 +99,9 @@ def test_only_the_fields_of_the_template_tell_calls_apart(window):
 @pytest.mark.parametrize("policy", POLICIES)
 @pytest.mark.parametrize("is_one_parent", [True, False])
 def test_a_spawn_of_other_values_with_the_same_key_is_dead_and_can_be_replayed(
-    policy, is_one_parent
+    app, policy, is_one_parent
 ):
-    app, seen = App(), []
+    seen = []
 
     @app.job(queue="pairs", delay=5, unique=Unique(key="{a}-{b}", policy=policy))
     def pair(a: str, b: str) -> None:
@@ -123,9 +126,7 @@ def test_a_spawn_of_other_values_with_the_same_key_is_dead_and_can_be_replayed(
     assert sorted(seen) == [("a", "b-c"), ("a-b", "c")]
 
 
-def test_a_durable_function_gets_neither_the_child_nor_the_signal_of_other_values():
-    app = App()
-
+def test_a_durable_function_gets_neither_the_child_nor_the_signal_of_other_values(app):
     @app.job(unique=Unique(key="{a}-{b}", policy="keep"))
     def pair(flow: Flow, a: str, b: str) -> None:
         flow.sleep(timedelta(hours=1))
@@ -138,6 +139,9 @@ def test_a_durable_function_gets_neither_the_child_nor_the_signal_of_other_value
         pair.enqueue("a-b", "c")
         with pytest.raises(BadArguments, match="same unique key"):
             app.signal_or_start(pair.call("a", "b-c"), "go")
+        app.signal_or_start(pair.call("a-b", "c"), "go", idempotency_key="1")
+        with pytest.raises(BadArguments, match="same unique key"):
+            app.signal_or_start(pair.call("a", "b-c"), "go", idempotency_key="1")
         handle = parent.enqueue()
         kit.run()
         with pytest.raises(JobFailed, match="same unique key"):
@@ -159,3 +163,47 @@ def test_the_key_of_all_arguments_compares_them_as_they_were_passed():
             bill.enqueue(2, noon, 1),
         ]
         assert len({each.id for each in (first, *others)}) == 4
+
+
+@pytest.mark.parametrize("way", ["enqueued", "moved", "spawned"])
+def test_a_window_tells_values_apart_after_its_job_is_gone(app, way):
+    @app.job(delay=5, result_ttl=0, unique=Unique(key="{a}{n:d}", policy="keep", window=600))
+    def pair(a: str, n: int) -> None: ...
+
+    @app.job
+    def parent(ctx: Context) -> None:
+        ctx.spawn(pair.call("x1", 2))
+
+    with Kit(app) as kit:
+        first = parent.enqueue() if way == "spawned" else pair.enqueue("x1", 2)
+        if way == "moved":
+            app.jobs.move(first.id, priority=9)
+        kit.advance(timedelta(seconds=60))
+        pair.enqueue("x1", 2)
+        with pytest.raises(BadArguments, match="same unique key"):
+            pair.enqueue("x", 12)
+
+
+def test_different_templates_share_a_key(app):
+    @app.job(unique=Unique(key="{a}-{b}", policy="keep", scope="space"))
+    def pair(a: str, b: str) -> None: ...
+
+    @app.job(unique=Unique(key="{x}-{y}", policy="keep", scope="space"))
+    def other(x: str, y: str) -> None: ...
+
+    with Kit(app):
+        assert pair.enqueue("a-b", "c").id == other.enqueue("a", "b-c").id
+
+
+def test_a_holder_of_an_older_release_is_compared_by_its_arguments():
+    app = App()
+
+    @app.job(unique=Unique(key="{a}-{b}", policy="keep"))
+    def pair(a: str, b: str) -> None: ...
+
+    with Kit(app) as kit:
+        job = pair.call("a-b", "c").new_job(kit.now_unix_ms).job
+        first = app.jobs.enqueue("default", replace(job, key_filling=""))
+        assert pair.enqueue("a-b", "c").id == first
+        with pytest.raises(BadArguments, match="same unique key"):
+            pair.enqueue("a", "b-c")

@@ -295,6 +295,4 @@ def _record_of(stored: bytes) -> Record:
 
 def _child(new: NewJob) -> Child:
     value = encode_job(new.job)
-    return Child(
-        new.queue, value, new.priority, new.when_taken.value, new.wait_max_ms, new.key_template
-    )
+    return Child(new.queue, value, new.priority, new.when_taken.value, new.wait_max_ms)

@@ -32,12 +32,14 @@ class Origin(msgspec.Struct, frozen=True):
         compare: conditions of each transaction that enqueues it, or lets it join another job.
         ops: operations of that transaction, which delete it there.
         revision: when it was called. It gives way to calls with its unique key that came later.
+        with_digest: whether the entry of that key may have a digest beside this revision.
     """
 
     id: JobId
     compare: tuple[Compare, ...]
     ops: tuple[DeleteRange, ...]
     revision: int
+    with_digest: bool = True
 
 
 class NewJob(msgspec.Struct, frozen=True):
@@ -50,7 +52,6 @@ class NewJob(msgspec.Struct, frozen=True):
         origin: for a pending spawn, where it comes from; not for `enqueue_many`.
         quota_wait_ms: how long to wait for room in a full quota.
         receipts: prefixes like `note`, which are also written if another job stands for it.
-        key_template: the template of its unique key, if different values may give the same key.
     """
 
     queue: str
@@ -64,7 +65,6 @@ class NewJob(msgspec.Struct, frozen=True):
     origin: Origin | None = None
     quota_wait_ms: int = 0
     receipts: tuple[bytes, ...] = ()
-    key_template: str = ""
 
 
 def check_debounce(policy: WhenTaken, wait_max_ms: int, *, has_window: bool) -> None:

@@ -76,23 +76,33 @@ def without(templates: tuple[str, ...], awaited: Collection[str]) -> tuple[str, 
     return tuple(each for each in templates if not _arguments(each) & set(awaited))
 
 
-def has_several_fields(template: str) -> bool:
-    """Tell whether a template has fields enough for different values to give one text."""
-    return bool(_pieces(template))
+def ambiguous_values(template: str, args: Mapping[str, object]) -> list[str]:
+    """Return the texts of the fields of a filled template, if others might give the same whole.
 
-
-def may_clash(template: str, args: Mapping[str, object]) -> bool:
-    """Tell whether other values might fill a template to the same text as these.
-
-    They cannot if no value contains the first character of a separator.
+    They cannot if none contains the first character of a separator.
     """
-    if not (texts := _texts(template, args)):
-        return False
-    values = "".join(texts[1::2])
-    return any(separator[:1] in values for separator in texts[2::2])
+    fields, separators = _fields(template) if "{" in template else ((), ())
+    if not separators:
+        return []
+    values = [each.format_map(args) for each in fields]
+    whole = "".join(values)
+    return values if any(each[:1] in whole for each in separators) else []
 
 
-def clashes(template: str, args: Mapping[str, object], other: Mapping[str, object]) -> bool:
+@lru_cache(maxsize=1024)
+def _fields(template: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return each field as a template of its own, and the texts between them."""
+    fields: list[str] = []
+    texts = [""]
+    for text, field, spec, conversion in Formatter().parse(template):
+        texts[-1] += text
+        if field is not None:
+            fields.append("{" + field + (f"!{conversion}" if conversion else "") + f":{spec}}}")
+            texts.append("")
+    return tuple(fields), tuple(texts[1:-1])
+
+
+def args_clash(template: str, args: Mapping[str, object], other: Mapping[str, object]) -> bool:
     """Tell whether different values fill a template to one text; encoded values never do."""
     ours, theirs = _texts(template, args), _texts(template, other)
     return ours != theirs and "".join(ours) == "".join(theirs) and bool(ours and theirs)

@@ -24,6 +24,7 @@ from coord.protocol.requests import (
     TxnOp,
 )
 from coord.workers.jobs.calls import order
+from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fleet.functions import Wanted, wanted_by
 from coord.workers.jobs.job import (
     Attempt,
@@ -217,7 +218,7 @@ def enqueue(places: Places, queue: str, priority: int, job: Job, now_unix_ms: in
     if job.unique:
         unique = places.unique(job.unique)
         compare.append(ops.missing(unique, prefix=True))
-        steps.append(ops.put(unique + stem, same_sequence=True))
+        steps.append(ops.put(unique + stem, digest_in(job.key_filling), same_sequence=True))
         if job.unique_until_unix_ms:
             until = job.unique_until_unix_ms
             steps.append(due_put_beside(places, until, stem, DueKind.FORGET_UNIQUE, job.unique))

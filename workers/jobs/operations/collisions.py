@@ -1,7 +1,8 @@
 """Tells whether the job that has a unique key can stand for a further call with that key.
 
 It cannot while it is being cancelled, nor if other values have filled the template of the key to
-the same text. Both are read only after a call has found its key taken.
+the same text. The entry of the key tells the latter (see `fillings`), unless a release before
+format level 3 had a part in it; only then is the holder read.
 """
 
 from collections import defaultdict
@@ -14,10 +15,10 @@ from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import BeingCancelled, KeyClash
-from coord.workers.jobs.fields.templates import clashes, may_clash
+from coord.workers.jobs.fields.fillings import clashes, digest_in
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import FlowKeys
-from coord.workers.jobs.queries.business_keys import has_key
+from coord.workers.jobs.queries.business_keys import has_key, has_other_values
 from coord.workers.jobs.queries.lookup import JobStatus, find_all, range_replies
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
@@ -32,6 +33,11 @@ class Collision(NamedTuple):
     entry: KeyValue
     holder: JobId
 
+    @property
+    def digest(self) -> str:
+        """The digest of the holder's values; "" if the entry has none."""
+        return digest_in(self.entry.value.decode(errors="replace"))
+
 
 def collision(site: Site, new: NewJob, entry: KeyValue) -> Collision:
     """Return the collision of a call with the job that an entry of its unique key names."""
@@ -43,7 +49,7 @@ async def objections(site: Site, collisions: Sequence[Collision]) -> dict[str, C
 
     A key is left out if its holder has lost it meanwhile, so that the call is to be tried again.
     """
-    doubtful = [each for each in collisions if may_clash(each.new.key_template, each.new.job.args)]
+    doubtful = [each for each in collisions if each.new.job.key_filling and not each.digest]
     holders: dict[JobId, JobStatus | None] = {}
     for some in _by_queue(doubtful):
         with if_permitted():
@@ -54,8 +60,11 @@ async def objections(site: Site, collisions: Sequence[Collision]) -> dict[str, C
     unasked = {each.holder for each in collisions} - {each.holder for each in asked}
     cancelling = dict.fromkeys(unasked, False) | await being_cancelled(site, asked)
     found: dict[str, CoordError | None] = {}
-    for new, _, holder in collisions:
-        if (clash := clash_with(new, holders.get(holder))) is not None:
+    for each in collisions:
+        new, _, holder = each
+        if clashes(new.job.key_filling, each.digest):
+            found[new.job.unique] = KeyClash(new.job, holder)
+        elif (clash := clash_with(new, holders.get(holder))) is not None:
             found[new.job.unique] = clash
         elif holder in cancelling:
             is_refused = cancelling[holder] and _minds_cancel(new)
@@ -65,9 +74,9 @@ async def objections(site: Site, collisions: Sequence[Collision]) -> dict[str, C
 
 def clash_with(new: NewJob, holder: JobStatus | None) -> KeyClash | None:
     """Return the error for a call whose key the holder is known to have for other values."""
-    if holder is None or not clashes(new.key_template, new.job.args, holder.args or {}):
+    if holder is None or not has_other_values(holder, new.job.key_filling, new.job.args):
         return None
-    return KeyClash(new.job.name, new.key_template, holder.id)
+    return KeyClash(new.job, holder.id)
 
 
 async def being_cancelled(site: Site, collisions: Sequence[Collision]) -> dict[JobId, bool]:

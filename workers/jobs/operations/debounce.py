@@ -14,6 +14,7 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.admission.limit_units import units_of
+from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.limit_names import rule_names
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS
 from coord.workers.jobs.job import Job, JobId, encode_job
@@ -131,7 +132,7 @@ def join(
     ]
     steps = moved(DueKind.EXPIRE, waiting.expires_unix_ms, job.expires_unix_ms)
     # The revision of this entry tells pending spawns that a later call was made.
-    steps.append(ops.put(_key(places, job_id, job)))
+    steps.append(ops.put(_key(places, job_id, job), digest_in(job.key_filling)))
     is_later = kv.key.startswith(places.queue(job_id.queue).later)
     steps += without_entry(places, job_id, waiting, State.LATER) if is_later else []
     if not is_later:

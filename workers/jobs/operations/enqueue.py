@@ -195,7 +195,11 @@ def _from_origin(places: Places, new: NewJob, move: Move) -> Move:
     for at, op in enumerate(steps):
         if type(op) is Put:
             key = op.key + number if op.sequence or op.same_sequence else op.key
-            steps[at] = ops.put(key, b"%d" % origin.revision if key.startswith(entry) else op.value)
+            value = op.value
+            if key.startswith(entry):
+                digest = b" " + value if value and origin.with_digest else b""
+                value = b"%d" % origin.revision + digest
+            steps[at] = ops.put(key, value)
     written = {op.key for op in steps if type(op) is Put}
     steps += [op for op in origin.ops if op.key not in written]
     return Move((*move.compare, *origin.compare), tuple(steps))
@@ -203,7 +207,8 @@ def _from_origin(places: Places, new: NewJob, move: Move) -> Move:
 
 def _last_call(taken: KeyValue) -> int:
     """Return the revision of the last call that the job with a unique key stands for."""
-    return int(taken.value) if taken.value.isdigit() else taken.mod_revision
+    spawned = taken.value.partition(b" ")[0]
+    return int(spawned) if spawned.isdigit() else taken.mod_revision
 
 
 def obstacles(site: Site, new: NewJob) -> list[TxnOp]:

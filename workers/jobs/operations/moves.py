@@ -15,6 +15,7 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.workers.jobs.calls import order
+from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fleet.functions import decode_functions, last_functions_key
 from coord.workers.jobs.job import Job, JobId, JobOutcome, encode_ending, encode_job, rank
@@ -143,7 +144,8 @@ def _moving(
 def _passing_unique(places: Places, job: Job, old_id: JobId, new_id: JobId) -> TxnOp:
     """Return the step that gives the new id the unique key, if the old one still has it."""
     old_key = places.unique(job.unique) + old_id.encode()
-    steps: list[TxnOp] = [ops.delete(old_key), ops.put(places.unique(job.unique) + new_id.encode())]
+    entry = ops.put(places.unique(job.unique) + new_id.encode(), digest_in(job.key_filling))
+    steps: list[TxnOp] = [ops.delete(old_key), entry]
     if until_unix_ms := job.unique_until_unix_ms:
         steps.append(due_delete(places, until_unix_ms, old_id, DueKind.FORGET_UNIQUE))
         forgetting = due_put(places, until_unix_ms, new_id, DueKind.FORGET_UNIQUE)

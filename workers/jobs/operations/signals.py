@@ -26,7 +26,7 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.calls.isolation import shared_name
 from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
-from coord.workers.jobs.errors import SignalRefused, UnknownJob
+from coord.workers.jobs.errors import KeyClash, SignalRefused, UnknownJob
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job, encode_job, rank
 from coord.workers.jobs.lifecycle.durable import (
     FlowKeys,
@@ -44,7 +44,7 @@ from coord.workers.jobs.operations.enqueue import enqueuing, limited
 from coord.workers.jobs.operations.receipts import Receipt, check_key, digest, jobs_at
 from coord.workers.jobs.operations.wakeup import author
 from coord.workers.jobs.queries.business_keys import find_by_key, has_key
-from coord.workers.jobs.queries.lookup import JobStatus, find_moved
+from coord.workers.jobs.queries.lookup import JobStatus, find, find_moved
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, State
@@ -145,6 +145,8 @@ async def signal_or_start(
     pending = site.places.forwards_of(new.job.unique)
     for _ in range(TRIES_MAX):
         if job_id := await _recipient(site, delivery):
+            if new.job.key_filling and (clash := clash_with(new, await find(site, job_id))):
+                raise clash  # the receipt is that of another call
             return job_id
         # Earlier signals go first, also if the waker has not yet come to forward them.
         entries = await site.client.get(pending, prefix=True)
@@ -169,7 +171,7 @@ async def forward_signals(site: Site, ended: JobId) -> None:
     for kv in sorted(stored.values(), key=lambda kv: kv.create_revision):
         try:
             await _forward(site, ended, kv)
-        except SignalRefused as error:
+        except (SignalRefused, KeyClash) as error:
             log.warning("signal not forwarded", job=ended, error=str(error))
             return
 

@@ -8,7 +8,6 @@ its policy and with the same id, or deletes it; see `coord.workers.steward.spawn
 """
 
 from collections.abc import Sequence
-from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
@@ -21,8 +20,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
-from coord.workers.jobs.fields.stored_fields import Since
-from coord.workers.jobs.fields.templates import clashes, may_clash
+from coord.workers.jobs.fields.fillings import clashes
 from coord.workers.jobs.job import Job, JobId, encode_job, rank
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.operations.debounce import can_stand_for
@@ -36,7 +34,6 @@ class Policy(msgspec.Struct, frozen=True):
 
     when_taken: WhenTaken
     wait_max_ms: int = 0
-    key_template: Annotated[str | msgspec.UnsetType, Since(3, is_optional=True)] = msgspec.UNSET
 
 
 def spawning(places: Places, new: NewJob, now_unix_ms: int, *, is_contested: bool) -> TxnOp:
@@ -51,9 +48,7 @@ def spawning(places: Places, new: NewJob, now_unix_ms: int, *, is_contested: boo
     """
     job, digit = new.job, rank(new.priority)
     stem, entries = f"{new.queue}:{digit}".encode(), places.spawns_of(job.unique)
-    is_doubtful = may_clash(new.key_template, job.args)
-    template = new.key_template if is_doubtful else msgspec.UNSET
-    policy = msgspec.json.encode(Policy(new.when_taken, new.wait_max_ms, template))
+    policy = msgspec.json.encode(Policy(new.when_taken, new.wait_max_ms))
     pending: list[TxnOp] = [
         ops.put(places.queue(new.queue).later + digit.encode(), encode_job(job), sequence=True),
         ops.put(entries + stem, policy, same_sequence=True),
@@ -63,7 +58,7 @@ def spawning(places: Places, new: NewJob, now_unix_ms: int, *, is_contested: boo
         pending.append(ops.put(places.group_open(job.group) + stem, same_sequence=True))
     if is_contested:
         return ops.txn((), pending)
-    if not (new.when_taken.prefers_later or is_doubtful):
+    if not (new.when_taken.prefers_later or job.key_filling):
         # The holder is not known here, so any request to cancel leaves the decision to the steward.
         key = places.unique(job.unique)
         is_taken = replace(ops.exists(key), range_end=ops.prefix_end(key))
@@ -75,6 +70,8 @@ def spawning(places: Places, new: NewJob, now_unix_ms: int, *, is_contested: boo
 
 def spawn_bytes(job: Job, value: bytes) -> int:
     """Return half of what a spawned job, encoded as `value`, takes in a request."""
+    if job.key_filling:  # the request has room for it, so it does not lessen what a job may spawn
+        value = encode_job(replace(job, key_filling=""))
     return len(value) + (KEYS_BYTES if job.unique else 0)
 
 
@@ -103,7 +100,7 @@ def merged(news: Sequence[NewJob]) -> dict[int, NewJob]:
 
 def _is_alike(first: NewJob, second: NewJob) -> bool:
     is_apart = first.when_taken is WhenTaken.DEBOUNCE and not can_stand_for(second.job, first.job)
-    is_other_call = clashes(second.key_template, second.job.args, first.job.args)
+    is_other_call = clashes(first.job.key_filling, second.job.key_filling)
     return first.when_taken is second.when_taken and not (is_apart or is_other_call)
 
 

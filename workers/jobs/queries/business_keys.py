@@ -12,6 +12,8 @@ from coord.protocol.requests import SortOrder
 from coord.recipes.parts.interfaces import only
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.fields.fillings import clashes, digest_in, template_in
+from coord.workers.jobs.fields.templates import args_clash
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import transitions
@@ -26,6 +28,13 @@ HOLDERS_MAX = 16  # entries that are tried; those of deleted jobs stay until the
 def has_key(unique: bytes, kv: KeyValue) -> JobId:
     """Return the id of the job that has a unique key, from the entry `kv` under its prefix."""
     return JobId.parse(kv.key.removeprefix(unique).decode())
+
+
+def has_other_values(holder: JobStatus, filling: str, args: dict[str, object]) -> bool:
+    """Tell whether a job is known to have the unique key of a call for other values."""
+    if holder.job is not None and holder.job.key_filling:
+        return clashes(filling, holder.job.key_filling)
+    return args_clash(template_in(filling), args, holder.args or {})
 
 
 async def find_by_key(site: Site, unique: str) -> JobStatus | None:
@@ -70,7 +79,8 @@ async def replaying(
         taken = only(await client.get(unique, prefix=True, limit=1))
         if taken is None:  # also its window, if it had one, is over
             job = replace(job, unique_until_unix_ms=0)
-            key = Move((ops.missing(unique, prefix=True),), (ops.put(unique + job_id.encode()),))
+            entry = ops.put(unique + job_id.encode(), digest_in(job.key_filling))
+            key = Move((ops.missing(unique, prefix=True),), (entry,))
         elif (holder := has_key(unique, taken)) == job_id:
             key = Move((ops.exists(taken.key),), ())
         else:

@@ -386,7 +386,4 @@ def spawn_steps(
 def _new_job(spawned: Spawned) -> NewJob:
     job = decode_job(spawned.value)
     assert job is not None, "a child encoded it"
-    return NewJob(
-        spawned.queue, job, spawned.priority, spawned.when_taken, spawned.wait_max_ms,
-        key_template=spawned.key_template,
-    )  # fmt: skip
+    return NewJob(spawned.queue, job, spawned.priority, spawned.when_taken, spawned.wait_max_ms)

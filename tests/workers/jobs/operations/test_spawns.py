@@ -33,7 +33,6 @@ from coord.workers.child_protocol import Finished, Spawned
 from coord.workers.jobs.job import encode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import ask_to_end
-from coord.workers.jobs.operations.spawns import Policy
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.store import PipelineStore
@@ -280,13 +279,13 @@ class _World(JobWorld):
     async def call(self, n: int, policy: WhenTaken) -> None:
         await self.store.enqueue("q", Job("f", {"n": n}, unique="k"), 4, policy)
 
-    async def spawn(self, n: int, policy: WhenTaken, unique: str = "k") -> None:
+    async def spawn(self, n: int, policy: WhenTaken, unique: str = "k", filling: str = "") -> None:
         await self.enqueue(Job("parent", result_ttl_ms=0), "parents")
         kv = await self.claim(queue="parents")
         assert kv is not None
         job_id, _, job = read_held(self.places, kv)
         held = HeldJob(job_id, kv, job, 1)
-        value = encode_job(Job("f", {"n": n}, unique=unique))
+        value = encode_job(Job("f", {"n": n}, unique=unique, key_filling=filling))
         outcome = Finished(1, 1, spawned=(Spawned("q", 4, value, policy, 0, unique),))
         verdict = judge(held, outcome, "w", self.in_ms(0), float)
         for _ in range(2):  # as after a lost answer
@@ -391,6 +390,17 @@ async def test_a_steward_that_dies_neither_loses_nor_doubles_a_spawn(
     assert rules.leftovers() == []
 
 
-def test_an_entry_with_a_template_keeps_its_format() -> None:
-    stored = (Path(__file__).parents[3] / "golden/spawn-entry-level-3.json").read_bytes().strip()
-    assert msgspec.json.encode(Policy(WhenTaken.KEEP, 0, "{a}-{b}")) == stored
+@pytest.mark.parametrize("level", [2, 3])
+@in_loop
+async def test_a_digest_stands_beside_a_revision_only_if_every_steward_reads_it(level: int) -> None:
+    golden = msgspec.json.decode(GOLDEN.with_name("key-filling-level-3.json").read_bytes())
+    world = _World()
+    if level == 2:
+        await world.client.put(world.places.workers + b"older", b"")
+    for n in range(2):
+        await world.spawn(n, WhenTaken.REPLACE, filling=golden["digest"])
+    (pending,) = (await world.client.get(world.places.spawns, prefix=True)).kvs
+    async with at_work(world, SpawnChore):
+        await settle()
+    (entry,) = (await world.client.get(world.places.uniques, prefix=True)).kvs
+    assert entry.value.decode() == golden[f"entry at level {level}"] % pending.create_revision
