@@ -5,7 +5,7 @@ import inspect
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from functools import partial
 from os import PathLike
 from pathlib import Path
@@ -36,7 +36,7 @@ T = TypeVar("T")
 _NAME_BYTES_MAX = 200
 _NOT_ENDED = (
     "the end of an attempt at the build %s was not stored, "
-    "so it will count as the loss of its builder: %s"
+    "so it will count as the loss of its builder: %r"
 )
 Result = Text | PathLike[str]
 Compute = Callable[[Leadership], Result | Awaitable[Result]]
@@ -155,9 +155,7 @@ class Builder:
             await _answered(session, partial(versions.begin, attempt, leadership))
             return await self._publish(leadership, candidacy, newest)
         except asyncio.CancelledError:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(LEAVE_TIMEOUT_S):
-                    await self._end(leadership, attempt.ended(None))
+            await self._end(leadership, attempt.ended(None), LEAVE_TIMEOUT_S)
             raise
         except Exception as error:
             is_replaced = isinstance(error, NotLeader) and error is not candidacy.failure
@@ -169,11 +167,15 @@ class Builder:
         wished = until_answered(partial(self._versions.wished, newest.revision))
         await first_of(asyncio.sleep(newest.status.pause_s), wished)
 
-    async def _end(self, leadership: Leadership, attempt: Attempt) -> None:
-        if not (session := leadership._session).lost.is_set():
+    async def _end(
+        self, leadership: Leadership, attempt: Attempt, timeout_s: float | None = None
+    ) -> None:
+        """Store the end, also through an outage: `obtain` cancels this when the session ends."""
+        if not leadership._session.lost.is_set():
             try:
-                await _answered(session, partial(self._versions.end, attempt, leadership.token))
-            except CoordError as error:  # the caller gets the error that has ended the attempt
+                async with asyncio.timeout(timeout_s):
+                    await until_answered(partial(self._versions.end, attempt, leadership.token))
+            except (CoordError, TimeoutError) as error:  # the caller gets what ended the attempt
                 log.warning(_NOT_ENDED, self._versions.prefix.decode(errors="replace"), error)
 
     async def _publish(

@@ -6,9 +6,11 @@ keys that begin with `result`. So all views and the doctor agree on them, also a
     result/wanted     the wish for a new version
     result/attempt    the last attempt since a leader has published      value: Attempt
     result/running    under the builder's lease, until its attempt ends  value: its token
+    result/unended    the same without a lease, so a crash leaves it     value: empty
     result/published  written together with each version                 value: Stamp
 
 An attempt is written before its computation, so one that neither runs nor has ended is a crash.
+Ending it takes only deletions, which a full cluster allows too.
 """
 
 from collections.abc import Mapping
@@ -27,7 +29,8 @@ LISTED = b"coord.builds/"
 """With the prefix of a build, an empty key by which the doctor finds it."""
 RESULT, WANTED = b"result", b"result/wanted"
 ATTEMPT, RUNNING, PUBLISHED = b"result/attempt", b"result/running", b"result/published"
-BESIDE_RESULT = (WANTED, ATTEMPT, RUNNING, PUBLISHED)
+UNENDED = b"result/unended"
+BESIDE_RESULT = (WANTED, ATTEMPT, RUNNING, UNENDED, PUBLISHED)
 
 CRASHES_MAX = 3  # for one wish
 PAUSE_S = 1.0  # after a failure; it doubles with each further one
@@ -101,7 +104,7 @@ class Status:
     @classmethod
     def of(cls, prefix: bytes, kvs: Mapping[bytes, KeyValue]) -> Self:
         """Return what keys say. Builders of 0.6.0 publish without updating the others."""
-        result, wanted, attempted, running, published = (
+        result, wanted, attempted, running, unended, published = (
             kvs.get(prefix + name) for name in (RESULT, *BESIDE_RESULT)
         )
         version, revision = (result.version, result.mod_revision) if result else (0, 0)
@@ -109,6 +112,9 @@ class Status:
         if published and published.mod_revision != revision:
             stamp = Stamp(0, stamp.took_ms)
         attempt = _decoded(attempted, Attempt)
+        if attempt and not (attempt.has_ended or running or unended):
+            error = f"a cause for which the cluster had no room: see the log of {attempt.builder}"
+            attempt = msgspec.structs.replace(attempt, error=error, has_ended=True)
         if attempt and attempt.wish:
             is_open = wanted is not None and wanted.create_revision <= attempt.wish
         else:

@@ -32,6 +32,7 @@ from coord.recipes.builds.status import (
     LISTED,
     PUBLISHED,
     RUNNING,
+    UNENDED,
     WANTED,
     Attempt,
     Stamp,
@@ -214,6 +215,7 @@ class Versions:
         writes = [
             ops.put(self.prefix + ATTEMPT, msgspec.json.encode(attempt)),
             ops.put(self.prefix + RUNNING, token, lease=session.lease),
+            ops.put(self.prefix + UNENDED),
         ]
         with session_ends(session):
             if not (await self.client.txn([leadership.guard()], writes)).succeeded:
@@ -221,11 +223,15 @@ class Versions:
 
     async def end(self, attempt: Attempt, token: int) -> None:
         """Record the end of the attempt of the leader with `token`, if it still runs."""
-        running = self.prefix + RUNNING
-        ended = ops.put(self.prefix + ATTEMPT, msgspec.json.encode(attempt))
-        await self.client.txn(
-            [ops.value(running, "==", b"%d" % token)], [ended, ops.delete(running)]
-        )
+        runs = [ops.value(self.prefix + RUNNING, "==", b"%d" % token)]
+        ending = [ops.delete(self.prefix + name) for name in (RUNNING, UNENDED)]
+        cause = ops.put(self.prefix + ATTEMPT, msgspec.json.encode(attempt))
+        try:
+            await self.client.txn(runs, [cause, *ending])
+        except Unavailable as error:
+            if error.code is not ErrorCode.NO_SPACE:
+                raise
+            await self.client.txn(runs, ending)
 
     async def enlist(self) -> None:
         """Let the doctor find this build, if the user may write outside its prefix."""
@@ -291,7 +297,7 @@ class Versions:
             status.append(ops.put(slot + _WITHDRAWN))
         else:
             compare.append(guard)
-            status += [ops.delete(self.prefix + name) for name in (ATTEMPT, RUNNING)]
+            status += [ops.delete(self.prefix + name) for name in (ATTEMPT, RUNNING, UNENDED)]
         if old is not None:
             await self.client.txn(compare, old.content.writes(slot))
         writes = [

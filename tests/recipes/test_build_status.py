@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.errors import Refused, Unavailable
+from coord.errors import ErrorCode, Refused, Unavailable, error_from
+from coord.protocol.requests import Put
 from coord.recipes import BlobStore, Build, StorageUnavailable
 from coord.recipes.builds import builder, status
 from coord.recipes.builds.status import Status
@@ -268,3 +269,63 @@ async def test_the_stored_form_stays() -> None:
     found = {kv.key.decode(): kv.value.decode() for kv in kvs}
     stamp = json.loads(found["b/result/published"]) | {"took_ms": 1}
     assert found | {"b/result/published": json.dumps(stamp)} == stored
+
+
+@pytest.mark.parametrize("how", ["fails", "is stopped"])
+@in_loop
+async def test_an_attempt_that_ends_in_a_full_cluster_is_no_crash(how, monkeypatch) -> None:
+    async def compute(_) -> str:
+        full.set()
+        if how == "is stopped":
+            await asyncio.Event().wait()
+        raise ValueError("its own")
+
+    async def screened(compare=(), success=(), failure=()):
+        if full.is_set() and any(isinstance(each, Put) for each in success):
+            raise error_from(ErrorCode.NO_SPACE)
+        return await txn(compare, success, failure)
+
+    site, full = Site(), asyncio.Event()
+    txn = site.client.txn
+    monkeypatch.setattr(site.client, "txn", screened)
+    for _ in range(status.CRASHES_MAX):
+        full.clear()
+        call = asyncio.create_task(Build(site.client, "b/").take_part(None, compute, "a"))
+        await full.wait()
+        if how == "is stopped":
+            call.cancel()
+        with pytest.raises(ValueError if how == "fails" else asyncio.CancelledError):
+            await call
+    found = await site.status()
+    assert (found.attempts, found.crashes, found.is_due) == (3, 0, True)
+    assert found.error == "a cause for which the cluster had no room: see the log of a"
+
+
+@in_loop
+async def test_the_end_of_an_attempt_is_repeated_under_any_session(monkeypatch) -> None:
+    async def compute(_) -> str:
+        outages.append(Unavailable("no leader"))
+        raise ValueError("its own")
+
+    async def shaky(compare=(), success=(), failure=()):
+        if outages and compare:
+            raise outages.pop()
+        return await txn(compare, success, failure)
+
+    site, outages = Site(), list[Unavailable]()
+    txn = site.client.txn
+    monkeypatch.setattr(site.client, "txn", shaky)
+    monkeypatch.setattr("coord.client.retrying.RETRY_S", 0.0)
+    async with site.client.session() as session:
+        with pytest.raises(ValueError, match="its own"):
+            await Build(site.client, "b/").take_part(session, compute)
+    found = await site.status()
+    assert (found.crashes, found.error) == (0, "ValueError: its own")
+
+
+@in_loop
+async def test_the_stored_form_of_a_crash_stays() -> None:
+    site = Site()
+    for key, value in json.loads(GOLDEN.with_name("build-crashed-1.json").read_text()).items():
+        await site.client.put(key, value)
+    assert (await site.status()).error == "the loss of its builder: a"
