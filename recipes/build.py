@@ -81,7 +81,8 @@ class Build:
         """Create a view of the newest version, for `async with`.
 
         Entering it waits for no version, and succeeds during an outage too. If the first version
-        cannot be had, it starts with what an earlier run has left in `into`.
+        cannot be had, it starts with what an earlier run has left in `into`, unless a follower of
+        that target has learned that it was withdrawn.
 
         Args:
             compute: as for `take_part`. With it, the view takes part whenever no version is

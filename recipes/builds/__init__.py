@@ -4,6 +4,7 @@ view                     keeps the newest version at hand, and stands for electi
 builder                  the election, and the leader's attempt to compute and publish
 versions                 the keys in the store: publishing, finding and receiving versions
 status                   how a build is going, and what follows from that (no I/O)
+withdrawals              the marks on disk that bar a withdrawn copy
 results, folders         a result as bytes, a file, a folder or a blob
 targets, turns           the file or folder that receives it
 """

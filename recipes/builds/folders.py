@@ -85,7 +85,7 @@ def unpack(chunks: Iterator[bytes | memoryview], folder: Path, mode: int | None)
         raise
     _drain(chunks)
     for each in folders:
-        _sync_folder(each)
+        sync_folder(each)
 
 
 def _drain(chunks: Iterator[bytes | memoryview]) -> None:
@@ -112,7 +112,7 @@ def replace(draft: Path, path: Path) -> None:
         path.rename(aside)
         draft.rename(path)
         aside.rename(draft)
-    _sync_folder(path.parent)
+    sync_folder(path.parent)
 
 
 def old_name(draft: Path) -> Path:
@@ -144,7 +144,8 @@ def _exchange(one: Path, other: Path) -> bool:
     return not failed
 
 
-def _sync_folder(path: Path) -> None:
+def sync_folder(path: Path) -> None:
+    """Make the names in a folder durable."""
     if os.name == "posix":
         descriptor = os.open(path, os.O_RDONLY)
         try:

@@ -175,17 +175,22 @@ def _has(path: Path, result: bytes | Blob, is_folder: bool) -> bool:
     """Tell whether `path` has exactly the content of a result."""
     size_bytes = result.size_bytes if isinstance(result, Blob) else len(result)
     wanted = result.sha256 if isinstance(result, Blob) else hashlib.sha256(result).hexdigest()
-    digest = hashlib.sha256()
     try:
         if path.is_symlink() or not (path.is_dir() if is_folder else path.is_file()):
             return False
         if not is_folder and path.stat().st_size != size_bytes:
             return False
-        for chunk in _chunks(path):
-            digest.update(chunk)
+        return digest_of(path) == wanted
     except (OSError, Misuse):
         return False  # whatever is there is replaced
-    return digest.hexdigest() == wanted
+
+
+def digest_of(path: Path) -> str:
+    """Return the SHA-256 that a file or folder has as a result."""
+    digest = hashlib.sha256()
+    for chunk in _chunks(path):
+        digest.update(chunk)
+    return digest.hexdigest()
 
 
 def _chunks(result: bytes | Path) -> Iterator[bytes | memoryview]:

@@ -14,7 +14,7 @@ Ending it takes only deletions, which a full cluster allows too.
 """
 
 from collections.abc import Mapping
-from typing import Self, TypeVar
+from typing import Annotated, Self, TypeVar
 
 import msgspec
 from attrs import field, frozen
@@ -39,6 +39,8 @@ SLOW_FACTOR = 3  # times the duration of the last computation
 SLOW_MS_MIN = 60_000
 SLOW_FIRST_MS = 3_600_000  # if no duration is known
 ERROR_CHARS_MAX = 1_000
+WITHDRAWN_MAX = 16
+_Digest = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]  # it becomes the name of a file
 
 
 class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -74,11 +76,26 @@ class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
         return msgspec.structs.replace(self, error=error, has_ended=True, needs_storage=is_storage)
 
 
-class Stamp(msgspec.Struct, frozen=True):
-    """When a version was published, and how long the last computation took; 0 if unknown."""
+class Stamp(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What is published together with a version.
+
+    Attributes:
+        unix_ms: when that was; 0 if unknown.
+        took_ms: how long the last computation took; 0 if unknown.
+        withdrawn: the SHA-256 of the last results that were withdrawn, and not published since.
+    """
 
     unix_ms: int = 0
     took_ms: int = 0
+    withdrawn: tuple[_Digest, ...] = ()
+
+    @classmethod
+    def of(cls, published: KeyValue | None, revision: int) -> Self:
+        """Return that of the version of `revision`, which may have left an earlier one in place."""
+        stamp = _decoded(published, cls) or cls()
+        if published and published.mod_revision != revision:
+            return cls(0, stamp.took_ms, stamp.withdrawn)
+        return stamp
 
 
 @frozen
@@ -88,7 +105,7 @@ class Status:
     Attributes:
         version: the number of the newest version; 0 for none.
         revision: that of its publication.
-        stamp: its times.
+        stamp: what was published with it.
         wish: the revision of the wish for another; 0 for none.
         attempt: the last attempt at a version that is still missing.
         is_running: whether that goes on.
@@ -108,9 +125,7 @@ class Status:
             kvs.get(prefix + name) for name in (RESULT, *BESIDE_RESULT)
         )
         version, revision = (result.version, result.mod_revision) if result else (0, 0)
-        stamp = _decoded(published, Stamp) or Stamp()
-        if published and published.mod_revision != revision:
-            stamp = Stamp(0, stamp.took_ms)
+        stamp = Stamp.of(published, revision)
         attempt = _decoded(attempted, Attempt)
         if attempt and not (attempt.has_ended or running or unended):
             error = f"a cause for which the cluster had no room: see the log of {attempt.builder}"

@@ -2,11 +2,12 @@
 
 A version is three keys of one transaction: `result`, and `blob` or `folder` if it is large or a
 folder. Before it is replaced, they are copied to `previous/VERSION/`, in a transaction of their own
-because two results do not fit into one request. A roll-back marks that copy as `withdrawn`, in the
-transaction that publishes. `status.py` has the keys below `result/`.
+because two results do not fit into one request. `status.py` has the keys below `result/`, among
+them the stamp of a version, which names the results that were withdrawn.
 """
 
 import asyncio
+import hashlib
 import logging
 import shlex
 import threading
@@ -25,6 +26,7 @@ from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, RangeReply, Reply, TxnOp
 from coord.recipes.blobs import Blob, BlobStore
+from coord.recipes.builds import withdrawals
 from coord.recipes.builds.results import BuildResults, decode_blob, encode_blob
 from coord.recipes.builds.status import (
     ATTEMPT,
@@ -34,6 +36,7 @@ from coord.recipes.builds.status import (
     RUNNING,
     UNENDED,
     WANTED,
+    WITHDRAWN_MAX,
     Attempt,
     Stamp,
     Status,
@@ -54,7 +57,7 @@ from coord.recipes.parts.timer import Timer, WallTimer
 T = TypeVar("T")
 Load = Callable[[Path], Any]
 _NAMES = (b"result", b"blob", b"folder")
-_WITHDRAWN = b"withdrawn"
+_READ = (*_NAMES, PUBLISHED)
 _SHOWN_BYTES = 200
 _NOT_DELETED = "old results of a build were not deleted; its next leader tries again: %s"
 _NOT_LISTED = (
@@ -102,10 +105,17 @@ class Content:
         """Its blob if it is large; Undecodable if the reference is damaged."""
         return decode_blob(self.reference) if self.reference else None
 
+    @property
+    def digest(self) -> str:
+        """The SHA-256 of the result; of its location if the reference is damaged."""
+        with suppress(Undecodable):
+            if (blob := self.blob) is not None:
+                return blob.sha256
+        return hashlib.sha256(self.value).hexdigest()
+
     def is_like(self, other: "Content") -> bool:
-        """Tell whether followers would get the same from both; Undecodable as for `blob`."""
-        mine, theirs = (each.blob.sha256 if each.blob else each.value for each in (self, other))
-        return (mine, self.is_folder) == (theirs, other.is_folder)
+        """Tell whether followers would get the same from both."""
+        return (self.digest, self.is_folder) == (other.digest, other.is_folder)
 
     def writes(self, prefix: bytes) -> list[TxnOp]:
         """Return the operations that store it under a prefix."""
@@ -123,6 +133,7 @@ class Publication:
     content: Content
     revision: int
     version: int
+    stamp: Stamp
     is_withdrawn: bool = False
 
 
@@ -160,7 +171,7 @@ class Versions:
 
     async def newest(self) -> Newest:
         """Read the newest version."""
-        beside = (ops.get(self.prefix + name) for name in BESIDE_RESULT)
+        beside = (ops.get(self.prefix + name) for name in BESIDE_RESULT if name not in _READ)
         reply = await self.client.txn(success=[*self._reads(), *beside])
         kvs = _kvs(reply.replies)
         return Newest(_publication(self.prefix, kvs), Status.of(self.prefix, kvs), reply.revision)
@@ -191,7 +202,7 @@ class Versions:
                         return event.kv.mod_revision
 
     def _reads(self, revision: int = 0) -> list[TxnOp]:
-        return [ops.get(self.prefix + name, revision=revision) for name in _NAMES]
+        return [ops.get(self.prefix + name, revision=revision) for name in _READ]
 
     async def _kept(self) -> tuple[Publication | None, Publication | None]:
         """Read the newest version and the one before it, at one revision."""
@@ -199,9 +210,8 @@ class Versions:
         kvs = _kvs((await self.client.txn(success=reads)).replies)
         if (found := _publication(self.prefix, kvs)) is None:
             return None, None
-        slot = self._slot(found.version - 1)
-        previous, mark = _publication(slot, kvs), kvs.get(slot + _WITHDRAWN)
-        is_withdrawn = mark is not None and mark.mod_revision == found.revision
+        previous = _publication(self._slot(found.version - 1), kvs)
+        is_withdrawn = previous is not None and previous.content.digest in found.stamp.withdrawn
         return found, previous and evolve(previous, is_withdrawn=is_withdrawn)
 
     def _slot(self, version: int) -> bytes:
@@ -290,12 +300,10 @@ class Versions:
             The newest version afterwards.
         """
         compare = [ops.modified(self.key, "<", (old.revision if old else 0) + 1)]
-        stamp = Stamp(self.timer.now_unix_ms(), took_ms)
+        stamp = self._stamp(old, new, took_ms, is_roll_back=guard is None)
         status: list[TxnOp] = [ops.put(self.prefix + PUBLISHED, msgspec.json.encode(stamp))]
         slot = self._slot(old.version if old else 0)
-        if guard is None:
-            status.append(ops.put(slot + _WITHDRAWN))
-        else:
+        if guard is not None:
             compare.append(guard)
             status += [ops.delete(self.prefix + name) for name in (ATTEMPT, RUNNING, UNENDED)]
         if old is not None:
@@ -308,7 +316,17 @@ class Versions:
             ops.txn([ops.modified(self.wanted_key, "==", wish)], [ops.delete(self.wanted_key)]),
         ]
         reply = await self.client.txn(compare, [*writes, *self._reads()], self._reads())
-        return _publication(self.prefix, _kvs(reply.replies[-len(_NAMES) :]))
+        return _publication(self.prefix, _kvs(reply.replies[-len(_READ) :]))
+
+    def _stamp(
+        self, old: Publication | None, new: Content, took_ms: int, *, is_roll_back: bool
+    ) -> Stamp:
+        withdrawn = old.stamp.withdrawn if old else ()
+        if old and is_roll_back:
+            withdrawn += (old.content.digest,)
+        published = new.digest
+        withdrawn = tuple(each for each in withdrawn if each != published)[-WITHDRAWN_MAX:]
+        return Stamp(self.timer.now_unix_ms(), took_ms, withdrawn)
 
     async def roll_back(self, version: int | None) -> Publication:
         """See `Build.roll_back`."""
@@ -323,15 +341,14 @@ class Versions:
             if previous.is_withdrawn:
                 detail = f"version {version - 1} was withdrawn, and no earlier one is kept"
                 raise Refused(detail, ErrorCode.KEY_NOT_FOUND)
-        with suppress(Undecodable):  # a damaged reference is like no other
-            if found.content.is_like(previous.content):
-                detail = f"version {found.version - 1} has the same content as {found.version}"
-                if version is not None:
-                    raise Refused(f"{detail}, and no earlier one is kept", ErrorCode.KEY_NOT_FOUND)
-                log.warning("the roll-back of a build changes nothing: %s", detail)
+        if found.content.is_like(previous.content):
+            detail = f"version {found.version - 1} has the same content as {found.version}"
+            if version is not None:
+                raise Refused(f"{detail}, and no earlier one is kept", ErrorCode.KEY_NOT_FOUND)
+            log.warning("the roll-back of a build changes nothing: %s", detail)
         if (blob := previous.content.blob) is not None:
             await _transfer(partial(self._results.verify, blob))
-        took_ms = (await self.newest()).status.stamp.took_ms
+        took_ms = found.stamp.took_ms
         try:
             newest = await self.replace(found, previous.content, took_ms)
         except MaybeDone as doubt:
@@ -372,6 +389,7 @@ class Versions:
         """Return a version or a later one, which `read` finds; see `Build.wait`."""
         if path is None:
             return await self._fetch(found, None, read)
+        withdrawals.note(path, found.stamp.withdrawn)  # its turn may never come
         async with Turn(path) as turn:
             # Another follower may have put a later version there, which must not be undone.
             built = await self._fetch((await read()).found or found, turn, read)
@@ -389,6 +407,8 @@ class Versions:
     async def _fetch(self, found: Publication, turn: Turn | None, read: Read) -> Built:
         """Return a version, or a newer one if its blob is deleted because of that one."""
         while True:
+            if turn is not None:
+                withdrawals.note(turn.path, found.stamp.withdrawn, found.content.digest)
             try:
                 return Built(await self._value(found.content, turn), found.revision, found.version)
             except (Undecodable, StorageUnavailable) as error:
@@ -455,4 +475,5 @@ def _publication(prefix: bytes, kvs: dict[bytes, KeyValue]) -> Publication | Non
     blob, folder = (kv if kv and kv.mod_revision == result.mod_revision else None for kv in others)
     described = folder or blob
     content = Content(result.value, described.value if described else b"", folder is not None)
-    return Publication(content, result.mod_revision, result.version)
+    stamp = Stamp.of(kvs.get(prefix + PUBLISHED), result.mod_revision)
+    return Publication(content, result.mod_revision, result.version, stamp)

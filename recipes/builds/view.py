@@ -22,6 +22,7 @@ from coord.client.ops import Text
 from coord.durations import span_text
 from coord.errors import CoordError, MaybeDone, Misuse, NotDone, Refused, Unavailable
 from coord.protocol.model import Event
+from coord.recipes.builds import withdrawals
 from coord.recipes.builds.builder import Builder, Candidacy, Compute, NotDue
 from coord.recipes.builds.status import SLOW_FACTOR, SLOW_MS_MIN, Status, pause_after
 from coord.recipes.builds.targets import has_content
@@ -132,6 +133,8 @@ class BuildView(View):
         return None
 
     def _take(self, events: tuple[Event, ...]) -> None:
+        if self._path is not None:  # at once: receiving may hang, or the cluster go away
+            withdrawals.note(self._path, self._status.stamp.withdrawn)
         if self._following.error is None:
             self._report()
 
@@ -255,8 +258,14 @@ class BuildView(View):
         try:
             async with Turn(self._path):  # a version is received in a turn too, so it comes later
                 if self._current is None and has_content(self._path):
-                    self._current = await loaded(Built(b"", 0, 0), self._path, self._load)
-                    self._wake()
+                    await self._begin_with_copy(self._path)
         except Exception:
             log.exception("%s cannot use the copy in %s", self._label, self._path)
         await asyncio.Event().wait()
+
+    async def _begin_with_copy(self, path: Path) -> None:
+        if await asyncio.to_thread(withdrawals.is_withdrawn, path, self._status.stamp.withdrawn):
+            log.error("%s does not use the copy in %s, which was withdrawn", self._label, path)
+        else:
+            self._current = await loaded(Built(b"", 0, 0), path, self._load)
+            self._wake()

@@ -241,7 +241,8 @@ async def test_a_file_replaces_a_folder_only_if_that_is_a_kept_version(
     await site.build.wait(into=site.into)
     await site.build.roll_back()
     await site.build.wait(into=site.into)
-    assert (site.into.read_bytes(), os.listdir(site.into.parent)) == (bytes(size), ["index"])
+    assert site.into.read_bytes() == bytes(size)
+    assert sorted(os.listdir(site.into.parent)) == [".index.withdrawn", "index"]
     other = made(tmp_path / "other", {"of the user": b""})
     with pytest.raises(IsADirectoryError):
         await site.build.wait(into=other)

@@ -158,7 +158,7 @@ async def test_one_can_go_back_and_forth(tmp_path, padding) -> None:
         await site.build.roll_back()
         assert await reaches(view, 5) == b"3"
     kept = {kv.key for kv in (await site.client.get("b/previous/", prefix=True)).kvs}
-    names = [b"result", b"withdrawn", *[b"blob"] * (padding == PADDING)]
+    names = [b"result", *[b"blob"] * (padding == PADDING)]
     assert kept == {b"b/previous/4/" + name for name in names}
     for write in site.client.cluster.applied:
         ops.size_bytes(write)  # refuses what is too large for a request
@@ -202,7 +202,9 @@ async def test_the_stored_form_of_a_previous_version_stays(tmp_path, file) -> No
     await site.build.rebuild()
     kvs = (await site.client.get("b/", prefix=True)).kvs
     found = {kv.key.decode(): kv.value.decode() for kv in kvs}
-    del found["b/result/published"]  # see test_build_status.py
+    stamp = json.loads(found.pop("b/result/published"))  # see test_build_status.py
+    if "withdrawn" in file:
+        found["b/result/published"] = json.dumps(stamp | {"unix_ms": 1, "took_ms": 1})
     assert found == stored
 
 

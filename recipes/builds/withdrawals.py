@@ -1,0 +1,45 @@
+"""What a machine knows of withdrawn results, for a start without the cluster. It may block.
+
+The folder `.NAME.withdrawn` beside a target has an empty file for each, named by its SHA-256. A
+mark describes content, not the target, so it needs no turn and stays true whoever replaces that.
+"""
+
+import logging
+from collections.abc import Iterable
+from pathlib import Path
+
+from coord.recipes.builds.folders import sync_folder
+from coord.recipes.builds.results import digest_of
+
+log = logging.getLogger("coord")
+
+
+def note(path: Path, withdrawn: Iterable[str], published: str = "") -> None:
+    """Mark the digests in `withdrawn`, and clear that of the version which is published now."""
+    marks = _marks(path)
+    try:
+        for digest in withdrawn:
+            if digest != published and not (marks / digest).exists():
+                marks.mkdir(exist_ok=True)
+                (marks / digest).touch()
+                sync_folder(marks)
+                sync_folder(marks.parent)
+        if published in _marked(path):
+            (marks / published).unlink(missing_ok=True)
+    except OSError as error:  # it must not hold up the version that replaces the withdrawn one
+        log.warning("the withdrawn versions of %s were not noted: %s", path, error)
+
+
+def is_withdrawn(path: Path, known: Iterable[str]) -> bool:
+    """Tell whether the content of a target is marked, or among the digests in `known`."""
+    digests = {*known, *_marked(path)}
+    return bool(digests) and digest_of(path) in digests
+
+
+def _marks(path: Path) -> Path:
+    return path.parent / f".{path.name}.withdrawn"
+
+
+def _marked(path: Path) -> list[str]:
+    marks = _marks(path)
+    return [each.name for each in marks.iterdir()] if marks.is_dir() else []

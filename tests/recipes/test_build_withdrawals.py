@@ -1,0 +1,104 @@
+"""A machine that has learned of a roll-back does not start with the withdrawn copy."""
+
+import asyncio
+import hashlib
+from pathlib import Path
+
+import pytest
+
+from coord.errors import Refused
+from coord.recipes import BlobStore, Build, Built, StorageUnavailable
+from coord.recipes.builds.turns import Turn
+from coord.testing.local import LocalClient, LocalCluster, in_loop
+
+pytestmark = pytest.mark.timeout(60)
+
+
+class Away(LocalClient):
+    async def get(self, key, **options):
+        raise Refused("permission denied")
+
+
+class Machine:
+    """Follows a build into a file or folder."""
+
+    def __init__(self, root: Path, kind: str = "small") -> None:
+        self.root, self.kind, self.into = root, kind, root / "index"
+        self.cluster = LocalCluster()
+        self.build = Build(self.cluster.client(), "b/", blobs=BlobStore(root, create=True))
+
+    async def publish(self, *contents: bytes) -> None:
+        (folder := self.root / "new").mkdir(exist_ok=True)
+        result = folder if self.kind == "folder" else folder / "file"
+        for content in contents:
+            (folder / "file").write_bytes(content + bytes(2**20 * (self.kind == "large")))
+            await self.build.take_part(None, lambda _: result, after=await self.build.revision())
+
+    async def start_alone(self) -> Built | None:
+        """Return what a view has when it has looked at the copy, without the cluster."""
+
+        class Told(Turn):
+            async def __aexit__(self, *_: object) -> None:
+                await super().__aexit__()
+                looked.set()
+
+        looked = asyncio.Event()
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("coord.recipes.builds.view.Turn", Told)
+            async with Build(Away(self.cluster), "b/").follow(into=self.into) as view:
+                await looked.wait()
+                assert view.error is not None
+                return view.current
+
+
+@pytest.mark.parametrize("kind", ["small", "large", "folder"])
+@in_loop
+async def test_a_view_that_only_saw_the_roll_back_bars_the_copy(tmp_path, kind, caplog) -> None:
+    machine = Machine(tmp_path, kind)
+    await machine.publish(b"good", b"bad")
+    await machine.build.wait(into=machine.into)
+    async with Turn(machine.into), machine.build.follow(into=machine.into) as view:
+        revision = await machine.build.roll_back(version=2)
+        await view.until(lambda: view.revision >= revision)
+    assert await machine.start_alone() is None
+    assert "was withdrawn" in caplog.text
+    await machine.build.wait(into=machine.into)
+    assert await machine.start_alone() is not None
+
+
+@in_loop
+async def test_a_call_that_fails_some_versions_later_bars_it_too(tmp_path, monkeypatch) -> None:
+    def away(*_: object) -> None:
+        raise StorageUnavailable
+
+    machine = Machine(tmp_path, "large")
+    await machine.publish(b"good", b"bad")
+    await machine.build.wait(into=machine.into)
+    await machine.build.roll_back(version=2)
+    await machine.publish(b"better", b"best")
+    monkeypatch.setattr(BlobStore, "chunks", away)
+    with pytest.raises(StorageUnavailable):
+        await machine.build.wait(into=machine.into)
+    assert await machine.start_alone() is None
+
+
+@in_loop
+async def test_content_that_is_published_again_is_no_longer_barred(tmp_path) -> None:
+    machine = Machine(tmp_path)
+    await machine.publish(b"1", b"2")
+    for withdrawn in (b"2", b"1"):
+        await machine.build.roll_back()
+        await machine.build.wait(into=machine.into)
+        marks = [each.name for each in (tmp_path / ".index.withdrawn").iterdir()]
+        assert marks == [hashlib.sha256(withdrawn).hexdigest()]  # their stored form
+        assert await machine.start_alone() is not None
+
+
+@in_loop
+async def test_a_mark_that_cannot_be_written_holds_up_no_version(tmp_path, caplog) -> None:
+    machine = Machine(tmp_path)
+    (tmp_path / ".index.withdrawn").touch()
+    await machine.publish(b"good", b"bad")
+    await machine.build.roll_back(version=2)
+    await machine.build.wait(into=machine.into)
+    assert (machine.into.read_bytes(), "were not noted" in caplog.text) == (b"good", True)
