@@ -362,6 +362,19 @@ def test_a_whole_early_count_is_kept_but_shown_if_the_stage_has_waited(kit: Kit)
     assert (days(outdated=True), len(warned(kit))) == ([2], 1)
 
 
+def test_a_whole_doubled_count_ends_with_the_next_punctual_night(kit: Kit) -> None:
+    release(stage("load", gate=all_done("uploads", 2)))
+    assert [begins_early(kit, *it) for it in ((2, 2), (2, 0), (0, 2))] == [True, True, False]
+
+
+@pytest.mark.parametrize("timeout", ["6h", 0])
+def test_only_a_timeout_tells_a_whole_doubled_count_from_early_jobs(kit: Kit, timeout: Any) -> None:
+    release(stage("load", gate=all_done("uploads", 2), gate_timeout=timeout))
+    begins_early(kit, 2, 2)
+    assert begins_early(kit, 0, 2) == (not timeout)
+    assert days(outdated=True) == ([1] if timeout else [])
+
+
 def test_a_run_that_is_redone_at_once_leaves_its_straggler_to_no_other(kit: Kit) -> None:
     release(stage("load", gate=all_done("uploads", 2)))
     begins_early(kit, 1, 1)
