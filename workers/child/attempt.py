@@ -75,6 +75,7 @@ from coord.workers.jobs.job import (
     encode_job,
     is_json,
 )
+from coord.workers.jobs.lifecycle.durable import origins_under
 from coord.workers.jobs.operations.spawns import spawn_bytes
 from coord.workers.pipelines.result_pages import Page, paginate
 from coord.workers.pipelines.spawns import joined
@@ -333,6 +334,8 @@ class JobContext:
             KeyClash: it has added a job to that stage with the same key for other values.
         """
         job = joined(self.job, job, stage, when_taken)
+        if self.job.origins:
+            job = msgspec.structs.replace(job, origins=origins_under(self.id, self.job))
         value = encode_job(job)
         if len(self.spawned) == SPAWNED_MAX:
             raise _too_much(f"more than {SPAWNED_MAX} jobs", ErrorCode.INVALID_OPTION)

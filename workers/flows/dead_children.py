@@ -14,12 +14,14 @@ from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.lifecycle.durable import DEAD_ENDING, RECORDS, FlowKeys
 from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.queries.business_keys import replaying
+from coord.workers.jobs.queries.restarts import noting_retry
+from coord.workers.jobs.site import Site
 from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_CHILDREN = 256
 
 
-async def retry_children(tenure: Tenure, parent: JobId) -> None:
+async def retry_children(tenure: Tenure, site: Site, parent: JobId) -> None:
     """Return the dead children of a dead or stopped function to their queues, and theirs first.
 
     Raises:
@@ -48,10 +50,11 @@ async def retry_children(tenure: Tenure, parent: JobId) -> None:
         except NotReplayable:
             continue  # another job has its business key; likewise
         if job.is_durable:
-            await retry_children(tenure, child)
+            await retry_children(tenure, site, child)
         forgetting = () if key is None else (ops.delete(key),)
+        notes = await noting_retry(site, child, job, kv.mod_revision)
         guards = (*move.compare, keys.unchanged_since(revision))
-        await make_moves(tenure, [Move(guards, (*move.ops, *forgetting))])
+        await make_moves(tenure, [Move(guards, (*move.ops, *forgetting, *notes))])
 
 
 def _is_kept_wait(record: Record) -> bool:

@@ -68,9 +68,11 @@ from coord.workers.jobs.lifecycle.durable import (
     Mark,
     decode_act,
     marked,
+    origins_under,
     to_undo,
 )
 from coord.workers.jobs.queries.lookup import JobStatus, find_all
+from coord.workers.jobs.queries.restarts import Restart
 from coord.workers.jobs.run_info import inherit_run, note_steps, run_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -193,6 +195,7 @@ class Recorder:
         self._check_lease = check_lease
         self._ready: dict[Held, None] = {}
         """The jobs with writes, none of which is under way."""
+        self._level = 0  # as last read; every run begins with that
         self._under_way = 0
         self._is_scheduled = False
         self._answered = asyncio.Event()
@@ -495,6 +498,7 @@ class Recorder:
         level = NEWEST_LEVEL
         while not await self._store.site.levels.is_reached(level):
             level -= 1
+        self._level = level
         return Answer(0, level=level)
 
     async def _peek(self, keys: FlowKeys, peek: Peek) -> Answer:
@@ -513,6 +517,7 @@ class Recorder:
         conduct = self.conduct(held)
         notes = conduct.keys.prefix + f"{NOTES}{enqueue.name}/".encode()
         ids = await self._noted(held, notes)
+        origins = origins_under(held.id, held.job) if self._level >= Restart.since else ()
         jobs: dict[int, NewJob] = {}
         for number, child in enumerate(enqueue.children):
             job = decode_job(child.value)
@@ -522,6 +527,7 @@ class Recorder:
                 inherit_run(held.job, job),
                 group=job.group or conduct.keys.family(enqueue.family),
                 result_ttl_ms=job.result_ttl_ms or CHILD_TTL_MS,
+                origins=origins,
             )
             jobs[number] = NewJob(
                 child.queue, job, child.priority, WhenTaken(child.when_taken), child.wait_max_ms,

@@ -41,7 +41,7 @@ from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import NotReplayable
-from coord.workers.jobs.job import JOURNAL_FORMAT, JobId, decode_job
+from coord.workers.jobs.job import JOURNAL_FORMAT, JobId, decode_job, enqueued_revision
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.durable import (
     ACTS,
@@ -60,6 +60,7 @@ from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.operations.wakeup import act, author, resuming
 from coord.workers.jobs.queries.business_keys import replaying
 from coord.workers.jobs.queries.lookup import JobStatus, find_surely, range_replies
+from coord.workers.jobs.queries.restarts import Restart, noting_restart, why_replaced
 from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
@@ -279,6 +280,7 @@ class FlowStore:
             some, prefix = names[-FORGOTTEN_AT_ONCE:], self._records(view)
             changes: list[TxnOp] = [ops.delete(prefix + name.encode()) for name in some]
             changes += rewind_state(FlowKeys(self._places, view.found.id), view.records, some)
+            changes += await _replacing_children(self._jobs.site, view, some)
             if SUSPENDED in some:
                 changes.append(ops.delete(FlowKeys(self._places, view.found.id).suspended))
             is_last = len(some) == len(names)
@@ -479,6 +481,9 @@ class FlowStore:
         site, found = self._jobs.site, view.found
         move = Move((ops.modified(found.kv.key, "==", found.kv.mod_revision),), ())
         # Also without `what`: a job that cannot continue must be refused before any change.
+        dead = found.job if found.state is State.DEAD else None
+        if dead and (why := await why_replaced(site, found.id, dead)):
+            raise NotMendable(f"job {found.id} goes on only by `coord job retry --force`: {why}")
         try:
             resumed = await (reopen if found.job is None else resuming)(site, found)
         except NotReplayable as error:
@@ -502,6 +507,20 @@ async def suspended_lines(site: Site, jobs: Sequence[JobStatus]) -> dict[JobId, 
 def is_like(one: Record, other: Record) -> bool:
     """Tell whether two suspensions have the same cause, so that one decision fits both."""
     return (one.function, one.cause, one.hint) == (other.function, other.cause, other.hint)
+
+
+async def _replacing_children(site: Site, view: FlowView, gone: Sequence[str]) -> list[TxnOp]:
+    """Return the operations that note that the children of some records are enqueued anew."""
+    revisions = [
+        enqueued_revision(JobId.parse(child).item.encode())
+        for record in (view.records[name] for name in gone)
+        if record.kind is Kind.ENQUEUE and record.status is Status.DONE
+        for child in decode_value(record.value)
+    ]
+    if not revisions or not await site.levels.is_reached(Restart.since):
+        return []
+    first = min(revisions)
+    return noting_restart(site, view.found.id, first, Restart(from_revision=first))
 
 
 def _next_order(view: FlowView) -> int:

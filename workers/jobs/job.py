@@ -226,6 +226,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
         retry_until_unix_ms: the end of that time; 0 until it has failed.
         first_id: the id that it was enqueued with, if it was moved since.
         key_filling: internal; tells it from calls whose other values give the same unique key.
+        origins: the stage and the jobs that the child of a durable function stems from, in order.
     """
 
     name: str
@@ -272,6 +273,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     retry_until_unix_ms: Annotated[int, Since(3)] = 0
     first_id: Annotated[str, Since(3)] = ""
     key_filling: Annotated[str, Since(3, is_optional=True)] = ""
+    origins: Annotated[tuple[str, ...], Since(3, is_optional=True)] = ()
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         retry_for: Duration = ALIAS

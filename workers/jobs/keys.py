@@ -47,6 +47,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     group/@count/total/Q       a condition counts the queue's successes; how many are not below
     group/@count/done/Q/SEQ    a recent success in such a queue           value: item, Unix ms
     group/@opening/SCHEDULE/   what the stages of its runs have counted; see `gates.windows`
+    group/@restart/PERIOD/ID/REV   a job or pipeline has started anew     value: Restart
     flow/ID/record/NAME        a call of a durable function               value: Record
     flow/ID/note/NAME/N/CHILD  a job that such a call has enqueued, until the call is recorded
     flow/ID/act/SEQ            what a user has done to the job            value: Act
@@ -387,6 +388,11 @@ class Places:
     def errors(self) -> bytes:
         """The prefix of the index of errors; a group, as all who change jobs may write those."""
         return self.groups + b"@error/"
+
+    @property
+    def restarts(self) -> bytes:
+        """The prefix of the notes that functions or stages have started anew; likewise a group."""
+        return self.groups + b"@restart/"
 
     def errors_of(self, queue: str, kind: str) -> bytes:
         """Return the prefix of a queue's jobs with one kind of error."""

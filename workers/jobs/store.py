@@ -340,6 +340,7 @@ class JobStore:
         A job of a schedule needs `force` if that is paused or removed, if its arguments were
         corrected since, if its due time was moved, run again or marked as done, or if the job's
         time to expire has passed. Without `force` it keeps that time, unless it is durable.
+        A child needs `force` if its parent or stage has since started anew.
         The job of a stage repairs its pipeline instead, with the warnings of `PipelineStore.retry`.
 
         Raises:

@@ -182,7 +182,7 @@ def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[F
     if not dead:
         return
     if queue.is_made_up:
-        yield note(about, f"{_jobs(dead)} dead, of days that have since been run again")
+        yield note(about, f"{_jobs(dead)} dead, of work that has since been run again")
         return
     causes = [(found.name, why_in_short(found)) for found in queue.dead]
     causes += [(each.name, each.text) for each in groups if each.dead]

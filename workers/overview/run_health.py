@@ -18,6 +18,7 @@ from coord.workers.gates.windows import Mark, counted_leaves, mark_key
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.queries.lookup import JobStatus
+from coord.workers.jobs.queries.restarts import are_replaced
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.store import JobStore
@@ -236,10 +237,11 @@ async def _failed(site: Site) -> tuple[tuple[str, Run], ...]:
     )
 
 
-async def are_made_up(site: Site, dead: Iterable[JobStatus]) -> bool:
-    """Tell whether some jobs all are of failed pipelines whose due times have since succeeded."""
+async def are_made_up(site: Site, dead: Sequence[JobStatus]) -> bool:
+    """Tell whether some jobs all were replaced, or are of due times that have since succeeded."""
     stages = [stage_of(each.job.group) if each.job else None for each in dead]
-    if not all(stages):
+    others = (each for each, stage in zip(dead, stages, strict=True) if not stage)
+    if not await are_replaced(site, others):
         return False
     places, ids = PipelinePlaces(site.places), sorted({each[0] for each in stages if each})
     ends = zip(ids, await read_keys(site.client, [places.end(it) for it in ids]), strict=True)

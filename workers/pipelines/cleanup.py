@@ -134,8 +134,8 @@ async def _purge_children(
 ) -> bool:
     """Delete the dead children of failed durable functions; False if a guard failed.
 
-    A new run has its own children, so a replay of these would do the work twice. They must go
-    before the journals, which alone tell whose they are.
+    Refusing their retry is not enough: their order keys would hold back the new children, and
+    those of format level 2 have no origins. They must go before the journals, which list them.
     """
     for parent in await awaiting_retry(client, space, jobs):
         pages = Pages(client, parent.children, limit=PAGE_ENTRIES, value_prefix=DEAD_ENDING)

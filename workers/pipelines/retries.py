@@ -22,6 +22,7 @@ from coord.workers.gates.run_reads import read_schedule_as
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fleet.functions import last_functions_key
 from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.queries.restarts import Restart, noting_restart
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines import start
@@ -204,6 +205,8 @@ async def prepare_retry(
         is_own = bool(run.schedule) and is_given if is_adopted else run.has_own_definition
         after = replace(after, has_own_definition=is_own)
         notes = await _notes(site, pipeline, spec, run, plan, left)
+        if redone:  # not only the durable ones: a deleted function may have left children
+            notes += noting_restart(site, pipeline, revision, Restart(tuple(sorted(redone))))
     options = spec if definition is not None else current.pipeline if current else None
     after = await _with_current_options(site, after, old, options)
     return PreparedRetry(

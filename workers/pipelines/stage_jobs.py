@@ -23,6 +23,7 @@ from coord.workers.jobs.lifecycle.transitions import (
 from coord.workers.jobs.operations.cancellation import cancelled
 from coord.workers.jobs.queries.business_keys import replaying
 from coord.workers.jobs.queries.lookup import JobStatus, find
+from coord.workers.jobs.queries.restarts import noting_retry
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.pipelines.keys import group_of
@@ -33,7 +34,7 @@ from coord.workers.steward.chore import Tenure, make_moves
 
 JOBS_AT_ONCE = 256
 
-RetryChildren = Callable[[Tenure, JobId], Awaitable[None]]
+RetryChildren = Callable[[Tenure, Site, JobId], Awaitable[None]]
 """Retries the dead children of a durable function; journals are known only to a higher layer."""
 
 
@@ -152,7 +153,7 @@ class StageJobs:
             )
         move = await reviving(self.site, job_id, kv, job, self.changes)
         if job.is_durable and self.children is not None:
-            await self.children(self.tenure, job_id)
+            await self.children(self.tenure, self.site, job_id)
         return move
 
 
@@ -175,7 +176,9 @@ async def reviving(
         if not job.is_durable:
             queue, priority = new_queue, new_priority
     if (queue, priority) == (job_id.queue, job_id.priority):
-        return await replaying(site.client, places, job_id, kv, job)
+        move = await replaying(site.client, places, job_id, kv, job)
+        notes = await noting_retry(site, job_id, job, kv.mod_revision)
+        return Move(move.compare, (*move.ops, *notes))
     is_limited = bool((await site.client.get(places.queue(queue).limit)).kvs)
     now_unix_ms = site.timer.now_unix_ms()
     new = JobTemplate.of(queue, priority, job).job(job.group, now_unix_ms, job.feeds)

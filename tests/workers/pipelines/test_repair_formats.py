@@ -11,7 +11,8 @@ from coord.workers.gates.gate import GateState
 from coord.workers.gates.run_reads import _Stage, _Stages
 from coord.workers.gates.windows import Mark, Opening
 from coord.workers.jobs.fields.unknown_fields import decode_as
-from coord.workers.jobs.job import JobOutcome
+from coord.workers.jobs.job import Job, JobOutcome
+from coord.workers.jobs.queries.restarts import Restart
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import (
     OptionChange,
@@ -72,6 +73,8 @@ def test_a_repaired_run_keeps_the_fields_of_a_newer_release() -> None:
         Opening(5, True, {}, (1, 2), 9, 7, True, {"north": 8}, 11),
         Mark(9, {"uploads": 40}, 2, lasted_ms=6, carried_unix_ms=3),
         Run("night", {}, 5, has_own_definition=True),
+        Job("f", origins=("pipeline.00000000000000360001.load", "", "q:500000000000000020000")),
+        Restart(("load",), 7),
         RunDone("load", same_day=False),
         _Stages({"load": _Stage("done", 5)}),
     ],

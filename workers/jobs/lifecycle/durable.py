@@ -38,6 +38,7 @@ STOPPED = "its pipeline was stopped: "  # begins the cause of each job that is c
 # Said wherever repeating recorded steps is offered: people would rely on their idempotency keys.
 WITH_NEW_KEYS = "with new values of flow.key"
 DEAD_ENDING = encode_ending(JobOutcome(State.DEAD, "")).partition(b",")[0]  # how each one begins
+ORIGINS_MAX = 8
 REDO_BYTES_MAX = 256 * 1024
 AWAITED_BYTES_MAX = 512 * 1024
 
@@ -89,6 +90,12 @@ def started_anew(job: Job) -> Job:
     """Return a job whose journal is deleted; if it runs again, its steps get other keys."""
     mark = mark_of(job)
     return marked(job, Mark(mark.highest, mark.start + 1, mark.highest))
+
+
+def origins_under(parent_id: str, parent: Job) -> tuple[str, ...]:
+    """Return the origins of a job's children; "" stands for the middle of a long line."""
+    line = (*((parent.group,) if parent.is_staged else parent.origins), str(parent_id))
+    return line if len(line) <= ORIGINS_MAX else (*line[:3], "", *line[4 - ORIGINS_MAX :])
 
 
 def is_interrupted(job: Job, ending: JobOutcome) -> bool:
@@ -224,6 +231,11 @@ class FlowKeys:
     def suspension(self) -> bytes:
         """The record that exists while it waits for a fix."""
         return self.prefix + RECORDS.encode() + b"@suspended"
+
+    @property
+    def undoing(self) -> bytes:
+        """The record that exists once it has begun to undo its work."""
+        return self.prefix + RECORDS.encode() + b"@undoing"
 
     @property
     def suspended(self) -> bytes:
@@ -369,6 +381,14 @@ def decode_awaited(value: bytes) -> list[list[JobId]]:
         return [[JobId.parse(job) for job in each] for each in lists]
     except (*UNREADABLE, CoordError):
         return []
+
+
+def is_undone(record: bytes) -> bool:
+    """Tell whether the record of an undoing has the status DONE, for code below `flows.records`."""
+    try:
+        return msgspec.msgpack.decode(record, type=list)[1:2] == [0]
+    except UNREADABLE:
+        return False
 
 
 def suspension_in(record: bytes) -> tuple[str, str]:

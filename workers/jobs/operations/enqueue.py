@@ -702,8 +702,8 @@ async def replay(site: Site, job_id: JobId, by: str = "", *, force: bool = False
 
 
 async def _still_wanted(site: Site, found: JobStatus) -> list[Compare]:
-    """Return the conditions that the schedule of a dead job, if any, has nothing against it."""
-    if found.job is None or RUN not in found.job.headers:
+    """Return the conditions that the origins and the schedule of a dead job allow its retry."""
+    if found.job is None or not (found.job.origins or RUN in found.job.headers):
         return []
     # Schedules are built on jobs, so their part is loaded by name.
     retries = importlib.import_module("coord.workers.schedules.changes.retries")

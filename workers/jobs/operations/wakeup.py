@@ -9,6 +9,7 @@ from coord.workers.jobs.lifecycle.durable import FlowKeys, UserAction
 from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.queries.business_keys import replaying
 from coord.workers.jobs.queries.lookup import JobStatus, find_moved
+from coord.workers.jobs.queries.restarts import noting_retry
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
@@ -35,9 +36,11 @@ async def resuming(
     if found.job is None or found.state not in (State.LATER, State.DEAD):
         return Move((ops.modified(found.kv.key, "==", found.kv.mod_revision),), ())
     if found.state is State.DEAD and with_key:
-        return await replaying(
+        move = await replaying(
             site.client, site.places, found.id, found.kv, found.job, expires_unix_ms
         )
+        notes = await noting_retry(site, found.id, found.job, found.kv.mod_revision)
+        return Move(move.compare, (*move.ops, *notes))
     limit = await site.client.get(site.places.queue(found.id.queue).limit)
     step = transitions.wake if found.state is State.LATER else transitions.replay
     return step(site.places, found.id, found.kv, found.job, queue_limited=bool(limit.kvs))

@@ -5,5 +5,6 @@ listing, search, newest  the jobs of one queue or of several, in bounded pages
 waits                    waits for the end of jobs with watches
 queues, queue_patterns   queues as a whole, and those that match a pattern
 error_groups             dead and retrying jobs by their kind of error
+restarts                 the children that a new start of their parent or stage has replaced
 undos                    the undos that removing durable functions would skip
 """

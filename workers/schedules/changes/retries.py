@@ -1,4 +1,4 @@
-"""Tells whether the schedule of a dead job still stands behind it."""
+"""Tells whether the schedule and the origins of a dead job still stand behind it."""
 
 from collections.abc import Sequence
 
@@ -8,6 +8,7 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId, enqueued_revision
 from coord.workers.jobs.queries.lookup import JobStatus, find_moved
+from coord.workers.jobs.queries.restarts import undone_origin, why_replaced
 from coord.workers.jobs.run_info import RunInfo, run_of
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
@@ -26,6 +27,8 @@ from coord.workers.timetable.times import iso
 async def objection(site: Site, found: JobStatus) -> tuple[str, list[Compare]]:
     """Return why a retry would send what it should not, or "", and the conditions for that."""
     job, at, now = found.job, SchedulePlaces(site.places), site.timer.now_unix_ms()
+    if job and (why := await why_replaced(site, found.id, job)):
+        return why, []
     if job is None or (run := run_of(job)) is None or not (name := run.schedule):
         return "", []
     spec = only(await site.client.get(at.spec(name)))
@@ -71,10 +74,17 @@ async def replay_unseen(
     """Like `JobStore.replay`, for one of many jobs: that of a stage also needs `force`.
 
     Whoever names a single job of a stage means to repair its pipeline, and only gets a warning.
+    The child of an undone function needs `force` too, as that may be among the many.
     """
     if not force:
         found = await find_moved(store.site, job_id)
-        if found.state is State.DEAD and found.job and found.job.is_staged:
+        dead = found.job if found.state is State.DEAD else None
+        if dead and (origin := await undone_origin(store.site, dead)):
+            raise NotReplayable(
+                f"job {found.id} is not retried, unless you force it or use `coord job retry`: it "
+                f"stems from job {origin}, which is undone, and gets new children in a retry"
+            )
+        if dead and dead.is_staged:
             why, _ = await objection(store.site, found)
             if why:
                 raise NotReplayable(

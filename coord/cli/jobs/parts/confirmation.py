@@ -17,7 +17,7 @@ YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 FORCE_RETRY = click.option(
     "--force",
     is_flag=True,
-    help="Also runs of paused, removed or corrected schedules, and expired ones.",
+    help="Also runs of paused, removed or corrected schedules, and expired or replaced jobs.",
 )
 
 

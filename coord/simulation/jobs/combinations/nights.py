@@ -6,6 +6,7 @@ Each result is a hash of all that its job was given and has found, so any differ
 import asyncio
 import zlib
 from collections import Counter, defaultdict
+from contextlib import suppress
 from random import Random
 from typing import Any
 
@@ -18,7 +19,8 @@ from coord.simulation.jobs.doctor_rules import Expectation
 from coord.workers.app.context import Context, NoRetry, Skip
 from coord.workers.facade.app import App
 from coord.workers.flows.async_flow import AsyncFlow
-from coord.workers.jobs.job import Backoff, JobId
+from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.job import Backoff
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.run import LEFT_BEHIND, RunState
@@ -46,7 +48,6 @@ class Nights:
         self._files: set[str] = set()
         self._charges: defaultdict[str, list[str]] = defaultdict(list)
         self._may_charge_again = False
-        self._replaced: set[JobId] = set()  # children that were dead when all began anew
 
     def __str__(self) -> str:
         return "\n".join(map(repr, (self._pipeline.fail_fast, *self._pipeline.stages)))
@@ -142,18 +143,20 @@ class Nights:
         if repaired != good:
             raise Violation(f"the repaired night has {repaired}, and the good one {good}")
         self._check_charges()
-        record.expectations.append(Expectation(await self._orphans(store), is_at_rest=True))
+        await self._check_dead_children(store)
+        record.expectations.append(Expectation(is_at_rest=True))
 
-    async def _orphans(self, store: PipelineStore) -> tuple[str, ...]:
-        """Starting anew deletes the dead children; only one that dies later waits for a person."""
+    async def _check_dead_children(self, store: PipelineStore) -> None:
+        """The night is complete, so the retry of any child would repeat work."""
         if not self._may_charge_again:
-            return ()
-        dead = await _dead_children(store)
-        if left := dead & self._replaced:
-            raise Violation(f"a replay of {sorted(left)} would repeat the work of a new run")
-        self._record.counts["nights: dead children deleted"] += len(self._replaced)
-        self._record.counts["nights: children dead after a new start"] += len(dead)
-        return ("queue default",) if dead else ()
+            return
+        jobs = JobStore(store.site.client, store.site.places, store.site.timer)
+        async for dead in jobs.every("default", State.DEAD):
+            if dead.job and dead.job.has_parent:
+                self._record.counts["nights: children dead after a new start"] += 1
+                with suppress(NotReplayable):
+                    await jobs.replay(dead.id)
+                    raise Violation(f"the retry of {dead.id} repeats the work of a new run")
 
     async def _retry(self, store: PipelineStore, made: str) -> bool:
         """Retry as the answers of the product advise; return False if nothing has failed."""
@@ -175,7 +178,6 @@ class Nights:
                     options["removed"] = [each.name for each in self._pipeline.stages[:-1]]
                 elif "--again" in str(error) and "again" not in options:
                     stage, options["again"], self._may_charge_again = "s0", True, True
-                    self._replaced |= await _dead_children(store)
                 else:
                     raise
             else:
@@ -197,11 +199,6 @@ class Nights:
             self._record.counts["nights: charges"] += 1
             if len(set(keys) if self._record.plan.faults else keys) > 1:
                 raise Violation(f"{label} was charged {len(keys)} times")
-
-
-async def _dead_children(store: PipelineStore) -> set[JobId]:
-    jobs = JobStore(store.site.client, store.site.places, store.site.timer)
-    return {it.id async for it in jobs.every("default", State.DEAD) if it.job and it.job.has_parent}
 
 
 def _draw_pipeline(luck: Random) -> Pipeline:

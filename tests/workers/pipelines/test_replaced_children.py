@@ -1,0 +1,239 @@
+"""A dead child is not retried once the work that enqueued it has started anew."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+import pytest
+
+from coord.workers import (
+    App,
+    Context,
+    Flow,
+    Kit,
+    NoRetry,
+    NotReplayable,
+    Order,
+    Pipeline,
+    Stage,
+    Unique,
+    listed,
+)
+from coord.workers.flows.errors import NotMendable
+from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.jobs.job import DAY_MS, JobId
+from coord.workers.overview.run_health import are_made_up
+from coord.workers.schedules.changes.retries import replay_unseen
+
+app = App()
+broken: set[str] = set()
+sent: list[str] = []
+
+
+def deliver() -> None:
+    if broken:
+        raise NoRetry("the mail is down")
+    sent.append("invoice")
+
+
+def is_broken() -> bool:
+    return bool(broken)
+
+
+def nothing() -> None:
+    pass
+
+
+@app.job
+def send() -> None:
+    deliver()
+
+
+@app.job
+def send_durably(flow: Flow) -> None:
+    flow.step(deliver)
+
+
+@app.job
+def send_late(flow: Flow, minutes: int) -> None:
+    flow.sleep(minutes=minutes)
+    flow.step(deliver)
+
+
+@app.job
+def relay(ctx: Context, hops: int) -> None:
+    ctx.spawn(relay.call(hops - 1) if hops else send.call())
+
+
+@app.job
+def bill(flow: Flow, how: str) -> None:
+    flow.step(nothing)
+    match how:
+        case "in a group":
+            send.options(group="mails").enqueue().result()
+        case "unawaited":
+            send.enqueue()
+        case "late":
+            send_late.enqueue(90 if flow.step(is_broken) else 0)
+        case "undone":
+            flow.undo(nothing)
+            send.enqueue().result()
+        case "undone below":
+            bill.enqueue("undone").result()
+        case "grandchild":
+            bill.enqueue("unawaited")
+        case "spawned":
+            relay.enqueue(12)
+        case "durable":
+            send_durably.enqueue()
+        case "once a day":
+            send.options(unique=Unique(key="invoice", window_ms=DAY_MS, policy="keep")).enqueue()
+        case "in order":
+            send.options(order=Order("ann")).enqueue().result()
+        case "twice":
+            send.enqueue()
+            flow.step(nothing)
+            send_durably.enqueue()
+
+
+@pytest.fixture
+def kit() -> Iterator[Kit]:
+    broken.add("mail")
+    sent.clear()
+    with Kit(app) as kit:
+        yield kit
+
+
+def bad_night(kit: Kit, how: str) -> str:
+    stages = (Stage("bill", listed(bill.call(how))), Stage("other", listed(bill.call(""))))
+    made = kit.pipelines.start(Pipeline("night", stages, fail_fast=False))
+    kit.advance(hours=1)
+    broken.clear()
+    return made
+
+
+def dead(kit: Kit, name: str = "send") -> JobId:
+    (found,) = (it.id for it in kit.jobs() if (it.name, it.state.value) == (name, "dead"))
+    return found
+
+
+def is_made_up(job: JobId) -> bool:
+    store = app.wait(app.store())
+    return app.wait(are_made_up(store.site, [app.wait(store.find(job))]))
+
+
+def check_refused(kit: Kit, job: JobId) -> None:
+    with pytest.raises(NotReplayable, match=r"unless you force it: .* has started anew"):
+        app.jobs.replay(job)
+    assert is_made_up(job)
+    kit.run()
+    assert sent == ["invoice"]
+
+
+@pytest.mark.parametrize("how", ["in a group", "unawaited", "undone", "grandchild", "spawned"])
+def test_the_child_of_a_stage_that_runs_anew_is_refused(kit: Kit, how: str) -> None:
+    kit.pipelines.retry(bad_night(kit, how), "bill", again=True)
+    check_refused(kit, dead(kit))
+
+
+def test_so_is_one_that_dies_after_the_restart(kit: Kit) -> None:
+    kit.pipelines.retry(bad_night(kit, "late"), "bill", again=True)
+    kit.run()
+    broken.add("mail")
+    kit.advance(hours=1)
+    broken.clear()
+    check_refused(kit, dead(kit, "send_late"))
+
+
+@pytest.mark.parametrize("how", ["undone", "undone below"])
+def test_a_plain_retry_replaces_the_children_of_an_undone_function(kit: Kit, how: str) -> None:
+    kit.pipelines.retry(bad_night(kit, how))
+    kit.run()
+    check_refused(kit, dead(kit))
+
+
+@pytest.mark.parametrize("names", [("bill", "send"), ("send", "bill")])
+def test_a_retry_of_all_dead_jobs_does_undone_work_once(kit: Kit, names: Any) -> None:
+    bill.enqueue("undone")
+    kit.advance(hours=1)
+    broken.clear()
+    for name in names:
+        with suppress(NotReplayable):
+            app.wait(replay_unseen(app.wait(app.store()), dead(kit, name)))
+    kit.run()
+    assert sent == ["invoice"]
+    check_refused(kit, dead(kit))
+
+
+def test_a_redo_replaces_only_the_children_after_its_step(kit: Kit) -> None:
+    job = bill.enqueue("twice")
+    kit.run()
+    broken.clear()
+    app.flows.redo(job.id, "nothing#2")
+    check_refused(kit, dead(kit, "send_durably"))
+    app.jobs.replay(dead(kit))
+
+
+def test_the_refusal_outlasts_the_pipeline_and_yields_to_force(kit: Kit) -> None:
+    kit.pipelines.retry(bad_night(kit, "unawaited"), "bill", again=True)
+    kit.advance(days=399)
+    check_refused(kit, job := dead(kit))
+    kit.advance(days=402)
+    kit.pipelines.retry(bad_night(kit, ""), "bill", again=True)
+    assert kit.client.get("coord/group/@restart/", prefix=True).count == 1
+    with pytest.raises(NotReplayable, match="too old"):
+        app.jobs.replay(job)
+    app.jobs.replay(job, force=True)
+    kit.run()
+    assert sent == ["invoice"] * 2
+
+
+def test_a_replaced_function_is_not_revived_through_its_journal(kit: Kit) -> None:
+    kit.pipelines.retry(bad_night(kit, "durable"), "bill", again=True)
+    with pytest.raises(NotMendable, match="has started anew"):
+        app.flows.redo(dead(kit, "send_durably"), "deliver")
+
+
+@pytest.mark.parametrize(
+    ("how", "stage"), [("unawaited", "other"), ("undone", ""), ("once a day", "bill")]
+)
+def test_a_child_that_nothing_has_replaced_is_retried(kit: Kit, how: str, stage: str) -> None:
+    made = bad_night(kit, how)
+    if stage:
+        kit.pipelines.retry(made, stage, again=True)
+    kit.run()
+    assert not is_made_up(dead(kit))
+    app.jobs.replay(dead(kit))
+    kit.run()
+    assert sent == ["invoice"]
+
+
+def test_so_is_a_child_of_the_new_start(kit: Kit) -> None:
+    made = bad_night(kit, "unawaited")
+    app.jobs.delete(dead(kit))
+    broken.add("mail")
+    kit.pipelines.retry(made, "bill", again=True)
+    kit.advance(days=30)
+    broken.clear()
+    app.jobs.replay(dead(kit))
+    kit.run()
+    assert sent == ["invoice"]
+
+
+def test_a_dead_child_does_not_hold_back_its_successor_by_an_order_key(kit: Kit) -> None:
+    kit.pipelines.retry(bad_night(kit, "in order"), "bill", again=True)
+    kit.run()
+    assert sent == ["invoice"]
+
+
+def test_nothing_new_is_stored_beside_older_workers(kit: Kit, monkeypatch: Any) -> None:
+    async def is_reached(_: object, level: int) -> bool:
+        return level < 3
+
+    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
+    made = bad_night(kit, "undone")
+    for again in (False, True):
+        kit.pipelines.retry(made, "bill", again=again)
+        kit.run()
+    stored = kit.client.get("coord/", prefix=True).kvs
+    assert [kv.key for kv in stored if b"@restart" in kv.key or b"origins" in kv.value] == []
