@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+import coord
+from coord.backup.archive import Archive
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.certificates.issuer import renew
 from coord.testing.local_cluster import free_base_port, wait_for
@@ -96,6 +98,18 @@ class Containers:
         wait_for(lambda: None not in [each.poll() for each in self.started], 90, self.host.logs)
 
 
+def wait_until_saved(host):
+    """The backup is some seconds behind the cluster."""
+    with coord.connect(str(host.root / "server/etc/coord/root.conn"), timeout=120) as client:
+        revision = client.get("any").revision
+    archive = Archive(str(host.root / "backup"))
+    wait_for(
+        lambda: any(each.last_revision >= revision for each in archive.listing().spans),
+        120,
+        host.logs,
+    )
+
+
 def test_the_image_is_built_and_never_pulled(services):
     assert {(each["image"], each["pull_policy"]) for each in services.values()} == {
         ("coord", "never")
@@ -116,6 +130,7 @@ def test_the_services_run_a_job_renew_certificates_and_are_restored(services, tm
         program = "import shop; it = shop.add.enqueue(1, 2); print(it.id, it.result(timeout=120))"
         job, total = host.python(program, COORD_ENDPOINTS="app-secrets/app.conn").split()
         assert total == "3"
+        wait_until_saved(host)
         stranger = "coord get a --endpoints console-secrets/page.conn"
         assert "give a user" in host.run(stranger, fails=True)
         assert [path.name for path in (tmp_path / "worker-secrets").iterdir()] == ["worker.conn"]
