@@ -251,7 +251,7 @@ def test_pages_tell_what_a_worker_does_and_who_has_approved(endpoints, tmp_path,
     async def approve(jobs):
         pipelines = PipelineStore(jobs.client, jobs.places)
         await pipelines.signal(run := await pipelines.start(Pipeline("p", stages)), "go", by="ann")
-        await pipelines.wait(run, 30)
+        await pipelines.wait(run, 120)  # with the start of the worker
         return run
 
     space = "understood/"  # of its own: what a worker declares outlasts it
