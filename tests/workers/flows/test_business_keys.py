@@ -139,6 +139,25 @@ def test_a_new_signal_does_not_overtake_those_to_be_forwarded() -> None:
         assert digests.sent == [["a"], ["b", "c"]]
 
 
+def test_a_signal_is_not_forwarded_to_a_function_with_other_values() -> None:
+    digests = Digests(unique=Unique(key="{user}-{language}"))
+
+    def comment(user: str, language: str, text: str) -> Any:
+        return digests.app.signal_or_start(digests.job.call(user, language), "comment", text)
+
+    with Kit(digests.app) as kit:
+        lease = kit.client.grant(ttl=86_400).lease  # of a waker that is elected, and does nothing
+        kit.client.put(f"coord/waker/{lease:x}", lease=lease)
+        first = comment("ann", "de-ch", "a")
+        digests.during_last_step = [lambda: comment("ann", "de-ch", "b")]
+        kit.advance(minutes=5)
+        digests.job.enqueue("ann-de", "ch")
+        comment("ann-de", "ch", "c")
+        kit.advance(minutes=5)
+        assert digests.sent == [["a"], ["c"]]
+        assert digests.app.flows.view(first.id).signals == {"comment": 1}
+
+
 def test_a_signal_that_nobody_waits_for_starts_one_function() -> None:
     digests = Digests()
     with Kit(digests.app) as kit:
