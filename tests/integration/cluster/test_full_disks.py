@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 from contextlib import ExitStack
+from typing import Any
 
 import pytest
 
@@ -56,7 +57,7 @@ def test_a_worker_stores_its_results_and_a_purge_lets_writes_return(tmp_path, mo
         def logs() -> str:
             return "\n".join(each.read_text()[-2000:] for each in tmp_path.glob("*.log"))
 
-        def enqueued(queue: str) -> dict:
+        def enqueued(queue: str) -> dict[str, Any]:
             pictures = (picture() for _ in range(50))
             return {each: scale.options(queue=queue).enqueue(each) for each in pictures}
 

@@ -119,7 +119,9 @@ def dead(kit: Kit, name: str = "send") -> JobId:
 
 def is_made_up(job: JobId) -> bool:
     store = app.wait(app.store())
-    return app.wait(are_made_up(store.site, [app.wait(store.find(job))]))
+    found = app.wait(store.find(job))
+    assert found is not None
+    return app.wait(are_made_up(store.site, [found]))
 
 
 def check_refused(kit: Kit, job: JobId) -> None:
