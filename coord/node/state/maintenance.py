@@ -16,6 +16,8 @@ from coord.store.machine import Store
 _COMPACTION_SLACK = 4  # compact only when the limit is exceeded by a quarter, not at each entry
 _ALARM_SHARE = 64  # share of the history that is kept while a disk is full
 _MEMORY_ALARM_SHARE = 4  # the same while memory is short
+_RESERVE_SHARE = 16  # of a full disk's reserve, at most: the history must fit into a snapshot
+_EXPECTED_MS = 2000.0  # for a compaction to arrive
 _BULKY_KEPT_MS = 60_000  # time for watches to read a revision that alone exceeds the history
 _SPACE_CHECK_MS = 1000.0
 _RESEND_MS = 1000.0  # when to repeat an alarm that was not applied yet
@@ -37,6 +39,7 @@ class Maintenance:
         self._compacting_to = 0
         self._ended_until_ms = -1
         self._bulky = (0, 0)  # the last such revision, and until when it is kept in cluster time
+        self._expected = (-1, 0.0)  # after which compaction another is expected, and until when
         self.space_check_at_ms = 0.0
         self._alarm_sent_at_ms = -_RESEND_MS
         self._silent_since_ms: dict[int, float] = {}
@@ -91,14 +94,25 @@ class Maintenance:
             return 0
         return store.revision - keep
 
-    def exceeds_full_disk(self, store: Store) -> bool:
-        """Whether a leader of any version compacts this history during a space alarm."""
-        is_large = store.footprint.past_bytes > limits.HISTORY_BYTES // _ALARM_SHARE
-        return is_large and store.compact_revision < store.revision
+    def expects_compaction(self, store: Store, now_ms: float) -> bool:
+        """Whether the leader is about to compact this history, during a space alarm.
+
+        Its estimate of the size can be lower than this member's, so that is not expected for long.
+        """
+        is_large = store.footprint.past_bytes > self._full_disk_history_bytes
+        if not is_large or store.compact_revision >= store.revision:
+            return False
+        if self._expected[0] != store.compact_revision:
+            self._expected = (store.compact_revision, now_ms + _EXPECTED_MS)
+        return now_ms < self._expected[1]
+
+    @property
+    def _full_disk_history_bytes(self) -> int:
+        usual = min(self._settings.history_bytes or limits.HISTORY_BYTES, limits.HISTORY_BYTES)
+        return min(usual // _ALARM_SHARE, self._settings.disk_reserve_bytes // _RESERVE_SHARE)
 
     def _beyond_disk(self, store: Store) -> int:
-        usual = min(self._settings.history_bytes or limits.HISTORY_BYTES, limits.HISTORY_BYTES)
-        most, footprint = usual // _ALARM_SHARE, store.footprint
+        most, footprint = self._full_disk_history_bytes, store.footprint
         if max(footprint.past_bytes, footprint.archive_bytes + footprint.unarchived_bytes) <= most:
             return 0
         unarchived = footprint.compactable_to(most // 2, with_new_values=True)

@@ -186,7 +186,9 @@ class Replica:
             and footprint.past_memory_bytes > plan.full_bytes
         )
         # Deleted values would be written once more, into the little room that is left.
-        awaits_compaction |= self.has_space_alarm and self.chores.exceeds_full_disk(applying.store)
+        awaits_compaction |= self.has_space_alarm and self.chores.expects_compaction(
+            applying.store, now_ms
+        )
         # A snapshot would keep all that the replay of the log adds in memory, and be old at once.
         is_replaying = self._consensus.committed and applying.index < self._replayed_index
         if not (is_replaying or awaits_compaction) and self.saving.maybe_start(

@@ -86,6 +86,24 @@ def test_while_a_disk_is_full_little_history_is_kept() -> None:
     assert feed.store.footprint.past_bytes < 5_000_000
 
 
+def test_the_history_of_a_full_disk_fits_into_a_small_reserve() -> None:
+    chores, feed = _maintenance(disk_reserve_bytes=16 * 2**20), Feed()
+    assert _most_kept_bytes(chores, feed, 7, 500_000) > 2**21
+    compaction = chores.compaction_due(feed.store, is_disk_full=True)
+    assert compaction is not None
+    feed.do(compaction)
+    assert feed.store.footprint.past_bytes < 2**20
+
+
+def test_a_follower_does_not_wait_for_ever_for_a_compaction_that_only_it_finds_due() -> None:
+    chores, feed = _maintenance(), Feed()
+    _most_kept_bytes(chores, feed, 20, 500_000)
+    waits = [chores.expects_compaction(feed.store, now_ms) for now_ms in (0, 1_000, 3_000, 9_000)]
+    assert waits == [True, True, False, False]
+    feed.do(Compact(3))
+    assert chores.expects_compaction(feed.store, 9_000)
+
+
 def _alarmed(*members: int) -> Store:
     store = Store()
     frames = tuple(internal_frame(SetAlarm(member, True)) for member in members)
