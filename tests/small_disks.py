@@ -1,7 +1,6 @@
 """Gives real members of any release small disks, without the rights to mount one.
 
-A member sees as free what its folder leaves of a size. Its writes succeed all the same, so a test
-must ask `have_held`.
+A member sees as free what its folder leaves of a size, and a write beyond that fails with ENOSPC.
 """
 
 import os
@@ -12,7 +11,7 @@ from coord.errors import ErrorCode, Unavailable
 from coord.simulation.chaos.node_fleet import NodeFleet
 
 _SITECUSTOMIZE = """
-import contextlib, os, pathlib, types
+import contextlib, errno, os, pathlib, types
 
 def used_bytes(folder):
     total = 0
@@ -21,17 +20,27 @@ def used_bytes(folder):
             total += 512 * entry.stat().st_blocks
     return total
 
-def fstatvfs(folder, real=os.fstatvfs):
-    size = pathlib.Path(__file__).with_name(f"size-{os.fstat(folder).st_ino}")
-    if not size.exists():
-        return real(folder)
-    told = size.read_text().split(maxsplit=1)
-    free = int(told[0]) - used_bytes(told[1])
-    if free < 0:
-        size.with_name("overflow").touch()
-    return types.SimpleNamespace(f_bavail=max(free, 0), f_frsize=1)
+own = types.SimpleNamespace(inode=0)  # of the folder whose space this process has asked for
 
-os.fstatvfs = fstatvfs
+def free_bytes():
+    size = pathlib.Path(__file__).with_name(f"size-{own.inode}")
+    if not size.exists():
+        return None
+    size_bytes, path = size.read_text().split(maxsplit=1)
+    return max(int(size_bytes) - used_bytes(path), 0)
+
+def fstatvfs(folder, real=os.fstatvfs):
+    own.inode = os.fstat(folder).st_ino
+    free = free_bytes()
+    return real(folder) if free is None else types.SimpleNamespace(f_bavail=free, f_frsize=1)
+
+def pwritev(file, buffers, offset, flags=0, real=os.pwritev):
+    grown = offset + sum(map(len, buffers)) - 512 * os.fstat(file).st_blocks
+    if grown > 0 and (free := free_bytes()) is not None and grown > free:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+    return real(file, buffers, offset, flags)
+
+os.fstatvfs, os.pwritev = fstatvfs, pwritev
 """
 
 
@@ -51,10 +60,6 @@ class SmallDisks:
                 f"{used_bytes + free_bytes} {machine.folder}"
             )
             draft.replace(self.folder / f"size-{machine.folder.stat().st_ino}")
-
-    def have_held(self) -> bool:
-        """Tell whether no member has ever found more on its disk than fits."""
-        return not (self.folder / "overflow").exists()
 
 
 def is_refused(write: Callable[[], object]) -> bool:

@@ -81,6 +81,5 @@ def test_a_rolling_upgrade_during_an_alarm_loses_nothing(tmp_path, previous_rele
             wait_for(members_agree, PATIENCE_S, logs)
             assert {kv.key: kv.value for kv in client.get(b"a", range_end=b"z").kvs} == wanted
         assert all(each.is_up for each in fleet.machines.values())
-        assert disks.have_held()
     finally:
         fleet.end()

@@ -84,4 +84,3 @@ def test_a_worker_stores_its_results_and_a_purge_lets_writes_return(tmp_path, mo
         assert not any(app.jobs.counts("backlog").values())
         assert scale.enqueue("after").result(timeout=PATIENCE_S) == "after"
         assert all(each.is_up for each in fleet.machines.values())
-        assert disks.have_held()
