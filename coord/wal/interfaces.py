@@ -99,6 +99,10 @@ class Storage(Protocol):
         """Discard the snapshot being saved, if any."""
         ...
 
+    def make_room(self) -> None:
+        """Give the log's reserve to a snapshot after deletes, if the disk has little else."""
+        ...
+
     def read_chunk(self, wanted: ChunkWanted) -> None:
         """Read from the newest snapshot for a peer; answered by ChunkRead."""
         ...

@@ -45,6 +45,11 @@ class Release:
 
 
 @attrs.frozen
+class MakeRoom:
+    """Remove the reserve file for a snapshot after deletes, if the disk has little else."""
+
+
+@attrs.frozen
 class RegainReserve:
     """Create the reserve file again that was removed on a full disk, if there is space."""
 
@@ -56,7 +61,14 @@ class CheckFolder:
 
 LogJob = Write | PutMark
 FileJob = (
-    SaveChunk | AbandonSave | ChunkWanted | ChunkReceived | Release | RegainReserve | CheckFolder
+    SaveChunk
+    | AbandonSave
+    | ChunkWanted
+    | ChunkReceived
+    | Release
+    | MakeRoom
+    | RegainReserve
+    | CheckFolder
 )
 
 
@@ -98,6 +110,8 @@ def do_file_job(wal: Wal, job: FileJob) -> PutMark | Completion | None:
         return wal.snapshot_files.read_chunk(job)
     if isinstance(job, Release):
         wal.release(job.mark, job.obsolete)
+    elif isinstance(job, MakeRoom):
+        wal.make_room_for_snapshot(follows_deletes=True)
     elif isinstance(job, RegainReserve):
         wal.regain_reserve()
     elif isinstance(job, CheckFolder):

@@ -31,6 +31,7 @@ from coord.wal.jobs import (
     CheckFolder,
     FileJob,
     LogJob,
+    MakeRoom,
     PutMark,
     RegainReserve,
     SaveChunk,
@@ -220,6 +221,10 @@ class ThreadedStorage:
     def abandon_save(self) -> None:
         """Discard the snapshot being saved, if any."""
         self._file_jobs.put(AbandonSave())
+
+    def make_room(self) -> None:
+        """See `Wal.make_room_for_snapshot`."""
+        self._file_jobs.put(MakeRoom())
 
     def read_chunk(self, wanted: ChunkWanted) -> None:
         """Read from the newest snapshot for a peer; answered by ChunkRead."""

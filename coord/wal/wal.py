@@ -112,12 +112,14 @@ class Wal:
             return free_bytes
         return free_bytes // 2 if free_bytes < 2 * self.settings.reserve_bytes else 0
 
-    def make_room_for_snapshot(self) -> None:
+    def make_room_for_snapshot(self, *, follows_deletes: bool = False) -> None:
         """After one has failed: give up the log's reserve, if not even a small one would fit.
 
-        Only a snapshot frees the space of deleted keys.
+        Only a snapshot frees the space of deleted keys. One that follows deletes therefore gets the
+        reserve whenever that raises `free_bytes`.
         """
-        if self.disk.free_bytes() < self.settings.reserve_bytes // _SMALL_SNAPSHOT_SHARE:
+        share = 1 if follows_deletes else _SMALL_SNAPSHOT_SHARE
+        if self.disk.free_bytes() < self.settings.reserve_bytes // share:
             self.log.release_reserve()
 
     def regain_reserve(self) -> None:

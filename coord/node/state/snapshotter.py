@@ -99,6 +99,7 @@ class Snapshotter:
         self._begun_format = _Format.PLAIN
         self._increment: tuple[Store, IncrementalSnapshot] | None = None
         self._disk_bytes = 0  # the store's greatest estimate since the last snapshot began
+        self._asked_after_bytes = 0  # how much of that was deleted when the reserve was asked for
         self._needs_entry = False
         self._entry_at_ms = 0.0
         self._size_bytes = 0  # 0: unknown, as after a restart
@@ -382,11 +383,19 @@ class Snapshotter:
         if self._bytes_of(store) <= room_bytes:
             self._report_at_ms = None
             return True
+        self._ask_for_reserve(store)
         if self._report_at_ms is None:
             self._report_at_ms = now_ms + _UNFIT_MS
         elif now_ms >= self._report_at_ms:
             self._report_at_ms, self.lacked_bytes = math.inf, max(room_bytes, 1)
         return False
+
+    def _ask_for_reserve(self, store: Store) -> None:
+        """Ask for the log's reserve, but only after deletes: until then, it would not come back."""
+        deleted_bytes = self._disk_bytes - store.footprint.disk_bytes
+        if deleted_bytes >= self._asked_after_bytes + self._worthwhile_bytes:
+            self._asked_after_bytes = deleted_bytes
+            self._storage.make_room()
 
     def _copy_bytes(self, store: Store) -> int:
         """Return how much a snapshot may copy to empty part files, without raising an alarm."""
@@ -419,11 +428,13 @@ class Snapshotter:
         self._written_bytes += size_bytes
         room_bytes = self._begun_room_bytes
         if self.busy and self._increment is not None and self._written_bytes > room_bytes:
+            store, _ = self._increment
             self.abandon()
             if self._copies:  # the next one does not, and may fit
                 self._failure = _Failure(0, 0, 0.0, self.replay.now_ms)
             else:
                 self._fail(outgrown_bytes=room_bytes)
+                self._ask_for_reserve(store)
                 self.lacked_bytes = max(room_bytes, 1)
 
     def _fail(self, outgrown_bytes: int) -> None:
@@ -463,6 +474,7 @@ class Snapshotter:
             self._wanted_index = 0
             return
         self._failure, self._disk_bytes = None, self._begun_disk_bytes
+        self._asked_after_bytes = 0
         self._newest, self._size_bytes = saved.meta, saved.size_bytes
         self._format = self._begun_format
         if increment is not None:
@@ -487,7 +499,7 @@ class Snapshotter:
         """Note that a snapshot from the leader has replaced the state."""
         self._newest, self._size_bytes = meta, 0
         self._format = _format_of(self._storage)
-        self._disk_bytes, self._failure = 0, None
+        self._disk_bytes, self._asked_after_bytes, self._failure = 0, 0, None
         self._wanted_index = 0
         self.replay.restart()
 

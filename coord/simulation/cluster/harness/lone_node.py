@@ -89,6 +89,9 @@ class InstantStorage:
         """Forget the chunks."""
         self.saved.clear()
 
+    def make_room(self) -> None:
+        """Do nothing: there is no reserve."""
+
     def read_chunk(self, wanted: ChunkWanted) -> None:
         """Never called for a single node."""
         raise AssertionError("there is no peer")

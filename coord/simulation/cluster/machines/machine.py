@@ -59,6 +59,7 @@ class WalMachine:
         """
         self._luck: Random = schedule.stream(f"disk {number}")
         self.disk = SimulatedDisk(seed=self._luck.getrandbits(60))
+        self.files = SMALL_FILES
         self.broken: Callable[[], None] = lambda: None
         """Called when a disk error must end the process."""
         self.damaged: Callable[[Corruption], None] = lambda _damage: None
@@ -95,7 +96,8 @@ class WalMachine:
         """Open the member's log; `wake` is called when poll() has new answers."""
         with self._dying(_OPENING_CALLS):
             storage = folder.open(
-                lambda identity: HastyStorage(self.disk, identity, wake, self._later), SMALL_FILES
+                lambda identity: HastyStorage(self.disk, identity, wake, self._later, self.files),
+                self.files,
             )
         storage.hurries, storage.on_error = self._hurries, self._count_error
         self._storage = storage

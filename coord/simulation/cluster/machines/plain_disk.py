@@ -184,6 +184,9 @@ class PlainStorage:
         """See Storage."""
         self._saving.clear()
 
+    def make_room(self) -> None:
+        """Do nothing: there is no reserve."""
+
     def read_chunk(self, wanted: ChunkWanted) -> None:
         """See Storage."""
         durable = self._machine.durable

@@ -19,6 +19,7 @@ from coord.wal.jobs import (
     CheckFolder,
     FileJob,
     LogJob,
+    MakeRoom,
     PutMark,
     RegainReserve,
     SaveChunk,
@@ -106,6 +107,10 @@ class SimulatedStorage:
     def abandon_save(self) -> None:
         """Discard the snapshot being saved, if any."""
         self._add_file_job(AbandonSave())
+
+    def make_room(self) -> None:
+        """See `Wal.make_room_for_snapshot`."""
+        self._add_file_job(MakeRoom())
 
     def read_chunk(self, wanted: ChunkWanted) -> None:
         """Read from the newest snapshot for a peer; answers ChunkRead."""

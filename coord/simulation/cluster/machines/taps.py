@@ -215,6 +215,10 @@ class TappedStorage:
         """See Storage."""
         self._inner.abandon_save()
 
+    def make_room(self) -> None:
+        """See Storage."""
+        self._inner.make_room()
+
     def read_chunk(self, wanted: ChunkWanted) -> None:
         """See Storage."""
         self._inner.read_chunk(wanted)

@@ -1,6 +1,6 @@
 """Runs in which the members' own data fill their disks, and deleting some must be the way out.
 
-A producer never stops. Some time after the alarm, it also deletes a range of its keys. Its writes
+A producer never stops. Some time after the alarm, it also deletes most of its keys. Its writes
 must then return while the disks are as small as before, and no member may exit for lack of space.
 """
 
@@ -18,6 +18,7 @@ from coord.protocol.requests import DeleteRange, Put, Reply, Txn
 from coord.simulation.cluster.actors.clients import SimClient
 from coord.simulation.cluster.faults import Fault, Load, Requests, Run, Swarm
 from coord.simulation.cluster.machines.member_host import MemberHost
+from coord.simulation.cluster.machines.storage import SMALL_FILES
 from coord.simulation.cluster.scenarios.costs import THRESHOLDS
 from coord.simulation.cluster.scenarios.short_runs import draw_short_swarm, with_faults
 from coord.simulation.cluster.schedule import Trace
@@ -31,6 +32,7 @@ _RESERVE_BYTES = 32 * KIB
 _DISK_BYTES = (190 * KIB, 230 * KIB)
 _VALUE_BYTES = 1_000
 _BATCH_KEYS = 3
+_GROUPS = 4
 _THINK_MS = 50.0
 _SCALED = {
     **{name: value for name, value in THRESHOLDS.items() if "snapshots." in name},
@@ -42,6 +44,16 @@ _SCALED = {
     "store.part.FILE_BYTES": _RESERVE_BYTES // 2,
     "wal.growth._STEP_BYTES": KIB // 2,
 }
+_SCALED_FILES = attrs.evolve(
+    SMALL_FILES, segment_bytes=_RESERVE_BYTES, fill_bytes=KIB // 2, reserve_bytes=_RESERVE_BYTES
+)
+# Whether keys are purged, the setting of the reserve, and the files of the log.
+_VARIANTS = (
+    (False, _RESERVE_BYTES, SMALL_FILES),
+    (True, _RESERVE_BYTES, _SCALED_FILES),
+    (False, _RESERVE_BYTES // 4, _SCALED_FILES),
+    (True, _RESERVE_BYTES // 4, _SCALED_FILES),
+)
 _FAULTS = ("crashes", "power_losses", "partitions", "leaves", "pauses")
 _DELETE_BY_MS = 20_000.0
 _RETURN_MS = 10_000.0  # after the last delete
@@ -83,6 +95,15 @@ class Producer(Workload):
             for low in range(first, first + count, step)
         ]
 
+    def purge(self) -> None:
+        """Delete all keys, a few scattered ones at a time, as the purge of a queue does."""
+        numbers = sorted(range(self._written + _BATCH_KEYS), key=lambda each: each % _GROUPS)
+        deletes = [DeleteRange(_key(number)) for number in numbers]
+        self._deletes = [
+            WriteWish(Txn((), tuple(deletes[at : at + _BATCH_KEYS])))
+            for at in range(0, len(deletes), _BATCH_KEYS)
+        ]
+
     def next(self) -> Wish:
         """See Workload."""
         if self._deletes:
@@ -112,7 +133,11 @@ class FillingWorld(World):
         self._luck = luck = self.schedule.stream("filling")
         self._has_alarm = False
         size_bytes = luck.randint(*_DISK_BYTES)
+        variant = self.schedule.stream("way out").choice(_VARIANTS)
+        self._purges, self._reserve_bytes, files = variant
+        size_bytes += files.reserve_bytes - SMALL_FILES.reserve_bytes
         for host in self.hosts:
+            host.machine.files = files
             host.machine.disk.capacity_bytes = size_bytes + luck.choice((0, 0, 4, 16)) * KIB
         if swarm.nodes > 1:
             odd = luck.choice(self.hosts).machine.disk
@@ -159,7 +184,7 @@ class FillingWorld(World):
         return attrs.evolve(
             super()._node_settings(host, luck),
             packing=PackingSettings(unpacked_keys, 0, 30, 4, luck.choice((0, 8 * KIB))),
-            disk_reserve_bytes=_RESERVE_BYTES,
+            disk_reserve_bytes=self._reserve_bytes,
             history_bytes=4 * _RESERVE_BYTES,
         )
 
@@ -174,4 +199,4 @@ class FillingWorld(World):
         nodes = [host.process for host in self.hosts if host.process is not None]
         self._has_alarm = any(node.serves and node.parts.directory.space_alarm for node in nodes)
         if self._has_alarm:
-            self._producer.clean_up()
+            (self._producer.purge if self._purges else self._producer.clean_up)()

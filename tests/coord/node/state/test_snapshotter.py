@@ -141,6 +141,18 @@ def test_a_snapshot_that_does_not_fit_for_a_second_is_reported_once() -> None:
     assert reported == [0, 0, 50_000, 0]
 
 
+def test_a_snapshot_that_does_not_fit_asks_for_the_reserve_once_keys_are_deleted(monkeypatch):
+    storage, feed, asked = InstantStorage(), Feed(), []
+    monkeypatch.setattr(storage, "make_room", lambda: asked.append(feed.store.key_count))
+    feed.many(Put(b"a", bytes(100_000)), Put(b"b", bytes(100_000)))
+    saving = _snapshotter(storage, disk_reserve_bytes=10_000, snapshot_log_bytes=1_000)
+    storage.log_bytes, storage.free = 1_000, 60_000
+    assert not _starts(saving, feed)
+    feed.do(DeleteRange(b"a"))
+    assert not any(_starts(saving, feed) for _ in range(3))
+    assert asked == [1]
+
+
 def test_the_next_snapshot_needs_the_new_values_also_after_a_compaction() -> None:
     storage, feed = InstantStorage(), Feed()
     saving = _snapshotter(storage)

@@ -20,6 +20,7 @@ from coord.simulation.cluster.faults import (
     Swarm,
 )
 from coord.simulation.cluster.machines.host import peer_address
+from coord.simulation.cluster.scenarios import filling
 from coord.simulation.cluster.world import World
 from coord.store.machine import Store
 
@@ -117,6 +118,12 @@ def test_a_member_that_frees_memory_while_it_catches_up_answers_heartbeats() -> 
 
 
 @pytest.mark.parametrize("seed", [98, 182, 222, 494])
-def test_a_full_disk_has_a_way_out(seed: int) -> None:
+def test_a_full_disk_has_a_way_out(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Packing, a burst and history took its room; a member was spared beside a stalled one."""
+    monkeypatch.setattr(filling, "_VARIANTS", filling._VARIANTS[:1])
+    assert run_seed(seed, kind="filling").failure == ""
+
+
+@pytest.mark.parametrize("seed", [11, 100])
+def test_the_snapshot_that_would_free_a_disk_gets_the_reserve_of_the_log(seed: int) -> None:
     assert run_seed(seed, kind="filling").failure == ""
