@@ -122,8 +122,8 @@ def ending(
 
 
 def agree_until(old: Rule, new: Rule, after_unix_ms: int, until_unix_ms: int) -> bool:
-    """Tell whether two rules differ only in gaps, and not in the few due times of a period."""
-    if old == new or with_gaps(old, ()) != with_gaps(new, ()):
+    """Tell whether two rules differ only in calendars, and not in a period's few due times."""
+    if old == new or replace(old, calendar=new.calendar) != new:
         return old == new
     before, after = (
         list(islice(dues(rule, after_unix_ms, until_unix_ms), COUNT_MAX)) for rule in (old, new)

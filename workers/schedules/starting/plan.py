@@ -166,7 +166,7 @@ def after_edit(
         return ScheduleState(settled_unix_ms=now_unix_ms)
     was, will_be = old is not None and not old.paused, new is not None and not new.paused
     state = _without_unwanted(state, new)
-    if old and new and _changes_only_gaps(old, new, state, now_unix_ms):
+    if old and new and _changes_only_other_days(old, new, state, now_unix_ms):
         return _join_intervals(state, old, new.rule)
     missed = state.missed
     if old is not None and new is not None and old.overlap is Overlap.QUEUE_ALL:
@@ -188,10 +188,10 @@ def after_edit(
     return _join_intervals(state, old, new.rule)
 
 
-def _changes_only_gaps(
+def _changes_only_other_days(
     old: Schedule, new: Schedule, state: ScheduleState, now_unix_ms: int
 ) -> bool:
-    """Tell whether an edit is a skip or the like, which must not cost a due time that is late."""
+    """Tell whether an edit is a skip, a holiday or the like, which spares late due times."""
     is_alike = old.rule != new.rule and (old.paused, old.overlap) == (new.paused, new.overlap)
     is_pausing = paused_until(new.rule, now_unix_ms) not in (
         None,

@@ -238,3 +238,17 @@ def test_a_deployment_keeps_a_skip_and_tells_no_difference() -> None:
         assert (listed.schedule.title, listed.schedule.job.args) == ("早安 🌅", {"text": "b"})
         assert len(listed.skips_unix_ms) == 1
         assert app.schedules.drift()["s"].edits == ()
+
+
+@in_world
+async def test_a_calendar_costs_a_late_due_time_only_on_its_own_day(world):
+    await world.schedules.set(NOON)
+    await world.advance_to("2026-11-22T12:10")
+    await world.schedules.edit("s", exclude=["2026-11-23"], last_day="2026-11-25")
+    await world.steward()
+    assert await sent_within(world, 1) == ["22T12:00"]
+    await world.kill_all()
+    await world.advance_to("2026-11-24T12:10")
+    await world.schedules.edit("s", exclude=["2026-11-23", "2026-11-24"])
+    await world.steward()
+    assert await sent_within(world, 2) == ["22T12:00", "25T12:00"]
