@@ -39,7 +39,7 @@ from coord.workers.schedules.changes.history import read_history
 from coord.workers.schedules.changes.long_waits import long_waits
 from coord.workers.schedules.checks import as_editor, as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.pauses.gaps import adding, gaps_of, with_gaps
+from coord.workers.schedules.pauses.gaps import adding, gaps_of, with_gaps, with_moved_skips
 from coord.workers.schedules.pauses.repeats import RUNS_COMPARED, Repeat, lost_skips, repeat_of
 from coord.workers.schedules.schedule import (
     Edit,
@@ -220,7 +220,7 @@ class EditContext:
         self, old: Schedule | None, new: Schedule, *, next_period: bool
     ) -> Schedule:
         """Return a valid schedule as an edit would store it."""
-        new = as_meant(new)
+        new = with_moved_skips(old, as_meant(new))
         repeat = await self.repeat(old, new) if next_period else None
         return adding(new, repeat.gap, self.timer.now_unix_ms()) if repeat else new
 

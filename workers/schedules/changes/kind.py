@@ -19,6 +19,7 @@ from coord.workers.schedules.changes.edits import EditAuthor, EditContext
 from coord.workers.schedules.changes.history import read_history
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args
+from coord.workers.schedules.pauses.gaps import with_moved_skips
 from coord.workers.schedules.schedule import Schedule, decode, encode
 from coord.workers.schedules.settings import MAPPINGS, WHEN, settings_of, with_settings
 
@@ -144,6 +145,7 @@ class ScheduleKind(Kind[Schedule]):
     ) -> Move:
         """See Kind."""
         if new is not None:
+            new = with_moved_skips(old, new)
             await self.context.check_storable(old, new)
         return await self.context.prepare(
             name, EditAuthor("set" if new else "remove", by, why), old, new

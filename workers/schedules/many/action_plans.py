@@ -311,7 +311,9 @@ class Planner:
                 return evolve(plan, left=did(each, "changed the skips of"))
         old, new = gaps.gaps_of(was.rule), gaps.gaps_of(there(made.schedule, plan.name).rule)
         if made.what == "skip":
-            after = gaps.ending(present, "skip", now, only={*new} - {*old})
+            added = {*new} - {*old}
+            moved = {gaps.moved(each, was.rule, present.rule.zone) for each in added}
+            after = gaps.ending(present, "skip", now, only=added | moved)
         else:
             after = present
             for gap in (each for each in old if each not in new and each.last_unix_ms > now):

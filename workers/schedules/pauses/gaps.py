@@ -10,10 +10,11 @@ from itertools import islice
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Misuse, Refused
+from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.pauses.periods import period_of
-from coord.workers.schedules.schedule import Rule, Schedule
+from coord.workers.schedules.schedule import Cron, Rule, Schedule
 from coord.workers.timetable.calendar import Calendar, Gap
-from coord.workers.timetable.times import COUNT_MAX, dues, iso, next_due
+from coord.workers.timetable.times import COUNT_MAX, dues, iso, next_due, parse_time
 
 PAST_GAPS_KEPT = 20  # so that recent days do not look like holes
 SKIPPED_MAX = 100  # due times that are listed
@@ -77,6 +78,29 @@ def skipping(schedule: Schedule, due: int, now_unix_ms: int) -> Schedule:
     if period and [*islice(dues(with_gaps(rule, ()), period.first - 1, period.last), 2)] == [due]:
         gap = Gap("skip", max(period.first, now_unix_ms + 1), period.last)
     return adding(schedule, gap, now_unix_ms)
+
+
+def with_moved_skips(old: Schedule | None, new: Schedule) -> Schedule:
+    """Return an edited schedule whose skips have followed its cron line into another zone."""
+    if old is None or not (isinstance(old.rule, Cron) and isinstance(new.rule, Cron)):
+        return new
+    was, rule = old.rule, new.rule
+    if was.zone == rule.zone or (was.line, gaps_of(was)) != (rule.line, gaps_of(rule)):
+        return new
+    return replace(new, rule=with_gaps(rule, (moved(it, was, rule.zone) for it in gaps_of(was))))
+
+
+def moved(gap: Gap, rule: Rule, zone: str) -> Gap:
+    """Return a skip at the same local times of another zone, if its due times move with that."""
+    here = replace(rule, calendar=None)
+    before, after = (next_due(it, gap.first_unix_ms - 1) for it in (here, replace(here, zone=zone)))
+    if gap.kind != "skip" or before == after:
+        return gap
+    first, end = (
+        parse_time(local_time(each, rule.zone).replace(tzinfo=None).isoformat(), zone)
+        for each in (gap.first_unix_ms, gap.last_unix_ms + 1)
+    )
+    return replace(gap, first_unix_ms=first, last_unix_ms=max(first, end - 1))
 
 
 def pausing_until(schedule: Schedule, until_unix_ms: int, now_unix_ms: int) -> Schedule:

@@ -252,3 +252,48 @@ async def test_a_calendar_costs_a_late_due_time_only_on_its_own_day(world):
     await world.schedules.edit("s", exclude=["2026-11-23", "2026-11-24"])
     await world.steward()
     assert await sent_within(world, 2) == ["22T12:00", "25T12:00"]
+
+
+doors = App()
+
+
+@doors.job
+async def lock() -> None: ...
+
+
+@pytest.fixture
+def kit():
+    with Kit(doors, start="2027-03-01T04:00:00Z") as kit:  # a Monday
+        doors.schedule("s", "0 19 * * *", lock.call())
+        yield kit
+
+
+def warnings_of(kit, **cells):
+    (change,) = kit.schedules.plan_edit(["s"], cells).changes
+    return change.warnings
+
+
+@pytest.mark.parametrize(
+    "move",
+    [
+        lambda app, zone: app.schedules.edit("s", zone=zone),
+        lambda app, zone: app.schedules.apply_plan(app.schedules.plan_edit(["s"], {"zone": zone})),
+        lambda app, zone: app.schedule("s", "0 19 * * *", lock.call(), zone=zone),
+    ],
+)
+def test_a_skipped_day_stays_skipped_in_another_zone(kit, move):
+    kit.schedules.skip("s", due="2027-03-03")
+    move(doors, "America/New_York")
+    assert kit.schedules.find("s").skips_unix_ms == (parse_time("2027-03-03T19:00-05:00"),)
+    kit.schedules.undo("s")
+    assert kit.schedules.find("s").skips_unix_ms == (parse_time("2027-03-03T19:00"),)
+
+
+@pytest.mark.parametrize(("line", "due"), [("0 19 * * *", "19:00-05:00"), ("0 * * * *", "05:00")])
+def test_a_skip_of_many_is_undone_in_another_zone(kit, line, due):
+    kit.schedules.edit("s", cron=line)
+    action = kit.schedules.act_on_many("skip", ["s"])
+    kit.schedules.edit("s", zone="America/New_York")
+    assert kit.schedules.find("s").skips_unix_ms == (parse_time(f"2027-03-01T{due}"),)
+    kit.schedules.undo_action(action.id)
+    assert kit.schedules.find("s").skips_unix_ms == ()
