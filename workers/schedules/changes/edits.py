@@ -40,7 +40,14 @@ from coord.workers.schedules.changes.long_waits import long_waits
 from coord.workers.schedules.checks import as_editor, as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.gaps import adding, gaps_of, with_gaps, with_moved_skips
-from coord.workers.schedules.pauses.repeats import RUNS_COMPARED, Repeat, lost_skips, repeat_of
+from coord.workers.schedules.pauses.repeats import (
+    RUNS_COMPARED,
+    Repeat,
+    lost_run,
+    lost_skips,
+    repeat_of,
+    shifted_stops,
+)
 from coord.workers.schedules.schedule import (
     Edit,
     Schedule,
@@ -53,6 +60,7 @@ from coord.workers.schedules.starting.plan import after_edit, is_settled_ahead
 from coord.workers.schedules.starting.runs import read_firings
 from coord.workers.schedules.starting.stored_form import decode_state, encode_state
 from coord.workers.schedules.starting.unended import unended_runs
+from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.times import next_due
 
 Change = Callable[[Schedule | None], Schedule | None]
@@ -202,18 +210,18 @@ class EditContext:
         if not old.starts_the_same(new) and await unended_runs(site_of(self), old.name):
             late.append(OLD_RUNS)
         repeat = await self.repeat(old, new)
-        lost = lost_skips(old.rule, new.rule, self.timer.now_unix_ms())
+        now = self.timer.now_unix_ms()
+        lost = lost_skips(old.rule, new.rule, now) + shifted_stops(old.rule, new.rule, now)
+        run = "" if old.paused or new.paused else lost_run(old.rule, new.rule, now)
+        if run and await self._has_been_due(old):  # otherwise it is still being set up
+            lost.append(run)
         return [repeat.warning, *lost, *late] if repeat else [*lost, *late]
 
     async def repeat(self, old: Schedule | None, new: Schedule) -> Repeat | None:
         """Return how an edit would repeat a run of the present period; None if it would not."""
         if old is None or old.rule == new.rule:
             return None
-        kept = only(await self.client.get(self.places.state(old.name)))
-        state = decode_state(kept.value, old.rule) if kept else None
-        after = state.firings - RUNS_COMPARED if state else 0
-        fired = await read_firings(self.client, self.places, old.name, after)
-        firings = (each.firing for each in fired)
+        firings = await self._last_firings(old)
         return repeat_of(old.rule, new.rule, firings, self.timer.now_unix_ms())
 
     async def as_stored(
@@ -249,6 +257,16 @@ class EditContext:
         """Return an author with the logged-in user, or else with that of this process."""
         user = await user_of(self.client)
         return evolve(signed, user=user, by=signed.by or ("" if user else this_person()))
+
+    async def _last_firings(self, old: Schedule) -> list[Interval]:
+        kept = only(await self.client.get(self.places.state(old.name)))
+        state = decode_state(kept.value, old.rule) if kept else None
+        after = state.firings - RUNS_COMPARED if state else 0
+        fired = await read_firings(self.client, self.places, old.name, after)
+        return [each.firing for each in fired]
+
+    async def _has_been_due(self, old: Schedule) -> bool:
+        return any(not each.is_requested for each in await self._last_firings(old))
 
     async def _must_note(self, name: str, signed: EditAuthor) -> bool:
         """Tell whether an edit that changes nothing is still a record of who wants a stop.

@@ -1,11 +1,12 @@
-"""Finds what an edit would send although it has gone out, or was skipped. Pure functions."""
+"""Finds what an edit would send twice, send despite a skip, or leave out. Pure functions."""
 
 from collections.abc import Iterable
 from itertools import islice
 
 from attrs import frozen
+from msgspec.structs import replace
 
-from coord.workers.schedules.pauses.gaps import gaps_of, skipped_dues, with_gaps
+from coord.workers.schedules.pauses.gaps import gaps_of, paused_until, skipped_dues, with_gaps
 from coord.workers.schedules.pauses.periods import period_of
 from coord.workers.schedules.schedule import Rule
 from coord.workers.timetable.calendar import Gap
@@ -63,3 +64,39 @@ def lost_skips(old: Rule, new: Rule, now_unix_ms: int) -> list[str]:
         f"the skipped due time {iso(due, old.zone)} no longer exists, and no other one is skipped"
         for due in islice(filter(is_lost, skipped_dues(old, now_unix_ms)), 1)
     ]
+
+
+def shifted_stops(old: Rule, new: Rule, now_unix_ms: int) -> list[str]:
+    """Return warnings if a change of the rule lets its skips or its pause hit other days."""
+    if not gaps_of(old) or replace(old, calendar=new.calendar) == new:
+        return []
+    kept = with_gaps(new, (each for each in gaps_of(new) if each in gaps_of(old)))
+    before, after = (
+        {iso(due, rule.zone)[:10] for due in skipped_dues(rule, now_unix_ms)}
+        for rule in (old, kept)
+    )
+    warnings, has_new_zone = [], old.zone != new.zone
+    if (days := sorted(after - before)) and (has_new_zone or len(after) > len(before)):
+        which = f"{len(days)} other days from {days[0]} to {days[-1]}" if days[1:] else days[0]
+        warnings.append(f"an earlier skip now leaves out {which}, unless you clear its skips")
+    until = paused_until(kept, now_unix_ms)
+    if until and iso(until, old.zone) != iso(until, new.zone):
+        warnings.append(f"in the new zone, its pause ends at {iso(until, new.zone)}")
+    return warnings
+
+
+def lost_run(old: Rule, new: Rule, now_unix_ms: int) -> str:
+    """Return a warning if a coming run of this day or longer period moves into its past, or ""."""
+    if replace(old, calendar=new.calendar) == new:
+        return ""
+    was, period = period_of(old, now_unix_ms), period_of(new, now_unix_ms)
+    if was is None or period is None or was.unit != period.unit or period.unit == "hour":
+        return ""
+    had, passed = (list(dues(it, period.first - 1, now_unix_ms)) for it in (old, new))
+    wanted, coming = (list(dues(it, now_unix_ms, period.last)) for it in (old, new))
+    if len(passed) <= len(had) or len(coming) >= len(wanted):
+        return ""
+    return (
+        f"the new time {iso(passed[-1], new.zone)} has passed, so the run of "
+        f"{iso(min({*wanted} - {*coming}), old.zone)} is left out unless you run the schedule now"
+    )

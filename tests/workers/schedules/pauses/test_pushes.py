@@ -297,3 +297,29 @@ def test_a_skip_of_many_is_undone_in_another_zone(kit, line, due):
     assert kit.schedules.find("s").skips_unix_ms == (parse_time(f"2027-03-01T{due}"),)
     kit.schedules.undo_action(action.id)
     assert kit.schedules.find("s").skips_unix_ms == ()
+
+
+def test_a_move_to_a_time_that_has_passed_warns_of_the_lost_run(kit):
+    kit.advance(days=1, hours=13)
+    (warning,) = warnings_of(kit, time="16:00")
+    assert "the run of 2027-03-02T19:00:00Z is left out" in warning
+    assert warnings_of(kit, time="18:00") == warnings_of(kit, days="Mon Wed") == ()
+    assert warnings_of(kit, time="16:00", paused="yes") == ()
+    kit.advance(hours=3)
+    assert warnings_of(kit, time="16:00") == ()
+
+
+def test_a_skip_that_spreads_to_other_days_warns(kit):
+    kit.schedules.edit("s", cron="0 19 * * TUE")
+    kit.schedules.skip("s")
+    assert warnings_of(kit, days="Thu") == ()
+    (warning,) = warnings_of(kit, days="Mon-Fri")
+    assert "4 other days from 2027-03-01 to 2027-03-05" in warning
+
+
+def test_stops_that_cannot_follow_into_another_zone_warn(kit):
+    kit.schedules.skip("s", due="2027-03-10")
+    kit.schedules.pause("s", until="2027-03-03")
+    skip, pause = warnings_of(kit, zone="America/New_York", time="20:00")
+    assert "leaves out 2027-03-09" in skip
+    assert "ends at 2027-03-02T19:00:00-05:00" in pause
