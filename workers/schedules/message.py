@@ -20,9 +20,13 @@ def text_of(schedule: Schedule) -> str:
 
 
 def details_of(schedule: Schedule) -> dict[str, str]:
-    """Return the other arguments that are plain texts, such as the audience."""
+    """Return the other arguments that are plain texts or lists of them, such as the audience."""
     plain, text = split_encoded(schedule.job.args)[0], text_of(schedule)
-    return dict(each for each in _texts(plain) if each[0] in plain and each[1] != text)
+    texts = {name: each for name, each in plain.items() if isinstance(each, str)}
+    for name, each in plain.items():
+        if isinstance(each, list | tuple) and each and all(isinstance(it, str) for it in each):
+            texts[name] = ", ".join(map(hide_url_secrets, each))
+    return dict(each for each in _texts(texts) if each[1] != text)
 
 
 def searched_text(schedule: Schedule) -> str:

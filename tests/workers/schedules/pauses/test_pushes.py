@@ -10,6 +10,7 @@ from coord.simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld, 
 from coord.workers import App, Kit
 from coord.workers.errors import ScheduleChanged
 from coord.workers.jobs.job import DAY_MS, Job
+from coord.workers.schedules.message import details_of
 from coord.workers.schedules.pauses.gaps import PAST_GAPS_KEPT, gaps_of
 from coord.workers.schedules.pauses.repeats import repeat_of
 from coord.workers.schedules.schedule import Cause, Cron, Once, Overlap, Schedule
@@ -323,3 +324,8 @@ def test_stops_that_cannot_follow_into_another_zone_warn(kit):
     skip, pause = warnings_of(kit, zone="America/New_York", time="20:00")
     assert "leaves out 2027-03-09" in skip
     assert "ends at 2027-03-02T19:00:00-05:00" in pause
+
+
+def test_the_summary_has_whole_lists_and_no_nested_namesakes():
+    args = {"text": "hi", "to": "all", "rooms": ["1", "2"], "copy": {"to": "x"}, "password": ["p"]}
+    assert details_of(replace(NOON, job=Job("f", args))) == {"to": "all", "rooms": "1, 2"}
