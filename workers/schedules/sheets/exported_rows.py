@@ -65,11 +65,14 @@ def merged_row(
         for name in changed_fields(before, after)
     }
     failures = {why_set_back(it.edit.action) for it in since}
+    taken_back = []
     for name, last in editors.items():
         is_new = not any(same(it.get(name, ABSENT), theirs.get(name, ABSENT)) for _, it in versions)
         is_own = (last.edit.by, last.edit.user) == author
         is_withdrawn = last.edit.what == "undo" and (is_own or last.edit.why in failures)
         is_exported = same(base.get(name, ABSENT), theirs.get(name, ABSENT))
+        if is_own and not is_new and last.edit.action in imports:
+            taken_back.append(name)  # or it is an older copy of the file, which must change nothing
         if is_new and is_own and (is_withdrawn or last.edit.action in imports):
             base[name] = ours.get(name, ABSENT)
         elif not (is_new or is_exported or is_withdrawn):
@@ -77,6 +80,13 @@ def merged_row(
             base[name] = object()
     fields, conflicts = merge(base, ours, theirs, kind.groups(ours, theirs))
     new = kind.build(present.name, fields) if changed_fields(ours, fields) else present
+    stays = {*taken_back} & {*changed_fields(fields, theirs)}
+    if stays and {*conflicts} <= stays:
+        names = ", ".join(sorted(map(field_label, stays)))
+        return new, (
+            f"it goes back to an earlier {names}, as an old file would, so your last import stays; "
+            "to change it, use a new export"
+        )
     if not conflicts:
         return new, ""
     last = next((editors[name] for name in sorted(conflicts) if name in editors), since[-1])

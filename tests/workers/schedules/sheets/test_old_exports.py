@@ -193,3 +193,14 @@ def test_a_repaired_due_time_is_listed_once_and_a_repeated_one_twice(kit):
         assert kit.schedules.day(name="a", totals=True).totals == {outcomes[0]: len(outcomes)}
         kit.schedules.run("a", due="2031-03-03T09:00", again=True)
         kit.run()
+
+
+@pytest.mark.parametrize("earlier", [b"old a", b"first"])
+def test_a_return_to_an_earlier_value_is_told_with_the_way_out(kit, earlier):
+    file = kit.schedules.export_csv()
+    for text in (b"first", b"second", b"second"):
+        assert load(kit, file.replace(b"old a", text)).warnings == ()
+    (warning,) = load(kit, file.replace(b"old a", earlier)).warnings
+    assert warning.startswith("row 2 (a): it goes back to an earlier args.text")
+    load(kit, kit.schedules.export_csv().replace(b"second", earlier))
+    assert texts(kit)["a"] == earlier.decode()
