@@ -61,6 +61,8 @@ class Observation:
         guards: the conditions that the drained queues among them are still drained.
         arrived: the jobs that make an `Arrived` among them hold.
         blocking: for a `RunDone`, the key of an outcome without which it cannot hold.
+        turns: in a backfill, for a `RunDone` of the own schedule, when what it awaits has ended in
+            any way; None while that is under way.
     """
 
     states: Mapping[Leaf, LeafState]
@@ -70,6 +72,7 @@ class Observation:
     guards: tuple[Compare, ...] = ()
     arrived: tuple[str, ...] = ()
     blocking: Mapping[Leaf, bytes] = field(factory=dict)
+    turns: Mapping[Leaf, int | None] = field(factory=dict)
 
 
 async def observe(
@@ -223,6 +226,7 @@ class _Reader:
         self.arrived_after = 0
         self.rules = RuleVersions(client, places)
         self._blocking: dict[Leaf, bytes] = {}
+        self._turns: dict[Leaf, int | None] = {}
         self._run = run
         self._arrived: dict[str, None] = {}
         self._client = client
@@ -245,6 +249,7 @@ class _Reader:
             tuple(self._guards),
             tuple(self._arrived),
             self._blocking,
+            self._turns,
         )
 
     async def state(self, leaf: StoreLeaf, replies: Sequence[TxnOpReply]) -> LeafState:
@@ -322,6 +327,8 @@ class _Reader:
         state, is_lost = run_state(leaf, self._run, awaited)
         if is_lost:
             self._impossible.add(leaf)
+        if awaited and self._run.cause == "backfill" and leaf.schedule == self._run.schedule:
+            self._turns[leaf] = awaited[0].ended_unix_ms
         running = [each.run for each in awaited or () if each.state == "running" and each.run]
         if running and not leaf.stage and leaf.if_failed == "wait":
             self._blocking[leaf] = self._places.run_outcome(leaf.schedule, running[-1].number)

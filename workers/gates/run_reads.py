@@ -9,7 +9,7 @@ from functools import partial
 from typing import TypeVar
 
 import msgspec
-from attrs import frozen
+from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
@@ -29,6 +29,7 @@ from coord.workers.timetable.timeline import RuleVersion, Timeline
 FIRST_PAGE_RUNS = 8  # most runs wait for the last few
 PAGE_EDITS = 16
 T = TypeVar("T")
+_STAGE_ENDED = ("done", "skipped", "failed", "cancelled")
 
 
 class _Stage(msgspec.Struct, frozen=True):
@@ -67,6 +68,8 @@ class AwaitedRun:
         revision: when its outcome was stored; 0 if it has none.
         stage_unix_ms: since when the awaited stage has its state; 0 if that is not known.
         stages: the stages that it has, if the awaited one is not among them.
+        ended_unix_ms: when it, or the awaited stage, has ended in any way; None while that is
+            under way, and 0 if it is not known.
     """
 
     due_unix_ms: int
@@ -76,6 +79,7 @@ class AwaitedRun:
     revision: int = 0
     stage_unix_ms: int = 0
     stages: tuple[str, ...] = ()
+    ended_unix_ms: int | None = 0
 
     @property
     def is_done(self) -> bool:
@@ -161,10 +165,23 @@ class RunHistory:
         last = last_runs(firings)
         runs = await self._read([last[due] for due in dues if due in last], stage)
         found = [runs.get(due) or without_run(due) for due in dues]
+        if is_own and own.cause == "backfill":
+            found = [await self._with_lone_stage(each, firings) for each in found]
         # What was due before the schedule existed is awaited only by a backfill of that time.
         since_creation = [each for each in found if each.state != "early"]
         is_backfill = own.due_unix_ms < created_unix_ms
         return since_creation if is_own or (since_creation and not is_backfill) else found
+
+    async def _with_lone_stage(self, found: AwaitedRun, firings: Sequence[Fired]) -> AwaitedRun:
+        """Let a due time also be under way while a stage of it runs in a pipeline of its own."""
+        due = found.due_unix_ms
+        last = next((it for it in reversed(firings) if it.firing.due_unix_ms == due), None)
+        if last is None or last.firing.is_decisive or found.ended_unix_ms is None:
+            return found
+        lone = (await self._read([last], ""))[due]
+        if lone.ended_unix_ms is None:
+            return lone
+        return evolve(found, ended_unix_ms=max(found.ended_unix_ms, lone.ended_unix_ms))
 
     async def created_unix_ms(self) -> int:
         """Return when the schedule was first set; 0 if that is not known."""
@@ -268,11 +285,14 @@ def _outcome(kv: KeyValue | None) -> RunOutcome:
 
 def _awaited(run: Fired, kv: KeyValue | None, stage: str, pipeline: _Stages | None) -> AwaitedRun:
     outcome, due, revision = _outcome(kv), run.firing.due_unix_ms, kv.mod_revision if kv else 0
+    ended = None if outcome.state == "running" else outcome.ended_unix_ms
+    whole = AwaitedRun(due, outcome.state, run, outcome.error, revision, ended_unix_ms=ended)
     if pipeline is None:
-        return AwaitedRun(due, outcome.state, run, outcome.error, revision)
+        return whole
     if (at := pipeline.stages.get(stage)) is None:
         return AwaitedRun(due, "missing", run, stages=tuple(pipeline.stages))
-    return AwaitedRun(due, at.state, run, outcome.error, revision, at.since_unix_ms)
+    ended = at.since_unix_ms if at.state in _STAGE_ENDED else ended
+    return evolve(whole, state=at.state, stage_unix_ms=at.since_unix_ms, ended_unix_ms=ended)
 
 
 def _start(run: Fired) -> int:

@@ -136,6 +136,7 @@ def advance(spec: Pipeline, run: Run, facts: Facts) -> Run:
     """Return the run after all steps that are due and do not change jobs."""
     if _clearing(run):
         return run  # no gate may open by results that are being deleted
+    run = _timed_from_turns(spec, run, facts)
     while True:
         failed = _fail(spec, _stop(spec, run, facts), facts)
         further = _settle(spec, _stop(spec, failed, facts), facts)
@@ -209,6 +210,28 @@ def _gate_closes_unix_ms(stage: Stage, run: Run) -> int:
     return since + timeout_ms(stage.gate_timeout) if stage.gate_timeout else 0
 
 
+def _turn_unix_ms(stage: Stage, facts: Facts) -> int | None:
+    """Return since when it is the turn of a stage; None if it is not yet, 0 if it takes none.
+
+    A backfill starts all runs of a schedule that waits for itself at once. Time counts for each
+    only from its turn on, as if they were started one after another.
+    """
+    turns = found.turns if (found := facts.observed.get(stage.name)) else {}
+    own = [turns[leaf] for leaf in leaves(stage.gate) if leaf in turns] if turns else []
+    return None if None in own else max(filter(None, own), default=0)
+
+
+def _timed_from_turns(spec: Pipeline, run: Run, facts: Facts) -> Run:
+    """Return the run with its timeouts begun anew if the turn of a stage has come."""
+    for name in facts.observed:
+        turn, at = _turn_unix_ms(spec.stage(name), facts), run.stages[name]
+        if turn and turn > at.since_unix_ms:
+            run = run.with_stage(name, msgspec.structs.replace(at, since_unix_ms=turn))
+            if 0 < run.overdue_unix_ms < (overdue := turn + timeout_ms(spec.timeout)):
+                run = msgspec.structs.replace(run, overdue_unix_ms=overdue)
+    return run
+
+
 def at_their_gates(spec: Pipeline, run: Run) -> list[Stage]:
     """Return the waiting stages that nothing but their gates holds back."""
     return [
@@ -260,6 +283,8 @@ def _state(leaf: Leaf, stage: Stage, run: Run, facts: Facts) -> LeafState:
             return LeafState(facts.size(leaf), leaf.at_least)
         case Signal(name) if name in facts.signals:
             return signal_state(facts.signals[name])
+        case Time() if _turn_unix_ms(stage, facts) is None:
+            return LeafState(0, 1, by="in a backfill, the run before it comes first")
         case Time():
             return time_state(leaf, facts.now_unix_ms)
         case _:
@@ -313,7 +338,11 @@ def _stop(spec: Pipeline, run: Run, facts: Facts) -> Run:
     """Return the run; it is stopping if it is cancelled or overdue, or fails fast."""
     if run.failed or run.state in RUN_ENDED:
         return run
-    is_overdue = 0 < run.overdue_unix_ms <= facts.now_unix_ms and run.state is RunState.RUNNING
+    is_overdue = (
+        0 < run.overdue_unix_ms <= facts.now_unix_ms
+        and run.state is RunState.RUNNING
+        and all(_turn_unix_ms(spec.stage(name), facts) is not None for name in facts.observed)
+    )
     if run.causes and (run.fail_fast or _is_settled(run) or is_overdue or run.cause):
         causes = [failure_cause(name, why) for name, why in run.causes.items()]
         cause = causes[0] if run.fail_fast else "; ".join(causes[:CAUSES_NAMED])
@@ -488,6 +517,8 @@ def _timed_out(
     stage: Stage, run: Run, facts: Facts, found: Evaluation
 ) -> tuple[StageState, str] | None:
     """Return how a stage ends that has waited too long for its gate, and why."""
+    if _turn_unix_ms(stage, facts) is None:
+        return None
     is_read = stage.name in facts.observed or not needs_reading(stage, run)
     if not is_read or not 0 < _gate_closes_unix_ms(stage, run) <= facts.now_unix_ms:
         return None

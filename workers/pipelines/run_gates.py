@@ -205,6 +205,7 @@ class RunGates:
             found.impossible,
             found.guards,
             blocking=found.blocking,
+            turns=found.turns,
         )
         if info is None:
             return {stage.name: shared for stage in stages}

@@ -1,0 +1,113 @@
+"""Four runs a day, each of which builds on the one before: backfills, releases and repairs."""
+
+from datetime import timedelta
+
+import pytest
+
+from coord.workers import (
+    AllOf,
+    AnyOf,
+    App,
+    Context,
+    Kit,
+    NoRetry,
+    PipelineBuilder,
+    RunDone,
+    RunTime,
+    Signal,
+    Snooze,
+)
+
+app = App()
+broken = set()
+begun = set()
+ran = []
+DAY = "2026-01-01"
+PREVIOUS = RunDone("cycle")
+
+
+@app.job
+def work(ctx: Context, name: str) -> None:
+    label = f"{name} {ctx.run.due:%H}"
+    if label in broken:
+        raise NoRetry("broken")
+    begun.symmetric_difference_update({(name, ctx.run.due)})
+    if (name, ctx.run.due) in begun:
+        raise Snooze(after=timedelta(hours=4))
+    ran.append(label)
+
+
+@pytest.fixture
+def kit():
+    for each in (broken, begun, ran):
+        each.clear()
+    with Kit(app, start="2025-12-31T23:30:00") as kit:
+        yield kit
+
+
+def schedule(cycle):
+    app.schedule("cycle", "0 */6 * * *", cycle.build(), overlap="queue_all")
+
+
+def release(stage="model", whole=None, **options):
+    cycle = PipelineBuilder("cycle", **whole or {})
+    cycle.stage(work, stage, **options)("model")
+    schedule(cycle)
+
+
+def states():
+    return [each.state for each in app.schedules.intervals("cycle", DAY, DAY)]
+
+
+def live(kit, days=1):
+    kit.advance(days=days)
+    app.schedules.pause("cycle")
+    ran.clear()
+
+
+@pytest.mark.parametrize("stage", ["", "model"])
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"gate": PREVIOUS, "gate_timeout": "5h"},
+        {"gate": RunDone("cycle", stage="model"), "gate_timeout": "5h", "on_timeout": "skip"},
+        {"gate": PREVIOUS, "whole": {"timeout": "5h"}},
+        {"gate": PREVIOUS, "whole": {"timeout": "5h", "keep": timedelta(minutes=1)}},
+        {"gate": AnyOf((PREVIOUS, RunTime("3h")))},
+    ],
+)
+def test_the_runs_of_a_backfill_take_turns_whatever_their_times(kit, options, stage):
+    release(**options)
+    live(kit)
+    app.schedules.start_backfill("cycle", DAY, stage=stage)
+    for count in range(1, 5):
+        kit.advance(hours=4, minutes=1)
+        assert ran == ["model 00", "model 06", "model 12", "model 18"][:count]
+    assert states() == ["done"] * 4
+    assert not app.schedules.intervals("cycle", DAY, DAY, outdated=True)
+
+
+def test_runs_that_have_timed_out_behind_a_failure_are_repaired_by_one_backfill(kit):
+    release(gate=PREVIOUS, gate_timeout="5h")
+    broken.add("model 00")
+    live(kit)
+    assert states() == ["failed"] * 4
+    broken.clear()
+    app.schedules.start_backfill("cycle", DAY, failed=True)
+    kit.advance(hours=17)
+    assert states() == ["done"] * 4
+
+
+@pytest.mark.parametrize("limit", [{"gate_timeout": "5h"}, {"whole": {"timeout": "5h"}}])
+def test_a_run_of_a_backfill_times_out_from_its_turn_on(kit, limit):
+    release(gate=PREVIOUS)
+    live(kit)
+    release(gate=AllOf((PREVIOUS, Signal("data"))), **limit)
+    app.schedules.signal("cycle", "data", due=f"{DAY}T00:00")
+    app.schedules.start_backfill("cycle", DAY)
+    kit.advance(hours=8, minutes=59)
+    assert states() == ["done", "waiting", "waiting", "waiting"]
+    kit.advance(minutes=2)
+    assert states() == ["done", "failed", "waiting", "waiting"]
+    kit.advance(hours=10)
+    assert states() == ["done", "failed", "failed", "failed"]
