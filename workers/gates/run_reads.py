@@ -163,7 +163,7 @@ class RunHistory:
             return AwaitedRun(due, state)
 
         last = last_runs(firings)
-        runs = await self._read([last[due] for due in dues if due in last], stage)
+        runs = await self._read([last[due] for due in dues if due in last], stage, is_own=is_own)
         found = [runs.get(due) or without_run(due) for due in dues]
         if is_own and own.cause == "backfill":
             found = [await self._with_lone_stage(each, firings) for each in found]
@@ -196,7 +196,9 @@ class RunHistory:
             known += filter(None, (decode_fired(self._prefix, kv) for kv in page.kvs))
         return known[::-1]
 
-    async def _read(self, runs: Sequence[Fired], stage: str) -> dict[int, AwaitedRun]:
+    async def _read(
+        self, runs: Sequence[Fired], stage: str, *, is_own: bool = False
+    ) -> dict[int, AwaitedRun]:
         found: dict[int, AwaitedRun] = {}
         for first in range(0, min(len(runs), DUES_MAX), PAGE_RUNS):
             page = runs[first : first + PAGE_RUNS]
@@ -204,7 +206,11 @@ class RunHistory:
             outcomes = await read_neighbours(self._client, keys)
             pipelines = await self._pipelines(page) if stage else [None] * len(page)
             for run, kv, stages in zip(page, outcomes, pipelines, strict=True):
-                found[run.firing.due_unix_ms] = _awaited(run, kv, stage, stages)
+                each = _awaited(run, kv, stage, stages)
+                # The own run before a release cannot get the stage: it would wait for it in turn.
+                if is_own and each.stages:
+                    each = _awaited(run, kv, stage, None)
+                found[run.firing.due_unix_ms] = each
         return found
 
     async def _pipelines(self, runs: Sequence[Fired]) -> list[_Stages | None]:

@@ -111,3 +111,19 @@ def test_a_run_of_a_backfill_times_out_from_its_turn_on(kit, limit):
     assert states() == ["done", "failed", "waiting", "waiting"]
     kit.advance(hours=10)
     assert states() == ["done", "failed", "failed", "failed"]
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_a_stage_that_waits_for_itself_can_be_renamed(kit, has_failed):
+    release(gate=RunDone("cycle", stage="model"))
+    broken.update(["model 00"] * has_failed)
+    kit.advance(hours=6)
+    release("forecast", gate=RunDone("cycle", stage="forecast"))
+    kit.advance(hours=1)
+    if has_failed:
+        assert states() == ["failed", "waiting"]
+        broken.clear()
+        app.schedules.run("cycle", due=f"{DAY}T00:00")
+    kit.advance(hours=17)
+    assert ran == ["model 00", "model 06", "model 12", "model 18"]
+    assert not app.schedules.intervals("cycle", outdated=True)
