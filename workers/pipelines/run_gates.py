@@ -52,7 +52,7 @@ from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
-from coord.workers.pipelines.run import Run
+from coord.workers.pipelines.run import WAITED, Run, StageRun, StageState
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.timetable.intervals import KEPT_MS, KEPT_RUNS_MAX
 from coord.workers.timetable.times import iso
@@ -68,13 +68,22 @@ class StageObservation(Observation):
 
     Attributes:
         opening: the step that goes with its opening.
+        skipping: the step that goes with a timeout after which the run goes on without it.
         closing: the step that goes with any other end of its wait.
         counted: the leaves that count since the last opening.
     """
 
     opening: Move = NO_MOVE
+    skipping: Move = NO_MOVE
     closing: Move = NO_MOVE
     counted: frozenset[Leaf] = field(factory=frozenset)
+
+    def step_to(self, after: StageRun) -> Move:
+        """Return the step that goes with the way in which the stage has stopped waiting."""
+        if after.opened_unix_ms:
+            return self.opening
+        goes_on = after.state is StageState.SKIPPED and after.cause.startswith(WAITED)
+        return self.skipping if goes_on else self.closing
 
 
 def needs_reading(stage: Stage, run: Run) -> bool:
@@ -331,7 +340,7 @@ class RunGates:
         opened = Move((), (_storing(key, Opening(now_unix_ms, is_open=True)),))
         if at is None:
             has_awaited = any(isinstance(leaf, RunDone | Signal) for leaf in leaves(stage.gate))
-            return evolve(found, opening=opened) if has_awaited else found
+            return evolve(found, opening=opened, skipping=opened) if has_awaited else found
         counted, mark = counted_leaves(stage.gate), at.mark
         kv = only(await self._client.get(key))
         earlier = decode_as(kv.value, Opening) if kv else None
@@ -373,12 +382,14 @@ class RunGates:
         )
         taking = replace(moved, carried_unix_ms=now_unix_ms) if end.is_overdrawn else moved
         closed = _storing(key, Opening(now_unix_ms, False, done, revisions))
+        closing = Move((at.unchanged,), (at.moved(moved), closed))
         return evolve(
             found,
             states={**found.states, **since.states},
             guards=(*found.guards, *since.guards),
             opening=Move((at.unchanged,), (at.moved(taking), *opened.ops)),
-            closing=Move((at.unchanged,), (at.moved(moved), closed)),
+            skipping=closing,
+            closing=closing,
             counted=frozenset(counted),
         )
 

@@ -320,8 +320,7 @@ class Stepper:
             return compare, steps
         more: list[TxnOp] = []
         for name in _done_waiting(at, after)[:GATES_A_STEP]:
-            found = at.observed[name]
-            move = found.opening if after.stages[name].opened_unix_ms else found.closing
+            move = at.observed[name].step_to(after.stages[name])
             compare, more = [*compare, *move.compare], [*more, *move.ops]
         space = self._places.space
         more += [trimming(space, after.info)] if more else []

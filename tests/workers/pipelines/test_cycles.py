@@ -127,3 +127,14 @@ def test_a_stage_that_waits_for_itself_can_be_renamed(kit, has_failed):
     kit.advance(hours=17)
     assert ran == ["model 00", "model 06", "model 12", "model 18"]
     assert not app.schedules.intervals("cycle", outdated=True)
+
+
+def test_what_comes_after_its_stage_was_skipped_at_a_timeout_outdates_the_run(kit):
+    release(gate=Signal("data"), gate_timeout="1h", on_timeout="skip")
+    live(kit)
+    assert not app.schedules.intervals("cycle", outdated=True)
+    app.schedules.signal("cycle", "data", due=f"{DAY}T06:00")
+    app.schedules.start_backfill("cycle", DAY, outdated=True)
+    kit.advance(hours=5)
+    assert ran == ["model 06"]
+    assert not app.schedules.intervals("cycle", outdated=True)
