@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Refused, error_from
 from coord.workers.errors import NothingToRetry, PipelineRuns
-from coord.workers.gates.conditions import Ended, leaves
+from coord.workers.gates.conditions import Ended, Size, leaves
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.pipelines.run import (
     RUN_ENDED,
@@ -205,10 +205,28 @@ def _selected(
         }
     else:
         found &= spec.later_than(request.stage) - (run.causes.keys() - {request.stage})
+    if request.scope == "all" and not request.given_up:
+        found |= _short_of_successes(spec, stages, left)
     found |= stages.keys() - run.stages.keys()
     if request.scope == "done":
         return found - {request.stage}
     return found | ({request.stage} if left.failures.get(request.stage) else set())
+
+
+def _short_of_successes(
+    spec: Pipeline, stages: Mapping[str, StageRun], left: Leftovers
+) -> set[str]:
+    """Return the stages that have ignored so many failures that the gate of another has failed."""
+    return {
+        leaf.stage
+        for name, at in stages.items()
+        if at.state is StageState.FAILED and not at.opened_unix_ms
+        for leaf in leaves(spec.stage(name).gate)
+        if isinstance(leaf, Size) and leaf.well and left.failures.get(leaf.stage)
+        if stages[leaf.stage].state is StageState.DONE
+        if spec.stage(leaf.stage).on_failure == "continue"
+        if left.done.get(leaf.stage, 0) < leaf.at_least
+    }
 
 
 def _is_behind_failures(spec: Pipeline, run: Run, request: RetryRequest) -> bool:

@@ -15,6 +15,7 @@ from coord.workers import (
     RunDone,
     RunTime,
     Signal,
+    Size,
     Snooze,
 )
 
@@ -138,3 +139,18 @@ def test_what_comes_after_its_stage_was_skipped_at_a_timeout_outdates_the_run(ki
     kit.advance(hours=5)
     assert ran == ["model 06"]
     assert not app.schedules.intervals("cycle", outdated=True)
+
+
+def test_a_repair_runs_the_ignored_jobs_that_a_gate_lacks(kit):
+    cycle = PipelineBuilder("cycle")
+    cycle.calls("members", map(work.call, "abc"), on_failure="continue")
+    cycle.stage(work, "mean", gate=Size("members", 2, well=True))("mean")
+    schedule(cycle)
+    broken.update(("a 00", "b 00"))
+    live(kit, days=0.25)
+    assert states() == ["failed"]
+    broken.remove("a 00")
+    app.schedules.run("cycle", due=f"{DAY}T00:00")
+    kit.advance(hours=9)
+    assert ran == ["a 00", "mean 00"]
+    assert states()[0] == "done"
