@@ -207,7 +207,7 @@ async def _with_debts(site: Site, overview: Overview, facts: Facts) -> Facts:
     debts = await read_waiting_debts(site, overview, served_by, runs, facts.limits, successes)
     debts += await read_started_debts(site, overview, successes)
     standing = {each.about for each in debts if each.stands_still(now)}
-    of_stages = await read_stage_debts(site, runs.living, standing, now)
+    of_stages = await read_stage_debts(site, runs, standing, now)
     debts += await read_schedule_debts(site, overview.schedules, now)
     debts += await read_steward_debts(site, facts.due_unix_ms)
     debts += await read_celery_debts(site.client)

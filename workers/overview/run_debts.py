@@ -1,6 +1,6 @@
 """Reads what schedules, pipelines and the steward owe."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -11,14 +11,17 @@ from coord.errors import Misuse
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.paging import read_each
 from coord.workers.errors import UnknownPipeline
+from coord.workers.gates.conditions import RunDone, leaves
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.lifecycle.events import LifecycleEvent
 from coord.workers.jobs.site import Site
 from coord.workers.overview.debts import HOUR_MS, MEND, PATIENCE_MS, SEE, Debt, waiting_text
+from coord.workers.overview.run_health import RunHealth
 from coord.workers.pipelines.keys import group_of
-from coord.workers.pipelines.plan import next_check_unix_ms
+from coord.workers.pipelines.plan import at_their_gates, next_check_unix_ms
 from coord.workers.pipelines.run import STAGE_ENDED, Run
+from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.keys import FIRINGS_KEPT
 from coord.workers.schedules.store import Listed
@@ -99,16 +102,16 @@ def advanced_unix_ms(run: Run) -> int:
     return max([run.started_unix_ms, *(stage.since_unix_ms for stage in run.stages.values())])
 
 
-async def read_stage_debts(
-    site: Site, living: Iterable[tuple[str, Run]], standing: set[str], now: int
-) -> list[Debt]:
+async def read_stage_debts(site: Site, runs: RunHealth, standing: set[str], now: int) -> list[Debt]:
     """Return the debts of pipelines; a stage with jobs moves unless their queue is `standing`."""
     pipelines = PipelineStore(site.client, site.places, site.timer)
+    under_way = {(run.schedule, run.info.due_unix_ms) for _, run in runs.living if run.info}
 
     async def debt_of(idle: tuple[str, Run]) -> Debt | None:
         pipeline, run = idle
         try:
-            if next_check_unix_ms(await pipelines.spec(pipeline), run, now) is not None:
+            spec = await pipelines.spec(pipeline)
+            if next_check_unix_ms(spec, run, now) is not None:
                 return None
         except (UnknownPipeline, Misuse):
             return None  # deleted meanwhile, or unreadable, so that the steward fails it
@@ -117,17 +120,40 @@ async def read_stage_debts(
         queues = {f"queue {key.rpartition(b'/')[2].decode().partition(':')[0]}" for key in firsts}
         if queues and not queues & standing:
             return None
+        awaited, info = _awaited_schedules(spec, run), run.info
+        is_in_line = run.schedule in awaited and info and info.cause == "backfill" and not queues
+        if info and is_in_line and (run.schedule, info.previous_unix_ms) in under_way:
+            return None  # the first of the line is judged
+        failed = (
+            f"pipeline {it}"
+            for it, other in runs.failed
+            if other.schedule in awaited and _covers(run, other)
+        )
         advice = f"{SEE}pipeline show {pipeline}"
         if run.schedule:
             advice += f"; after a release, coord pipeline retry {pipeline} updates its stages"
         return Debt(
             f"pipeline {pipeline}", "stalled", f"no stage of {run.title} has begun or ended",
             advanced_unix_ms(run), DAY_MS, advice=advice, extent=(advanced_unix_ms(run),),
-            is_held=True, awaits=(*sorted(queues), "steward"),
+            is_held=True, awaits=(*sorted(queues), *sorted(failed), "steward"),
         )  # fmt: skip
 
-    idle = [each for each in living if now - advanced_unix_ms(each[1]) >= DAY_MS]
+    idle = [each for each in runs.living if now - advanced_unix_ms(each[1]) >= DAY_MS]
     return list(filter(None, await with_each(idle, debt_of)))
+
+
+def _awaited_schedules(spec: Pipeline, run: Run) -> set[str]:
+    found = (leaf for stage in at_their_gates(spec, run) for leaf in leaves(stage.gate))
+    return {leaf.schedule for leaf in found if isinstance(leaf, RunDone)}
+
+
+def _covers(run: Run, other: Run) -> bool:
+    """Tell whether another run is the one before, or is of another schedule and in the interval."""
+    if run.info is None or other.info is None:
+        return False
+    if run.schedule == other.schedule:
+        return run.info.previous_unix_ms == other.info.due_unix_ms
+    return run.info.previous_unix_ms < other.info.due_unix_ms <= run.info.due_unix_ms
 
 
 def _open_groups(site: Site, pipeline: str, run: Run) -> Iterator[bytes]:

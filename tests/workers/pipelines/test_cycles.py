@@ -12,6 +12,7 @@ from coord.workers import (
     Kit,
     NoRetry,
     PipelineBuilder,
+    ProblemStore,
     RunDone,
     RunTime,
     Signal,
@@ -154,3 +155,21 @@ def test_a_repair_runs_the_ignored_jobs_that_a_gate_lacks(kit):
     kit.advance(hours=9)
     assert ran == ["a 00", "mean 00"]
     assert states()[0] == "done"
+
+
+@app.job
+async def stalled() -> list[str]:
+    found = await ProblemStore(await app.store()).list()
+    return [each.cause for each in found if each.problem == "stalled"]
+
+
+def test_a_long_backfill_is_stalled_only_once_and_by_its_failed_run(kit):
+    release(gate=PREVIOUS)
+    live(kit, days=3)
+    app.schedules.start_backfill("cycle", DAY)
+    kit.advance(hours=25)
+    assert stalled.enqueue().result() == []
+    broken.add("model 18")
+    kit.advance(hours=30)
+    [failed] = app.schedules.intervals("cycle", holes=True)
+    assert stalled.enqueue().result() == [f"pipeline {failed.id}"]
