@@ -61,8 +61,8 @@ class Observation:
         guards: the conditions that the drained queues among them are still drained.
         arrived: the jobs that make an `Arrived` among them hold.
         blocking: for a `RunDone`, the key of an outcome without which it cannot hold.
-        turns: in a backfill, for a `RunDone` of the own schedule, when what it awaits has ended in
-            any way; None while that is under way.
+        turns: in or behind a backfill, for a `RunDone` of the own schedule, when what it awaits has
+            ended in any way; None while that is under way.
     """
 
     states: Mapping[Leaf, LeafState]
@@ -327,8 +327,9 @@ class _Reader:
         state, is_lost = run_state(leaf, self._run, awaited)
         if is_lost:
             self._impossible.add(leaf)
-        if awaited and self._run.cause == "backfill" and leaf.schedule == self._run.schedule:
-            self._turns[leaf] = awaited[0].ended_unix_ms
+        before = awaited[0] if awaited and leaf.schedule == self._run.schedule else None
+        if before and (self._run.cause == "backfill" or before.is_backfilled):
+            self._turns[leaf] = before.ended_unix_ms
         running = [each.run for each in awaited or () if each.state == "running" and each.run]
         if running and not leaf.stage and leaf.if_failed == "wait":
             self._blocking[leaf] = self._places.run_outcome(leaf.schedule, running[-1].number)

@@ -22,7 +22,14 @@ from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
 from coord.workers.steward.bulk_reads import read_neighbours
-from coord.workers.timetable.intervals import PAGE_RUNS, Fired, decode_fired, last_runs, read_fired
+from coord.workers.timetable.intervals import (
+    PAGE_RUNS,
+    Cause,
+    Fired,
+    decode_fired,
+    last_runs,
+    read_fired,
+)
 from coord.workers.timetable.rules import Rule
 from coord.workers.timetable.timeline import RuleVersion, Timeline
 
@@ -85,6 +92,11 @@ class AwaitedRun:
     def is_done(self) -> bool:
         """Whether nothing of it is awaited any more."""
         return self.state in ("done", "skipped")
+
+    @property
+    def is_backfilled(self) -> bool:
+        """Whether a backfill has started its run."""
+        return self.run is not None and self.run.firing.cause is Cause.BACKFILL
 
 
 class RuleVersions:

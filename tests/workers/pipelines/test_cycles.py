@@ -173,3 +173,13 @@ def test_a_long_backfill_is_stalled_only_once_and_by_its_failed_run(kit):
     kit.advance(hours=30)
     [failed] = app.schedules.intervals("cycle", holes=True)
     assert stalled.enqueue().result() == [f"pipeline {failed.id}"]
+
+
+def test_the_present_run_outlasts_a_backfill_before_it(kit):
+    release(gate=PREVIOUS, gate_timeout="5h")
+    kit.advance(days=1)
+    ran.clear()
+    app.schedules.start_backfill("cycle", DAY)
+    kit.advance(hours=25)
+    assert ran == ["model 00", "model 06", "model 12", "model 18", "model 00", "model 06"]
+    assert not app.schedules.intervals("cycle", holes=True)
