@@ -5,12 +5,23 @@ import socket
 from contextlib import closing
 
 
+def named_folder() -> str | None:
+    """Return the current folder as PWD names it, with its links; None if PWD names another."""
+    path = os.environ.get("PWD", "")
+    try:
+        return path if os.path.samefile(path, os.curdir) else None
+    except OSError:
+        return None
+
+
 class Supervisor:
     """The manager that has started this process as a service of `Type=notify`, if any."""
 
     def __init__(self) -> None:
         """Take its address out of the environment, so that no child process answers for this."""
         self._address = os.environ.pop("NOTIFY_SOCKET", "")
+        self.folder = named_folder()
+        """The path at which the service was started; it may lead to another folder by now."""
 
     @property
     def is_present(self) -> bool:

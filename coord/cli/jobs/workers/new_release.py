@@ -14,6 +14,7 @@ import click
 from coord.cli.exits import ExitCode
 from coord.cli.jobs.workers.store_declarations import store_declarations
 from coord.errors import NotDone
+from coord.process.supervisor import named_folder
 from coord.workers.child.exception_text import import_failure
 from coord.workers.facade.load import load_app
 
@@ -28,9 +29,16 @@ def hand_release_to(pid: int, app: str, include: Sequence[str], applying: Sequen
         applying: the options of `store_declarations`; none if it is not to run.
 
     Raises:
-        UsageError: it cannot be imported. After any error, the worker keeps its release.
+        UsageError: it cannot be imported, or the worker would not find it. After any error, the
+            worker keeps its release.
         NotDone: the cluster has not answered.
     """
+    theirs = f"/proc/{pid}/cwd"
+    if not named_folder() and os.path.exists(theirs) and not os.path.samefile(theirs, os.curdir):
+        raise click.UsageError(
+            "the worker keeps its release, since it runs in another folder. Set PWD in its unit "
+            "to the WorkingDirectory, and restart it"
+        )
     sys.path.insert(0, "")  # as in a child
     try:
         _, digest = load_app(app, include)._release

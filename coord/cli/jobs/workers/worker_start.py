@@ -623,12 +623,20 @@ async def _served(
 
 def _become_ready(supervisor: Supervisor, worker: Worker, relays: Sequence[RelayProcess]) -> None:
     if supervisor.is_present:  # elsewhere, HUP means that the terminal is gone
-        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, _restart, worker, relays)
+        loop = asyncio.get_running_loop()
+        loop.add_signal_handler(signal.SIGHUP, _restart, worker, relays, supervisor.folder)
         supervisor.tell_ready()
 
 
-def _restart(worker: Worker, relays: Sequence[RelayProcess]) -> None:
-    structlog.get_logger("workers").info("reloading the application")
+def _restart(worker: Worker, relays: Sequence[RelayProcess], folder: str | None = None) -> None:
+    log = structlog.get_logger("workers")
+    if folder is not None:
+        try:
+            os.chdir(folder)  # for new children; the running ones stay in their release
+        except OSError as error:
+            log.error("the worker keeps its release", cause=str(error))
+            return
+    log.info("reloading the application")
     worker.restart_children()
     for each in relays:
         each.restart()
