@@ -15,6 +15,7 @@ from typing import Any
 
 from coord.old_names.renamed import add_old_names
 from coord.transport.base import TransportError
+from coord.transport.unpatched import unpatched
 
 _PORT_MAX = 65535
 _LISTEN_BACKLOG = 1024  # a thousand clients may reconnect at the same time
@@ -141,7 +142,7 @@ def begin_to_connect(family: int, target: Any) -> network.socket:
     Raises:
         OSError: it failed at once; nothing is left open.
     """
-    made = network.socket(family, network.SOCK_STREAM)
+    made: network.socket = unpatched(network, "socket")(family, network.SOCK_STREAM)
     try:
         prepare(made)
         failure = made.connect_ex(target)

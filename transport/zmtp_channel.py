@@ -11,6 +11,7 @@ from coord.transport.base import LinkEvent
 from coord.transport.framing import CLIENT_HEADER, HEADER_BYTES, FramingError, size_fault
 from coord.transport.settings import LinkSettings
 from coord.transport.tls_context import TlsContext
+from coord.transport.unpatched import unpatched
 from coord.transport.zmtp_outgoing import Outgoing
 from coord.transport.zmtp_poller import Poller
 from coord.transport.zmtp_wire import Event, Ping, Ready
@@ -145,7 +146,7 @@ class ZmtpChannel:
 
 def is_possible() -> bool:
     """Whether this system has epoll or kqueue, which provide one descriptor per channel."""
-    return hasattr(select, "epoll") or hasattr(select, "kqueue")
+    return unpatched(select, "epoll") is not None or hasattr(select, "kqueue")
 
 
 class ZmtpDialer:

@@ -6,7 +6,6 @@ heartbeat has arrived, because a long message before it may take many seconds on
 """
 
 import socket as network
-import threading
 from collections.abc import Callable
 from typing import Any
 
@@ -20,6 +19,7 @@ from coord.transport.tls_context import TlsContext
 from coord.transport.tls_faults import WITHDRAWN
 from coord.transport.tls_handshakes import PATIENCE
 from coord.transport.traffic import Traffic
+from coord.transport.unpatched import start_daemon, unpatched
 from coord.transport.zmtp_connection import READ_BYTES, Connection, ConnectionEnded, Interest
 from coord.transport.zmtp_poller import READABLE, WRITABLE, Poller, monotonic_ms
 from coord.transport.zmtp_wire import Decoder, Event, ping
@@ -55,9 +55,8 @@ class Lookup:
             self.is_over = False
             # A daemon thread, so that a name server that never answers does not keep the process
             # alive.
-            asking = threading.Thread(target=self._ask_for_name, name="coord-lookup", daemon=True)
             try:
-                asking.start()
+                start_daemon(self._ask_for_name, "coord-lookup")
             except RuntimeError:
                 self.is_over = True  # no more threads available: treat it as no answer
 
@@ -70,7 +69,7 @@ class Lookup:
             self.is_over = True
 
     def _ask(self, flags: int) -> list[Target]:
-        answers = network.getaddrinfo(
+        answers = unpatched(network, "getaddrinfo")(
             self._address.host, self._address.port, type=network.SOCK_STREAM, flags=flags
         )
         return [(int(family), target) for family, _, _, _, target in answers]

@@ -17,6 +17,7 @@ from coord.old_names.renamed import add_old_names
 from coord.transport import kqueue
 from coord.transport.kqueue import READABLE as READABLE
 from coord.transport.kqueue import WRITABLE as WRITABLE
+from coord.transport.unpatched import unpatched
 from coord.transport.waker import Waker, new_waker
 
 _TEND_MS = 10.0
@@ -73,7 +74,7 @@ class _Poll:
 def _system_poller() -> Any:
     """Return epoll, or its like; gevent takes both epoll and kqueue away from `select`."""
     if sys.platform == "linux":
-        return select.epoll() if hasattr(select, "epoll") else _Poll()
+        return (unpatched(select, "epoll") or _Poll)()
     else:
         return kqueue.Kqueue() if hasattr(select, "kqueue") else _Poll()
 

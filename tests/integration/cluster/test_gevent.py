@@ -75,6 +75,17 @@ with coord.connect(sys.argv[1]) as client:
 app.close()
 print("well")
 """
+WITH_TLS = (
+    PROGRAM.partition("turns = 0")[0]
+    + """
+for host in ("127.0.0.1", "localhost"):
+    address = sys.argv[1].replace("127.0.0.1", host)
+    is_name = host == "localhost"  # which the certificate lacks
+    with coord.connect(address, timeout=60, verify=not is_name) as client:
+        gevent.spawn(client.put, "host", host).get()
+        print(client.get("host").kvs[0].value.decode())
+"""
+)
 
 
 @pytest.mark.parametrize("patched", ["patched first", "patched late"])
@@ -84,3 +95,15 @@ def test_greenlets_take_turns_while_some_wait_for_the_cluster(tmp_path: Path, pa
         program = [sys.executable, "-c", PROGRAM, cluster.endpoints, patched]
         ended = subprocess.run(program, capture_output=True, text=True, timeout=90)
         assert (ended.stdout, ended.returncode) == ("well\n", 0), ended.stderr
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="this machine has no epoll")
+@pytest.mark.usefixtures("as_ann")
+@pytest.mark.parametrize("patched", ["patched first", "patched late"])
+def test_a_server_with_tls_is_reached_by_address_and_by_name(tmp_path, three_options, patched):
+    pytest.importorskip("gevent")
+    with started_cluster(tmp_path, nodes=1, options=three_options) as cluster:
+        assert cluster.endpoints.startswith("tls://127.0.0.1:")
+        program = [sys.executable, "-c", WITH_TLS, cluster.endpoints, patched]
+        ended = subprocess.run(program, capture_output=True, text=True, timeout=300)
+        assert (ended.stdout, ended.returncode) == ("127.0.0.1\nlocalhost\n", 0), ended.stderr
