@@ -7,7 +7,7 @@ from weakref import WeakSet
 import flask
 
 from coord.workers.app.context import Context
-from coord.workers.app.hooks import Hooks
+from coord.workers.app.hooks import Hooks, RunningStep
 from coord.workers.facade.app import App
 
 __all__ = ["init_app"]
@@ -22,6 +22,24 @@ class _InAppContext(Hooks):
     def around_run(self, context: Context) -> AbstractContextManager[object]:
         around: AbstractContextManager[object] = self.web.app_context()
         return around
+
+    @contextmanager
+    def around_step(self, context: Context, step: RunningStep) -> Iterator[None]:
+        """Keep other steps from committing what a failed one has left in the session."""
+        if context.is_coroutine:  # its steps may overlap, so they cannot share a session
+            own = self.web.app_context()
+            vars(own.g).update(vars(flask.g))
+            with own:
+                yield
+            return
+        try:
+            yield
+        except BaseException:
+            # A new context would detach the rows that the function or a hook has loaded.
+            session = getattr(self.web.extensions.get("sqlalchemy"), "session", None)
+            if session is not None:
+                session.rollback()
+            raise
 
 
 def init_app(jobs: App, web: flask.Flask) -> None:
