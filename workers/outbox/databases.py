@@ -292,6 +292,7 @@ def connector(database: Any) -> Connect:
         return connect
     if callable(database):
         return partial(database)
+    database = _url_as_text(database)
     scheme, colon, rest = str(database).strip().partition(":")
     if not isinstance(database, str) or not colon:
         detail = "a database is a URL, an engine, or a function that connects"
@@ -311,10 +312,17 @@ def database_name(database: Any) -> str:
     """Return a name for reports, without the password; "" for a function that connects."""
     if hasattr(database, "url"):
         database = database.url.database
+    database = _url_as_text(database)
     if not isinstance(database, str):
         return ""
     public = re.sub(r"//([^/]*|[^/:]*:[^@?]*)@", "//", database.strip())
     return public.partition("?")[0].rpartition("/")[2]
+
+
+def _url_as_text(database: Any) -> Any:
+    """Return a `URL` of SQLAlchemy with its password, which `str` hides; all else as it is."""
+    is_url = hasattr(database, "render_as_string")
+    return database.render_as_string(hide_password=False) if is_url else database
 
 
 def _splits_password(scheme: str, rest: str) -> bool:
@@ -334,7 +342,7 @@ def _from_url(scheme: str, rest: str) -> Connect:
     if scheme == "django":
         return partial(_of_django, library("django.db").connections, rest or "default")
     if scheme in ("sqlite", "sqlite+aiosqlite"):
-        path = Path(unquote(rest.removeprefix("///"))).absolute()
+        path = Path(unquote(rest.removeprefix("///").partition("?")[0])).absolute()
         if not path.is_file():  # it would be created, and the relay would wait at the wrong one
             raise Misuse(f"there is no database {path}", ErrorCode.INVALID_OPTION)
         return partial(library("sqlite3").connect, path, timeout=_SQLITE_WAIT_S)

@@ -435,6 +435,18 @@ def test_a_mistyped_url_does_not_show_its_password(scheme, sign):
     assert ("secret" in str(raised.value), raised.value.__context__) == (False, None)
 
 
+def test_a_url_of_sqlite_may_have_the_options_of_the_application(url):
+    Relay(outbox, f"{url}?timeout=30&check_same_thread=false").create_table()
+    assert Relay(outbox, url).waiting() == []
+
+
+def test_a_url_may_be_an_object_of_sqlalchemy(url):
+    make_url = pytest.importorskip("sqlalchemy").make_url
+    Relay(outbox, make_url(url)).create_table()
+    assert Relay(outbox, url).waiting() == []
+    assert database_name(make_url("postgresql://ann:secret@db/shop")) == "shop"
+
+
 def test_mistakes_are_named_before_anything_is_written(tmp_path):
     with pytest.raises(Misuse, match="str is no connection"):
         outbox.add("default", ship.call(1))
