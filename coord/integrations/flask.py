@@ -11,6 +11,8 @@ from coord.workers.app.hooks import Hooks, RunningStep
 from coord.workers.facade.app import App
 
 __all__ = ["init_app"]
+
+_STEP = "_coord_step"  # in `g`: the step that uses the context of its job
 _SETTINGS = ("endpoints", "space", "user", "password", "password_file", "cacert", "cert", "key")
 _INITIALISED: WeakSet[App] = WeakSet()
 
@@ -26,7 +28,7 @@ class _InAppContext(Hooks):
     @contextmanager
     def around_step(self, context: Context, step: RunningStep) -> Iterator[None]:
         """Keep other steps from committing what a failed one has left in the session."""
-        if context.is_coroutine:  # its steps may overlap, so they cannot share a session
+        if flask.g.setdefault(_STEP, step) is not step:  # steps that overlap cannot share one
             own = self.web.app_context()
             vars(own.g).update(vars(flask.g))
             with own:
@@ -40,6 +42,8 @@ class _InAppContext(Hooks):
             if session is not None:
                 session.rollback()
             raise
+        finally:
+            flask.g.pop(_STEP)
 
 
 def init_app(jobs: App, web: flask.Flask) -> None:

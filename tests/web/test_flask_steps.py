@@ -94,3 +94,23 @@ def test_the_rows_of_a_failed_step_are_not_stored(name):
         kit.run()
     with web.app_context():
         assert list(session.scalars(select(Entry.text))) == ["declined ann"]
+
+
+@jobs.job
+async def renaming(flow: AsyncFlow):
+    session.add(entry := Entry(text="first"))
+
+    async def rename(text):
+        entry.text = text
+        session.commit()
+
+    await flow.step(rename, "second")
+    await flow.step(rename, "third")
+
+
+def test_steps_that_follow_each_other_commit_the_rows_of_their_function():
+    with Kit(jobs) as kit:
+        renaming.enqueue()
+        kit.run()
+    with web.app_context():
+        assert list(session.scalars(select(Entry.text))) == ["third"]
