@@ -150,6 +150,11 @@ class Link(Protocol):
         """Whether the worker was told to stop."""
         ...
 
+    @property
+    def has_seen_interruption(self) -> bool:
+        """Whether the worker has interrupted this attempt, and its code has noticed that."""
+        ...
+
     def send(self, body: bytes) -> None:
         """Send a message to the worker."""
         ...

@@ -148,6 +148,11 @@ class FlowLink:
         """See Link."""
         return bool(self._context.stopping)
 
+    @property
+    def has_seen_interruption(self) -> bool:
+        """See Link."""
+        return self.is_over and self._context.cancelled.was_seen
+
     def send(self, body: bytes) -> None:
         """See Link."""
         if (pipe := self._context.pipe) is None:

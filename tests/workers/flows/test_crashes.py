@@ -89,7 +89,7 @@ class World(LocalClient):
         settings = WorkerSettings(name, crew, stop_at_lease_end=True)
         worker = Worker(self, settings, self.timer, crew=pool, draw=lambda: 0.0)
         running = asyncio.create_task(worker.run())
-        self.worker, self.running = worker, running
+        self.worker, self.running, self.pool = worker, running, pool
         try:
             async with asyncio.timeout(PATIENCE_S):
                 with patch("coord.workers.worker.session.reclaim", AsyncMock(return_value={})):

@@ -213,6 +213,8 @@ class StepAttempts:
             record = self._with_mutation(call, step, self._with_log(record, invoke))
             record = _with_checkpoint(record, invoke.checkpoint)
             return self._raised(call, step, record, error)
+        if run.link.has_seen_interruption:  # so the step may be half done
+            run.check()
         record = self._with_mutation(call, step, self._with_log(record, invoke))
         return self._returned(call, step, kind, record, result)
 

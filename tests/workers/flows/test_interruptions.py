@@ -1,0 +1,65 @@
+"""What a worker does to end a step is never taken for the outcome of that step."""
+
+import asyncio
+import threading
+from contextlib import suppress
+
+import pytest
+
+from coord.testing.local import in_loop
+from tests.workers.flows.both import Shop, do
+from tests.workers.flows.test_crashes import PATIENCE_S, World
+
+
+async def interrupted(shop, body, started):
+    """Return the ending of a function that is interrupted in its first run."""
+    world = World(shop)
+    job_id = await world.start(body)
+    async with world.working():
+        await started.wait()
+        world.pool.interrupt()
+        return await world.store.wait(job_id)
+
+
+@pytest.mark.parametrize("is_coroutine", [False, True])
+@in_loop
+async def test_a_step_that_returns_because_it_is_interrupted_runs_again(is_coroutine):
+    shop, started, loop = Shop(is_async=is_coroutine), asyncio.Event(), asyncio.get_running_loop()
+
+    def count(flow):
+        if started.is_set():
+            return "all"
+        loop.call_soon_threadsafe(started.set)
+        flow.cancelled.wait(PATIENCE_S)
+        return "half"
+
+    async def count_async(flow):
+        if started.is_set():
+            return "all"
+        started.set()
+        with suppress(asyncio.CancelledError):
+            await asyncio.Future()
+        return "half"
+
+    async def body(flow):
+        return await do(flow.step(count_async if is_coroutine else count, flow))
+
+    ending = await interrupted(shop, body, started)
+    assert (bytes(ending.result), ending.attempt) == (b'"all"', 1)
+
+
+@in_loop
+async def test_a_step_that_finishes_unaware_of_an_interruption_is_not_repeated():
+    shop, started, loop = Shop(is_async=False), asyncio.Event(), asyncio.get_running_loop()
+
+    def charge(flow):
+        shop.note("charged")
+        if not started.is_set():
+            loop.call_soon_threadsafe(started.set)
+            threading.Event.wait(flow.cancelled, PATIENCE_S)  # which does not count as a look
+
+    async def body(flow):
+        flow.step(charge, flow)
+
+    await interrupted(shop, body, started)
+    assert shop.effects == ["charged"]
