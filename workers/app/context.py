@@ -137,6 +137,7 @@ class Link(Protocol):
         job: the job as stored.
         on_flow_message: called with each message of the worker; for a `def`, on any thread.
         is_over: whether the worker has interrupted this attempt.
+        is_cut: whether the worker no longer waits for its outcome.
     """
 
     id: str
@@ -144,6 +145,7 @@ class Link(Protocol):
     job: Job
     on_flow_message: Callable[[bytes], None] | None
     is_over: bool
+    is_cut: bool
 
     @property
     def is_stopping(self) -> bool:

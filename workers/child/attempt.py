@@ -140,7 +140,7 @@ class FlowLink:
         self._context = context
         self._run = run
         self._send = send
-        self._is_cut = False
+        self.is_cut = False
         self._answered: threading.Event | None = None
 
     @property
@@ -164,9 +164,9 @@ class FlowLink:
     def wait(self, answered: threading.Event) -> None:
         """See Link."""
         pipe, self._answered = self._context.pipe, answered
-        if not self._is_cut:
+        if not self.is_cut:
             (threading.Event.wait if pipe is None else pipe.wait)(answered)
-        if self._is_cut:
+        if self.is_cut:
             raise WorkerStopping
 
     def forget_output(self) -> None:
@@ -181,7 +181,7 @@ class FlowLink:
 
     def cut(self) -> None:
         """End the function at its next call, because no more answers will come."""
-        self.is_over = self._is_cut = True
+        self.is_over = self.is_cut = True
         if self._answered is not None:
             self._answered.set()
 

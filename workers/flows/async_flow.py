@@ -176,7 +176,10 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
         """Those who wait for the write that is under way, and for no later one."""
         self.scheduler = Scheduler(self._replay, self._timer, self._post_soon)
         asyncio_hooks.install(self._event_loop)
-        return await self._drive(self._conduct(body))
+        try:
+            return await self._drive(self._conduct(body))
+        finally:
+            await self.scheduler.outlast_threads()
 
     async def enqueue_recorded_async(self, jobs: Sequence[NewJob]) -> list[JobId]:
         """See DurableContext."""

@@ -343,6 +343,18 @@ class Scheduler:
         if self._patience is not None:
             self._patience.cancel()
 
+    async def outlast_threads(self) -> None:
+        """Wait for the steps that still run in threads, if the worker has interrupted the run.
+
+        Otherwise the worker would take them for stopped, and let the next attempt start beside
+        them. It kills the process if they take too long.
+        """
+        link = self._run.link
+        while self._threads and link.is_over and not link.is_cut:
+            self._stirred.clear()
+            with suppress(asyncio.CancelledError):  # the worker asks again before it kills
+                await self._stirred.wait()
+
 
 def _outer_code(task: FlowTask[Any] | None) -> list[CodeType]:
     """Return the functions in which the tasks wait that have led to a task."""

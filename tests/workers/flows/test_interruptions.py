@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from coord.testing.local import in_loop
+from coord.testing.local import in_loop, settle
 from tests.workers.flows.both import Shop, do
 from tests.workers.flows.test_crashes import PATIENCE_S, World
 
@@ -63,3 +63,34 @@ async def test_a_step_that_finishes_unaware_of_an_interruption_is_not_repeated()
 
     await interrupted(shop, body, started)
     assert shop.effects == ["charged"]
+
+
+@in_loop
+async def test_an_interrupted_function_keeps_its_job_until_the_thread_of_its_step_has_ended():
+    shop, loop = Shop(is_async=True), asyncio.get_running_loop()
+    world, started, left, go = World(shop), asyncio.Event(), asyncio.Event(), threading.Event()
+
+    def book():
+        shop.note("begun")
+        loop.call_soon_threadsafe(started.set)
+        go.wait(PATIENCE_S)
+        shop.note("ended")
+
+    async def body(flow):
+        try:
+            await flow.step(book)
+        finally:
+            left.set()
+
+    job_id = await world.start(body)
+    async with world.working():
+        await started.wait()
+        (held,) = world.pool.assigned
+        world.pool.interrupt()
+        await left.wait()
+        await settle()
+        running = world.pool.assigned
+        go.set()
+        assert running == [held]
+        await world.store.wait(job_id)
+    assert shop.effects == ["begun", "ended"] * 2
