@@ -25,6 +25,7 @@ MESSAGE_BYTES_MAX = 64 * 1024 * 1024
 LOG_BYTES_MAX = 16 * 1024  # by default
 TERM_GRACE_S = 2.0  # from TERM to KILL, for the programs that jobs have started
 TERM_CHECK_S = 0.05
+TERM_SPREAD_S = 1.0  # between the signals to a child and to its worker
 PROCESS_INDEX = "COORD_PROCESS_INDEX"  # in the environment of a child
 INDEX_DIGITS = 8  # of that index in a request for a fork
 PROGRAM_INDEX = 10**INDEX_DIGITS - 1  # asks for a fork that runs a program, and no jobs

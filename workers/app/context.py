@@ -157,6 +157,13 @@ class Link(Protocol):
         """Whether the worker has interrupted this attempt, and its code has noticed that."""
         ...
 
+    def was_terminated_within(self, seconds: float) -> bool:
+        """Tell whether a TERM that stops the worker has also reached this process in that time.
+
+        In the first second after a TERM, it may block to hear from the worker.
+        """
+        ...
+
     def send(self, body: bytes) -> None:
         """Send a message to the worker."""
         ...

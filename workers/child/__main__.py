@@ -47,7 +47,7 @@ from coord.workers.child.process import (
     rss_bytes,
 )
 from coord.workers.child.program_output import capture_programs
-from coord.workers.child.programs import lead_group, terminate_programs
+from coord.workers.child.programs import last_term, lead_group, terminate_programs
 from coord.workers.child.sequential import ReusedLoop, SequentialRunner
 from coord.workers.child.template import serve_as_template
 from coord.workers.child_protocol import PROGRAM_INDEX, Configure, NotLoaded, sendable
@@ -76,7 +76,7 @@ def main(arguments: list[str]) -> None:
     reset_signals_in_forks()
     explain_breakpoints()
     channel = Channel(os.dup(sys.stdin.fileno()), os.dup(sys.stdout.fileno()))
-    signal.signal(signal.SIGTERM, channel.on_term)
+    signal.signal(signal.SIGTERM, last_term.note)
     logs = JobLogs(as_json="--json" in arguments)
     streams = _part_from_worker(logs)
     atexit.register(terminate_programs)  # runs last: libraries first end their own processes

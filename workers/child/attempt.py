@@ -36,8 +36,10 @@ from coord.workers.child.exception_text import (
     traceback_of,
 )
 from coord.workers.child.process import end_copy, rss_bytes
+from coord.workers.child.programs import last_term
 from coord.workers.child_protocol import (
     LOG_BYTES_MAX,
+    TERM_SPREAD_S,
     Cancel,
     Checkpoint,
     Failed,
@@ -152,6 +154,11 @@ class FlowLink:
     def has_seen_interruption(self) -> bool:
         """See Link."""
         return self.is_over and self._context.cancelled.was_seen
+
+    def was_terminated_within(self, seconds: float) -> bool:
+        """See Link."""
+        spread_s = max(0.0, last_term.at_s + TERM_SPREAD_S - time.monotonic())
+        return last_term.came_within(seconds) and self._context.stopping.wait(spread_s)
 
     def send(self, body: bytes) -> None:
         """See Link."""

@@ -6,20 +6,18 @@ job between threads would take longer than the job. For the same reason, the lis
 a message arrives during a job, and reads it only if the main thread is still busy a moment later.
 """
 
-import math
 import os
 import select
 import threading
 import time
 from collections.abc import Callable
-from types import FrameType
 from typing import Any
 
 import msgspec
 
 from coord.old_names.renamed import add_old_names
+from coord.workers.child.programs import last_term
 from coord.workers.child_protocol import (
-    TERM_GRACE_S,
     Failed,
     Frames,
     FromChild,
@@ -44,14 +42,6 @@ class Channel:
         self._frames = Frames()
         self._early: list[ToChild] = []
         self._sending = threading.Lock()
-        self._term_s = -math.inf
-
-    def on_term(self, number: int, frame: FrameType | None) -> None:
-        """Note a TERM, which may be why the running jobs fail."""
-        self._term_s = time.monotonic()
-
-    def _got_term_within(self, seconds: float) -> bool:
-        return time.monotonic() - self._term_s <= seconds + TERM_GRACE_S  # for its programs to end
 
     def redirect(self, asked_fd: int, answers_fd: int) -> None:
         """Use copies of these pipes in place of those that a fork has inherited."""
@@ -60,7 +50,7 @@ class Channel:
 
     def send(self, message: FromChild) -> None:
         """Send one message; blocks while the pipe is full. Can be called from any thread."""
-        if type(message) is Failed and self._got_term_within(message.took_us / 1e6):
+        if type(message) is Failed and last_term.came_within(message.took_us / 1e6):
             message = msgspec.structs.replace(message, got_term=True)
         data = pack(message)
         with self._sending:

@@ -1,15 +1,35 @@
 """Ends the programs that a job has started, through the process group of the child."""
 
 import fcntl
+import math
 import os
 import signal
 import sys
 import time
+from types import FrameType
 
 import msgspec
 
 from coord.process.groups import has_followers, is_cleaning_up
 from coord.workers.child_protocol import TERM_CHECK_S, TERM_GRACE_S, Failed, Outcome, Stopped
+
+
+class LastTerm:
+    """When this process last got TERM, as its programs then probably did."""
+
+    def __init__(self) -> None:
+        self.at_s = -math.inf
+
+    def note(self, number: int, frame: FrameType | None) -> None:
+        """Handle the signal."""
+        self.at_s = time.monotonic()
+
+    def came_within(self, seconds: float) -> bool:
+        """Tell whether it may be why something fails now that has run for so long."""
+        return time.monotonic() - self.at_s <= seconds + TERM_GRACE_S  # for its programs to end
+
+
+last_term = LastTerm()
 
 
 def lead_group() -> None:

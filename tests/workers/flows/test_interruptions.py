@@ -1,12 +1,17 @@
 """What a worker does to end a step is never taken for the outcome of that step."""
 
 import asyncio
+import math
+import signal
 import threading
 from contextlib import suppress
+from subprocess import CalledProcessError
 
 import pytest
 
 from coord.testing.local import in_loop, settle
+from coord.workers.child.programs import last_term
+from coord.workers.worker.shutdown import Urgency
 from tests.workers.flows.both import Shop, do
 from tests.workers.flows.test_crashes import PATIENCE_S, World
 
@@ -94,3 +99,42 @@ async def test_an_interrupted_function_keeps_its_job_until_the_thread_of_its_ste
         assert running == [held]
         await world.store.wait(job_id)
     assert shop.effects == ["begun", "ended"] * 2
+
+
+@pytest.mark.parametrize(
+    ("got_term", "stops", "verdict"),
+    [(True, True, b'"built"'), (False, True, b'"broken"'), (True, False, b'"broken"')],
+)
+@in_loop
+async def test_a_step_whose_program_dies_with_its_worker_has_not_failed(
+    shop, monkeypatch, got_term, stops, verdict
+):
+    world, loop = World(shop), asyncio.get_running_loop()
+    monkeypatch.setattr(last_term, "at_s", -math.inf)
+    monkeypatch.setattr("coord.workers.child.attempt.TERM_SPREAD_S", 0)
+    monkeypatch.setattr("coord.workers.child.programs.TERM_GRACE_S", PATIENCE_S)
+
+    def build(flow):
+        if shop.effects:
+            return "built"
+        shop.note("begun")
+        if stops:
+            loop.call_soon_threadsafe(world.worker.shutdown.request, Urgency.STOP)
+            assert flow.stopping.wait(PATIENCE_S)
+        if got_term:
+            last_term.note(signal.SIGTERM, None)
+        raise CalledProcessError(-signal.SIGTERM, "cc")
+
+    async def body(flow):
+        try:
+            return await do(flow.step(build, flow))
+        except CalledProcessError:
+            return "broken"
+
+    job_id = await world.start(body, no_retry_for=[CalledProcessError])
+    if stops:
+        async with world.working("first"):
+            await world.running
+    async with world.working("second"):
+        ending = await world.store.wait(job_id)
+    assert (bytes(ending.result), ending.attempt) == (verdict, 1)

@@ -454,9 +454,7 @@ class Run:
                 self.unrecorded = call
             yield from self.wait(Wait())
         if self.link.is_stopping:
-            # As a wait, so that the steps of other tasks can finish, and nothing is repeated.
-            self._is_handing_over = True
-            yield from self.wait(Wait())
+            yield from self.hand_over()
         if self.journal.is_full and call.kind is not Kind.UNDO:
             most = f"{RECORDS_MAX} records or {JOURNAL_BYTES_MAX >> 20} MiB"
             self.stop(NoRetry(f"{call}: the journal has {most}; use flow.repeat"))
@@ -465,6 +463,12 @@ class Run:
             self.clear_suspension()
             if self.link.job.is_durable:
                 self.link.forget_output()  # the earlier runs have logged it
+
+    def hand_over(self) -> Effects[None]:
+        """Leave the rest of the function to another worker."""
+        # As a wait, so that the steps of other tasks can finish, and nothing is repeated.
+        self._is_handing_over = True
+        yield from self.wait(Wait())
 
     def wait(self, wait: Wait) -> Effects[None]:
         """Wait within the work of a call, which a cancellation may end here."""

@@ -202,6 +202,7 @@ class StepAttempts:
             self._attempts_max(step, record), run.cancel is not None or run.is_frozen,
             record.checkpoint,
         )  # fmt: skip
+        started_unix_ms = run.now_unix_ms()
         try:
             result = yield invoke
         except Exception as error:  # noqa: BLE001 - any error of a step is recorded
@@ -210,6 +211,9 @@ class StepAttempts:
                 if record.status is Status.RUNNING and not record.attempts:
                     run.journal.forget(call.name)
             run.check()
+            took_s = (run.now_unix_ms() - started_unix_ms) / 1000
+            if not isinstance(error, Snooze) and run.link.was_terminated_within(took_s):
+                yield from run.hand_over()  # its program has probably died of that TERM
             record = self._with_mutation(call, step, self._with_log(record, invoke))
             record = _with_checkpoint(record, invoke.checkpoint)
             return self._raised(call, step, record, error)

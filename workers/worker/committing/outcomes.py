@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from coord.errors import CoordError
 from coord.workers.child_protocol import (
+    TERM_SPREAD_S,
     Failed,
     Finished,
     Outcome,
@@ -35,8 +36,6 @@ from coord.workers.worker.running.isolation import spared
 from coord.workers.worker.running.runner import Runner
 from coord.workers.worker.session_context import SessionContext
 from coord.workers.worker.shutdown import Urgency
-
-TERM_SPREAD_S = 1.0  # between the signals to a child and to its worker
 
 
 class Outcomes:
