@@ -1,5 +1,6 @@
 """A fan-out keeps a number of children under way, and replays its parent once."""
 
+import re
 from itertools import accumulate
 from typing import Any
 
@@ -51,3 +52,20 @@ def test_a_cancelled_fan_out_starts_no_further_child(shop: Shop, kit: Kit) -> No
     handle.cancel()
     kit.run()
     assert (shop.effects, kit.counts()[State.CANCELLED]) == ([1, 1], 141)
+
+
+def test_the_advice_for_a_dead_child_lets_its_parent_continue(shop, caplog):
+    child = shop.app.job(name="child")(lambda: 7)
+
+    async def parent(flow):
+        (only,) = await do(flow.fan_out([child.call()], concurrency=1))
+        return only.result()
+
+    with Kit(shop.app, check_flows=False) as kit:
+        kit.fail_next("child", NoRetry("broken"))
+        handle = shop.durable(parent, undo_for=[ValueError]).enqueue()
+        kit.run()
+        for job in dict.fromkeys(re.findall(r"`coord job retry (\S+)`", caplog.text)):
+            shop.app.jobs.replay(job)
+            kit.run()
+        assert handle.result() == 7

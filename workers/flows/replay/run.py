@@ -20,7 +20,7 @@ from coord.workers.app.context import Declaration, Link, NoRetry, Retry, Snooze,
 from coord.workers.codecs.codec import StorageUnavailable
 from coord.workers.errors import JobFailed, UnknownJob, WorkerStopping
 from coord.workers.flows.digests import digest_of
-from coord.workers.flows.errors import Cancelled, Suspended
+from coord.workers.flows.errors import Cancelled, StepFailed, Suspended
 from coord.workers.flows.identity import READ, Hasher, Parts
 from coord.workers.flows.journal import Journal
 from coord.workers.flows.messages import Answer, Change, Sleep
@@ -69,6 +69,7 @@ from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
 from coord.workers.jobs.job import JOURNAL_FORMAT, Attempt
 from coord.workers.jobs.lifecycle.durable import mark_of
+from coord.workers.jobs.states import State
 
 LINGER_MS = 1_000
 STORAGE_AGAIN_MS = 2_000
@@ -580,6 +581,8 @@ class Run:
             advice = f"It is tried again from time to time, or at once by `coord job wake {job}`"
         if self.records_of(error):
             advice = f"After a fix, `coord job retry {job}` makes that call again"
+            if dead := _dead_job(error):  # a retry only reads its ending again
+                advice = f"After a fix, use `coord job retry {dead}`, then `coord job retry {job}`"
         if self.declared.undo_for is not None and not is_mistake:
             advice += f". It is not in `undo_for`; `coord job cancel {job}` runs the undos"
         self.suspend_for_fix(line, f"{cause}{message}. {advice}", cause_of(error), cause=cause)
@@ -662,3 +665,10 @@ class Run:
         )
         after_ms = due_unix_ms - self.now_unix_ms() if due_unix_ms else TIME_MS_MAX
         self.halt = Snooze(min(max(after_ms, 0), TIME_MS_MAX))
+
+
+def _dead_job(error: BaseException) -> str:
+    """Return the job whose death the body has learnt by an error; "" if there is none."""
+    if isinstance(error, StepFailed) or not isinstance(error, JobFailed):
+        return ""
+    return str(error.job_id) if error.ending.state is State.DEAD else ""
