@@ -57,7 +57,8 @@ def test_many_reports_at_once_are_few_messages_and_the_last_arrives() -> None:
     assert [report.run for report in sent.reports] == [3] * len(sent.reports)
 
 
-def test_nothing_is_sent_after_the_end() -> None:
+def test_nothing_is_sent_after_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("coord.workers.child.attempt.REPORTS_APART_S", 3_600)
     sent = Collected()
     found = context(sent)
     found.progress(1)
