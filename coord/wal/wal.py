@@ -8,6 +8,7 @@ log, then remove the old snapshot and segments.
 
 import errno
 from collections.abc import Sequence
+from contextlib import closing
 
 import attrs
 
@@ -239,8 +240,13 @@ def _ensure_reserve(disk: Disk, settings: LogSettings) -> bool:
     Returns:
         Whether there is a reserve, or the file system does not support one.
     """
-    if not settings.reserve_bytes or RESERVE_NAME in disk.list():
+    if not settings.reserve_bytes:
         return True
+    if RESERVE_NAME in disk.list():
+        with closing(disk.open(RESERVE_NAME)) as file:
+            if file.size_bytes >= settings.reserve_bytes:
+                return True
+        disk.remove(RESERVE_NAME)  # a crash has left its name without its space
     if disk.free_bytes() < 2 * settings.reserve_bytes:
         return False
     try:

@@ -224,6 +224,15 @@ def test_a_full_disk_lets_the_write_under_way_end_by_giving_up_the_reserve() -> 
     driver.check()
 
 
+def test_a_reserve_that_a_crash_has_left_empty_is_made_again() -> None:
+    disk = SimulatedDisk()
+    SimulatedStorage(disk, OWNER, lambda: None)
+    reserve_bytes = len(disk.peek("reserve"))
+    disk.open("reserve").truncate(0)
+    SimulatedStorage(disk, OWNER, lambda: None)
+    assert len(disk.peek("reserve")) == reserve_bytes > 0
+
+
 @pytest.mark.parametrize("is_last_byte_taken", [True, False])
 def test_a_snapshot_gets_the_reserve_only_if_not_even_a_small_one_fits(
     is_last_byte_taken: bool,
