@@ -103,9 +103,14 @@ def _extract(archive: tarfile.TarFile, entry: tarfile.TarInfo, path: Path) -> No
 
 
 def replace(draft: Path, path: Path) -> None:
-    """Put a draft in the place of `path`. What was there has the draft's name afterwards."""
+    """Put a draft in the place of `path`. What was there has the draft's name afterwards.
+
+    A file that replaces a file is never missing; without hard links, the old one is lost for that.
+    """
     if not os.path.lexists(path):
         draft.rename(path)
+    elif draft.is_file() and path.is_file():
+        _replace_file(draft, path)
     elif not _exchange(draft, path):
         log.warning("the file system cannot exchange folders, so %s is missing for a moment", path)
         aside = old_name(draft)
@@ -113,6 +118,18 @@ def replace(draft: Path, path: Path) -> None:
         draft.rename(path)
         aside.rename(draft)
     sync_folder(path.parent)
+
+
+def _replace_file(draft: Path, path: Path) -> None:
+    aside = old_name(draft)
+    try:
+        os.link(path, aside)
+    except OSError as error:
+        log.info("the old %s is not kept while the new one is loaded: %s", path, error)
+        draft.replace(path)
+    else:
+        draft.replace(path)
+        aside.rename(draft)
 
 
 def old_name(draft: Path) -> Path:

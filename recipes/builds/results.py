@@ -8,8 +8,8 @@ import hashlib
 import os
 import secrets
 import threading
-from collections.abc import Iterable, Iterator
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import msgspec
@@ -18,6 +18,7 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.blobs import CHUNK_BYTES, Blob, BlobStore, replacing
 from coord.recipes.builds import folders
+from coord.recipes.builds.targets import has_content
 from coord.recipes.builds.turns import Turn
 from coord.recipes.errors import Undecodable
 
@@ -78,35 +79,45 @@ class BuildResults:
         is_folder: bool,
         ours: Iterable[bytes | Blob],
         turn: Turn,
+        keeps_old: bool,
         given_up: threading.Event,
     ) -> None:
         """Replace the file or folder of a turn by a result, after that has been checked.
 
         Nothing is fetched if it has the result already. A file replaces a folder only if that is
         one of the results in `ours`: any other may have been named as the place for the file.
+        With `keeps_old`, a replaced copy of the same kind stays as the draft, for `conclude`.
         """
-        path = turn.path
-        draft = path.with_name(f".{path.name}.draft")
+        path, draft = turn.path, _draft(turn.path)
         with turn.kept():
-            folders.remove(draft)  # of a follower that was killed
-            folders.remove(folders.old_name(draft))
+            folders.remove(folders.old_name(draft))  # of a follower that was killed
             if _has(path, result, is_folder):
+                folders.remove(draft)
                 return
+            keeps_old = keeps_old and path.is_dir() == is_folder and has_content(path)
+            if keeps_old and _has(draft, result, is_folder):  # its last `load` has failed
+                folders.replace(draft, path)
+                return
+            folders.remove(draft)
             found = self._store.chunks(result) if isinstance(result, Blob) else iter((result,))
             chunks = _until(given_up, found)
-            if not (is_folder or any(_has(path, each, is_folder=True) for each in ours)):
+            if not (
+                is_folder or keeps_old or any(_has(path, each, is_folder=True) for each in ours)
+            ):
                 with replacing(path, draft=draft) as file:
                     file.writelines(chunks)
                 return
-            try:
+            with ExitStack() as cleanup:
+                cleanup.callback(folders.remove, draft)
                 if is_folder:
                     folders.unpack(chunks, draft, path.stat().st_mode if path.is_dir() else None)
                 else:
-                    with replacing(draft, draft=folders.old_name(draft)) as file:
+                    mode = path.stat().st_mode & 0o777 if keeps_old else None
+                    with replacing(draft, mode, folders.old_name(draft)) as file:
                         file.writelines(chunks)
                 folders.replace(draft, path)
-            finally:
-                folders.remove(draft)
+                if keeps_old:
+                    cleanup.pop_all()
 
     def verify(self, blob: Blob, given_up: threading.Event) -> None:
         """Check a large result without keeping it; errors as for `BlobStore.read`."""
@@ -139,6 +150,20 @@ class BuildResults:
             detail = "the result of this build is in a blob store; give Build that one as blobs"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         return self._blobs
+
+
+def conclude(turn: Turn, goes_back: Callable[[Path], bool]) -> None:
+    """Delete the copy that `save` has kept, or put it back and keep the new one for another try."""
+    draft = _draft(turn.path)
+    with turn.kept():
+        if draft.exists() and goes_back(draft):
+            folders.replace(draft, turn.path)
+        else:
+            folders.remove(draft)
+
+
+def _draft(path: Path) -> Path:
+    return path.with_name(f".{path.name}.draft")
 
 
 def encode_blob(blob: Blob) -> bytes:

@@ -22,12 +22,12 @@ from attrs import evolve, field, frozen
 
 from coord.client import ops
 from coord.client.concurrency.shield import outlasting
-from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
+from coord.errors import ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, RangeReply, Reply, TxnOp
 from coord.recipes.blobs import Blob, BlobStore
 from coord.recipes.builds import withdrawals
-from coord.recipes.builds.results import BuildResults, decode_blob, encode_blob
+from coord.recipes.builds.results import BuildResults, conclude, decode_blob, encode_blob
 from coord.recipes.builds.status import (
     ATTEMPT,
     BESIDE_RESULT,
@@ -384,15 +384,26 @@ class Versions:
     # --- receiving ---
 
     async def receive(
-        self, found: Publication, path: Path | None, load: Load | None, read: Read
+        self,
+        found: Publication,
+        path: Path | None,
+        load: Load | None,
+        read: Read,
+        *,
+        keeps_old: bool = False,
     ) -> Built:
-        """Return a version or a later one, which `read` finds; see `Build.wait`."""
+        """Return a version or a later one, which `read` finds; see `Build.wait`.
+
+        With `keeps_old`, `path` gets its earlier content back if `load` fails.
+        """
         if path is None:
             return await self._fetch(found, None, read)
         withdrawals.note(path, found.stamp.withdrawn)  # its turn may never come
         async with Turn(path) as turn:
             # Another follower may have put a later version there, which must not be undone.
-            built = await self._fetch((await read()).found or found, turn, read)
+            built = await self._fetch((await read()).found or found, turn, read, keeps_old)
+            if keeps_old:
+                return await _loaded_or_undone(built, path, load, turn)
             return await loaded(built, path, load)
 
     async def receive_previous(self, path: Path, load: Load) -> Built | None:
@@ -401,16 +412,20 @@ class Versions:
             found, previous = await self._kept()
             if found is None or previous is None or previous.is_withdrawn:
                 return None
-            await self._value(previous.content, turn)
-            return await loaded(Built(b"", previous.revision, found.version - 1), path, load)
+            await self._value(previous.content, turn, keeps_old=True)
+            built = Built(b"", previous.revision, found.version - 1)
+            return await _loaded_or_undone(built, path, load, turn)
 
-    async def _fetch(self, found: Publication, turn: Turn | None, read: Read) -> Built:
+    async def _fetch(
+        self, found: Publication, turn: Turn | None, read: Read, keeps_old: bool = False
+    ) -> Built:
         """Return a version, or a newer one if its blob is deleted because of that one."""
         while True:
             if turn is not None:
                 withdrawals.note(turn.path, found.stamp.withdrawn, found.content.digest)
             try:
-                return Built(await self._value(found.content, turn), found.revision, found.version)
+                value = await self._value(found.content, turn, keeps_old)
+                return Built(value, found.revision, found.version)
             except (Undecodable, StorageUnavailable) as error:
                 newer = (await read()).found
                 if newer is not None and newer.revision != found.revision:
@@ -420,7 +435,7 @@ class Versions:
                 else:
                     raise
 
-    async def _value(self, content: Content, turn: Turn | None) -> bytes:
+    async def _value(self, content: Content, turn: Turn | None, keeps_old: bool) -> bytes:
         blob = content.blob
         if turn is not None:
             result = blob or content.value
@@ -428,7 +443,9 @@ class Versions:
             if not content.is_folder and turn.path.is_dir():
                 kept = (each.content for each in await self._kept() if each is not None)
                 ours = [each.blob or each.value for each in kept if each.is_folder]
-            await _transfer(partial(self._results.save, result, content.is_folder, ours, turn))
+            await _transfer(
+                partial(self._results.save, result, content.is_folder, ours, turn, keeps_old)
+            )
             return b""
         return content.value if blob is None else await asyncio.to_thread(self._results.read, blob)
 
@@ -445,6 +462,25 @@ async def loaded(built: Built, path: Path, load: Load | None) -> Built:
     """Return a version with its path, and with what `load` makes of that on a thread."""
     made = None if load is None else await outlasting(in_thread(partial(load, path)))
     return evolve(built, path=path, loaded=made)
+
+
+async def _loaded_or_undone(built: Built, path: Path, load: Load | None, turn: Turn) -> Built:
+    """Like `loaded`. A failure puts the earlier copy back, because a restart may have no other."""
+    has_failed = False
+
+    def goes_back(copy: Path) -> bool:
+        return has_failed and not withdrawals.is_withdrawn(path, (), copy)
+
+    try:
+        return await loaded(built, path, load)
+    except Exception:
+        has_failed = True
+        raise
+    finally:
+        try:
+            await asyncio.to_thread(conclude, turn, goes_back)
+        except (OSError, Misuse) as error:  # the caller needs the outcome of `load`
+            log.warning("the earlier copy of %s is left beside it: %s", path, error)
 
 
 async def _transfer(copy: Callable[[threading.Event], T]) -> T:

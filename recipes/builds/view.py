@@ -213,7 +213,13 @@ class BuildView(View):
             raise Unavailable("its version was deleted")
         began_ms = self._fetching_since_ms = versions.timer.now_unix_ms()
         try:
-            built = await versions.receive(newest.found, self._path, self._load, versions.newest)
+            built = await versions.receive(
+                newest.found,
+                self._path,
+                self._load,
+                versions.newest,
+                keeps_old=self._load is not None,
+            )
         except VersionLost as lost:
             await self._report_lost(lost.revision)
             raise

@@ -30,10 +30,10 @@ def note(path: Path, withdrawn: Iterable[str], published: str = "") -> None:
         log.warning("the withdrawn versions of %s were not noted: %s", path, error)
 
 
-def is_withdrawn(path: Path, known: Iterable[str]) -> bool:
-    """Tell whether the content of a target is marked, or among the digests in `known`."""
+def is_withdrawn(path: Path, known: Iterable[str], copy: Path | None = None) -> bool:
+    """Tell whether the content of a target, or of its earlier `copy`, is marked or in `known`."""
     digests = {*known, *_marked(path)}
-    return bool(digests) and digest_of(path) in digests
+    return bool(digests) and digest_of(copy or path) in digests
 
 
 def _marks(path: Path) -> Path:

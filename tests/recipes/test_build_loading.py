@@ -1,0 +1,93 @@
+"""A `load` that fails costs a machine nothing that it needs to go on serving."""
+
+import os
+
+import pytest
+
+from coord.recipes import BlobStore, Build
+from coord.recipes.builds import folders, status
+from coord.testing.local import in_loop
+from tests.recipes.test_build_withdrawals import Away, Machine
+
+pytestmark = pytest.mark.timeout(60)
+
+
+def content(path):
+    return (path / "file" if path.is_dir() else path).read_bytes().rstrip(b"\0")
+
+
+def load(path):
+    if (found := content(path)).startswith(b"bad"):
+        raise LookupError(found)
+    return found
+
+
+@pytest.mark.parametrize("can_exchange", [True, False])
+@pytest.mark.parametrize("kind", ["small", "large", "folder"])
+@in_loop
+async def test_the_last_copy_that_loads_stays_for_a_restart(
+    tmp_path, monkeypatch, kind, can_exchange
+):
+    monkeypatch.setattr(status, "PAUSE_S", 60.0)
+    if not can_exchange:
+        monkeypatch.setattr(folders, "_exchange", lambda *_: False)
+    machine = Machine(tmp_path, kind)
+    await machine.publish(b"good")
+    async with machine.build.follow(into=machine.into, load=load) as view:
+        await view.wait()
+        machine.into.chmod(0o750)
+        await machine.publish(b"bad 1", b"bad 2")
+        await view.until(lambda: "bad 2" in str(view.error))
+        assert content(machine.into) == b"good"
+    async with Build(Away(machine.cluster), "b/").follow(into=machine.into, load=load) as view:
+        assert (await view.wait()).loaded == b"good"
+    async with machine.build.follow(into=machine.into, load=load) as view:
+        assert (await view.change()).loaded == b"good"
+        await machine.publish(b"better")
+        assert (await view.change()).loaded == b"better"
+    assert machine.into.stat().st_mode & 0o777 == 0o750
+    assert not list(tmp_path.glob(".index.draft*"))
+
+
+@in_loop
+async def test_another_try_fetches_nothing(tmp_path, monkeypatch):
+    def at_second_try(path):
+        seen.append(content(path))
+        if len(seen) == 2:
+            monkeypatch.delattr(BlobStore, "chunks")
+            raise MemoryError
+
+    monkeypatch.setattr(status, "PAUSE_S", 0.0)
+    machine, seen = Machine(tmp_path, "large"), []
+    await machine.publish(b"1")
+    async with machine.build.follow(into=machine.into, load=at_second_try) as view:
+        await view.change()
+        async with machine.build.follow(lambda _: b"2" + bytes(2**20)):
+            await machine.build.rebuild()
+            await view.change()
+    assert (seen, content(machine.into)) == ([b"1", b"2", b"2"], b"2")
+
+
+@in_loop
+async def test_a_withdrawn_copy_is_not_put_back(tmp_path):
+    machine = Machine(tmp_path)
+    await machine.publish(b"bad", b"wrong")
+    await machine.build.wait(into=machine.into)
+    await machine.build.roll_back(version=2)
+    async with machine.build.follow(into=machine.into, load=load) as view:
+        await view.until(lambda: "LookupError" in str(view.error))
+        assert content(machine.into) == b"bad"
+
+
+@in_loop
+async def test_a_file_is_replaced_without_hard_links_too(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise PermissionError
+
+    machine = Machine(tmp_path)
+    await machine.publish(b"new")
+    machine.into.write_bytes(b"old")
+    monkeypatch.setattr(os, "link", refuse)
+    async with machine.build.follow(into=machine.into, load=load) as view:
+        await view.until(lambda: view.current is not None and view.current.version == 1)
+    assert content(machine.into) == b"new"
