@@ -205,14 +205,23 @@ class Versions:
         return [ops.get(self.prefix + name, revision=revision) for name in _READ]
 
     async def _kept(self) -> tuple[Publication | None, Publication | None]:
-        """Read the newest version and the one before it, at one revision."""
+        """Read the newest version and the previous one, at one revision."""
         reads = [*self._reads(), ops.get(self._previous, prefix=True)]
         kvs = _kvs((await self.client.txn(success=reads)).replies)
         if (found := _publication(self.prefix, kvs)) is None:
             return None, None
-        previous = _publication(self._slot(found.version - 1), kvs)
+        version = found.version - 1
+        stamp = kvs.get(self.prefix + PUBLISHED)
+        if stamp is not None and stamp.mod_revision == found.revision:  # else a slot may be stale
+            slots = (
+                key.removeprefix(self._previous) for key in kvs if key.startswith(self._previous)
+            )
+            names = (slot.partition(b"/")[0] for slot in slots)
+            numbers = (int(name) for name in names if name.isdigit())
+            version = max((each for each in numbers if each < found.version), default=version)
+        previous = _publication(self._slot(version), kvs)
         is_withdrawn = previous is not None and previous.content.digest in found.stamp.withdrawn
-        return found, previous and evolve(previous, is_withdrawn=is_withdrawn)
+        return found, previous and evolve(previous, version=version, is_withdrawn=is_withdrawn)
 
     def _slot(self, version: int) -> bytes:
         return b"%s%d/" % (self._previous, version)
@@ -290,7 +299,8 @@ class Versions:
         """Publish a version unless another has followed `old`. It is safe to repeat.
 
         Args:
-            old: the newest version, which is kept as the previous one.
+            old: the newest version, which is kept as the previous one. If `new` is the same,
+                the present previous one stays instead, unless it was withdrawn.
             new: the next one.
             took_ms: the duration of the last computation.
             guard: that of the leader whose attempt ends with it; None for a roll-back.
@@ -306,7 +316,12 @@ class Versions:
         if guard is not None:
             compare.append(guard)
             status += [ops.delete(self.prefix + name) for name in (ATTEMPT, RUNNING, UNENDED)]
-        if old is not None:
+        previous = None
+        if old is not None and guard is not None and new.is_like(old.content):
+            _, previous = await self._kept()
+        if previous is not None and not previous.is_withdrawn:
+            slot = self._slot(previous.version)
+        elif old is not None:
             await self.client.txn(compare, old.content.writes(slot))
         writes = [
             *new.writes(self.prefix),
@@ -342,7 +357,7 @@ class Versions:
                 detail = f"version {version - 1} was withdrawn, and no earlier one is kept"
                 raise Refused(detail, ErrorCode.KEY_NOT_FOUND)
         if found.content.is_like(previous.content):
-            detail = f"version {found.version - 1} has the same content as {found.version}"
+            detail = f"version {previous.version} has the same content as {found.version}"
             if version is not None:
                 raise Refused(f"{detail}, and no earlier one is kept", ErrorCode.KEY_NOT_FOUND)
             log.warning("the roll-back of a build changes nothing: %s", detail)
@@ -409,11 +424,11 @@ class Versions:
     async def receive_previous(self, path: Path, load: Load) -> Built | None:
         """Put the previous version into `path` and load it; None if it is gone or withdrawn."""
         async with Turn(path) as turn:
-            found, previous = await self._kept()
-            if found is None or previous is None or previous.is_withdrawn:
+            _, previous = await self._kept()
+            if previous is None or previous.is_withdrawn:
                 return None
             await self._value(previous.content, turn, keeps_old=True)
-            built = Built(b"", previous.revision, found.version - 1)
+            built = Built(b"", previous.revision, previous.version)
             return await _loaded_or_undone(built, path, load, turn)
 
     async def _fetch(

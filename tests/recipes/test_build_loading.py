@@ -91,3 +91,18 @@ async def test_a_file_is_replaced_without_hard_links_too(tmp_path, monkeypatch):
     async with machine.build.follow(into=machine.into, load=load) as view:
         await view.until(lambda: view.current is not None and view.current.version == 1)
     assert content(machine.into) == b"new"
+
+
+@pytest.mark.parametrize("kind", ["small", "large", "folder"])
+@in_loop
+async def test_an_unchanged_result_does_not_displace_the_previous_version(tmp_path, kind):
+    machine = Machine(tmp_path, kind)
+    await machine.publish(b"old", b"good", b"bad", b"bad", b"bad")
+    assert len(list(tmp_path.glob("build-*"))) == 2 * (kind == "large")
+    async with machine.build.follow(into=machine.into, load=load) as view:
+        await view.until(lambda: "LookupError" in str(view.error))
+        assert (view.current.version, view.current.loaded) == (2, b"good")
+    revision = await machine.build.roll_back(version=5)
+    assert await machine.build.roll_back(version=5) == revision
+    built = await machine.build.wait(into=tmp_path / "other", load=load)
+    assert (built.version, built.loaded) == (6, b"good")

@@ -114,7 +114,7 @@ async def test_a_large_result_reaches_followers_and_is_deleted_when_superseded_t
     assert (await build.result(), len(blobs_in(tmp_path))) == (second, 3)
     third = await publish(cluster, build, "small", after=second.revision)
     assert (third.value, len(blobs_in(tmp_path))) == (b"small", 2)
-    await publish(cluster, build, "small", after=third.revision)
+    await publish(cluster, build, "smaller", after=third.revision)
     assert len(blobs_in(tmp_path)) == 1
     assert (await other.wait()).value == LARGE
 

@@ -264,6 +264,7 @@ def test_through_a_killed_builder_an_outage_a_restart_in_it_and_a_restore(tmp_pa
         site.all_serve(3)
 
         for version in (4, 5):  # these delete the blob of the version in the backup
+            (site.documents / "new.md").write_text(f"novelty {version}")
             site.uvicorn.ask("/rebuild", "POST")
             site.all_serve(version)
         for each in site.servers:
