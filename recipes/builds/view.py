@@ -11,6 +11,7 @@ Cost: one read and one watch, and for each version what `Build.take_part` or `Bu
 """
 
 import asyncio
+import itertools
 import logging
 import math
 from contextlib import suppress
@@ -260,13 +261,16 @@ class BuildView(View):
 
         assert self._path is not None
         await self._first_read()
-        await self.until(is_out_of_reach)
-        try:
-            async with Turn(self._path):  # a version is received in a turn too, so it comes later
-                if self._current is None and has_content(self._path):
-                    await self._begin_with_copy(self._path)
-        except Exception:
-            log.exception("%s cannot use the copy in %s", self._label, self._path)
+        for failures in itertools.count():
+            await self.until(is_out_of_reach)
+            try:
+                async with Turn(self._path):  # a version is received in a turn too, so it is later
+                    if self._current is None and has_content(self._path):
+                        await self._begin_with_copy(self._path)
+                break
+            except Exception:
+                log.exception("%s cannot use the copy in %s", self._label, self._path)
+            await asyncio.sleep(pause_after(failures))
         await asyncio.Event().wait()
 
     async def _begin_with_copy(self, path: Path) -> None:

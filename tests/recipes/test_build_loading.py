@@ -106,3 +106,18 @@ async def test_an_unchanged_result_does_not_displace_the_previous_version(tmp_pa
     assert await machine.build.roll_back(version=5) == revision
     built = await machine.build.wait(into=tmp_path / "other", load=load)
     assert (built.version, built.loaded) == (6, b"good")
+
+
+@in_loop
+async def test_the_copy_is_tried_again_during_an_outage(tmp_path, monkeypatch):
+    def once_it_can(path):
+        if failures:
+            raise failures.pop()
+        return content(path)
+
+    monkeypatch.setattr(status, "PAUSE_S", 0.0)
+    machine, failures = Machine(tmp_path), [ConnectionError(), MemoryError()]
+    machine.into.write_bytes(b"good")
+    build = Build(Away(machine.cluster), "b/")
+    async with build.follow(into=machine.into, load=once_it_can) as view:
+        assert (await view.wait()).loaded == b"good"
