@@ -14,6 +14,7 @@ import asyncio
 import itertools
 import logging
 import math
+import traceback
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -50,7 +51,16 @@ def _loading(load: Load, path: Path) -> Any:
     try:
         return load(path)
     except Exception as error:
+        _clear_locals(error)  # or each try keeps a half-loaded version until a full collection
         raise _LoadFailed from error
+
+
+def _clear_locals(error: BaseException | None) -> None:
+    seen = set[int]()
+    while error is not None and id(error) not in seen:
+        seen.add(id(error))
+        traceback.clear_frames(error.__traceback__)
+        error = error.__cause__ or error.__context__
 
 
 class BuildView(View):

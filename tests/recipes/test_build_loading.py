@@ -1,6 +1,7 @@
 """A `load` that fails costs a machine nothing that it needs to go on serving."""
 
 import os
+import weakref
 
 import pytest
 
@@ -121,3 +122,23 @@ async def test_the_copy_is_tried_again_during_an_outage(tmp_path, monkeypatch):
     build = Build(Away(machine.cluster), "b/")
     async with build.follow(into=machine.into, load=once_it_can) as view:
         assert (await view.wait()).loaded == b"good"
+
+
+@in_loop
+async def test_what_a_failed_load_has_read_is_freed(tmp_path):
+    def parse(path):
+        half = {content(path)}
+        made.append(weakref.ref(half))
+        raise KeyError
+
+    def fail(path):
+        try:
+            parse(path)
+        except KeyError as error:
+            raise LookupError from error
+
+    machine, made = Machine(tmp_path), []
+    await machine.publish(b"1")
+    async with machine.build.follow(into=machine.into, load=fail) as view:
+        await view.until(lambda: "LookupError" in str(view.error))
+        assert made[0]() is None
