@@ -481,21 +481,23 @@ async def loaded(built: Built, path: Path, load: Load | None) -> Built:
 
 async def _loaded_or_undone(built: Built, path: Path, load: Load | None, turn: Turn) -> Built:
     """Like `loaded`. A failure puts the earlier copy back, because a restart may have no other."""
-    has_failed = False
 
-    def goes_back(copy: Path) -> bool:
-        return has_failed and not withdrawals.is_withdrawn(path, (), copy)
-
-    try:
-        return await loaded(built, path, load)
-    except Exception:
-        has_failed = True
-        raise
-    finally:
+    def end(is_loaded: bool) -> None:
         try:
-            await asyncio.to_thread(conclude, turn, goes_back)
+            conclude(turn, lambda copy: not (is_loaded or withdrawals.is_withdrawn(path, (), copy)))
         except (OSError, Misuse) as error:  # the caller needs the outcome of `load`
             log.warning("the earlier copy of %s is left beside it: %s", path, error)
+
+    try:
+        built = await loaded(built, path, load)
+    except asyncio.CancelledError:
+        end(is_loaded=False)  # a program that exits can start no thread
+        raise
+    except Exception:
+        await asyncio.to_thread(end, is_loaded=False)
+        raise
+    await asyncio.to_thread(end, is_loaded=True)
+    return built
 
 
 async def _transfer(copy: Callable[[threading.Event], T]) -> T:

@@ -1,6 +1,8 @@
 """A `load` that fails costs a machine nothing that it needs to go on serving."""
 
+import asyncio
 import os
+import threading
 import weakref
 
 import pytest
@@ -37,9 +39,10 @@ async def test_the_last_copy_that_loads_stays_for_a_restart(
     async with machine.build.follow(into=machine.into, load=load) as view:
         await view.wait()
         machine.into.chmod(0o750)
-        await machine.publish(b"bad 1", b"bad 2")
-        await view.until(lambda: "bad 2" in str(view.error))
+        await machine.publish(b"bad 1")
+        await view.until(lambda: "bad 1" in str(view.error))
         assert content(machine.into) == b"good"
+    await machine.publish(b"bad 2")
     async with Build(Away(machine.cluster), "b/").follow(into=machine.into, load=load) as view:
         assert (await view.wait()).loaded == b"good"
     async with machine.build.follow(into=machine.into, load=load) as view:
@@ -48,6 +51,21 @@ async def test_the_last_copy_that_loads_stays_for_a_restart(
         assert (await view.change()).loaded == b"better"
     assert machine.into.stat().st_mode & 0o777 == 0o750
     assert not list(tmp_path.glob(".index.draft*"))
+
+
+@in_loop
+async def test_a_stop_during_load_leaves_the_earlier_copy(tmp_path):
+    def slowly(_):
+        begun.set()
+        let.wait()
+
+    machine, begun, let = Machine(tmp_path), threading.Event(), threading.Event()
+    await machine.publish(b"untried")
+    machine.into.write_bytes(b"good")
+    async with machine.build.follow(into=machine.into, load=slowly):
+        await asyncio.to_thread(begun.wait)
+    let.set()
+    assert content(machine.into) == b"good"
 
 
 @in_loop
