@@ -73,7 +73,7 @@ async def look_on(actor: Actor) -> None:
     """Wait for results without taking part, while others do."""
     for number in range(1, BUILDS + 1):
         build = Build(actor.client, _prefix(number))
-        while not actor.is_over() or actor.oracle.keys(build.key):
+        while not actor.is_over() or _is_published(actor, build):
             try:
                 if actor.is_over():
                     _received(actor, build, await build.wait())
@@ -85,6 +85,11 @@ async def look_on(actor: Actor) -> None:
             except CoordError as error:
                 actor.failed(error)
             await actor.think(3.0)
+
+
+def _is_published(actor: Actor, build: Build) -> bool:
+    # The oracle counts by prefix, and an attempt that fails leaves keys below that of the result.
+    return actor.oracle.keys(build.key) != actor.oracle.keys(build.key + b"/")
 
 
 def _received(actor: Actor, build: Build, built: Built) -> None:

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from coord.simulation.cluster.campaign import Outcome
 from coord.simulation.recipes.__main__ import main
-from coord.simulation.recipes.campaign import never_happened, run_campaign, run_seed
+from coord.simulation.recipes.campaign import never_happened, parts_named, run_campaign, run_seed
 
 _SEEDS = (0, 1, 3, 5, 9)  # quick ones
 _PRINT_TRACES = """
@@ -32,6 +32,11 @@ def test_a_few_seeds_keep_every_promise() -> None:
         "processes stopped", "guarded writes accepted", "waits cancelled", "told MaybeDone",
     }  # fmt: skip
     assert {name for name in common if totals[name] == 0} == set()
+
+
+@pytest.mark.long
+def test_nobody_waits_for_a_build_that_was_only_attempted():
+    assert run_seed(1, parts_named(["build"])).failure == ""
 
 
 def test_a_seed_gives_the_same_run_each_time() -> None:
