@@ -12,7 +12,7 @@ from coord.integrations.flask import init_app
 from coord.workers import App, AsyncFlow, Flow, Kit, NoRetry
 
 
-class Base(DeclarativeBase):
+class Base(DeclarativeBase):  # type: ignore[misc, unused-ignore]
     pass
 
 

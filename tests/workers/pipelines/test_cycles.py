@@ -1,6 +1,7 @@
 """Four runs a day, each of which builds on the one before: backfills, releases and repairs."""
 
 from datetime import timedelta
+from typing import Any
 
 import pytest
 
@@ -21,9 +22,9 @@ from coord.workers import (
 )
 
 app = App()
-broken = set()
-begun = set()
-ran = []
+broken: set[Any] = set()
+begun: set[Any] = set()
+ran: list[Any] = []
 DAY = "2026-01-01"
 PREVIOUS = RunDone("cycle")
 

@@ -328,4 +328,4 @@ def test_stops_that_cannot_follow_into_another_zone_warn(kit):
 
 def test_the_summary_has_whole_lists_and_no_nested_namesakes():
     args = {"text": "hi", "to": "all", "rooms": ["1", "2"], "copy": {"to": "x"}, "password": ["p"]}
-    assert details_of(replace(NOON, job=Job("f", args))) == {"to": "all", "rooms": "1, 2"}
+    assert details_of(replace(NOON, job=Job("f", {**args}))) == {"to": "all", "rooms": "1, 2"}
