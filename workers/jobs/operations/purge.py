@@ -5,19 +5,22 @@ has changed its state meanwhile is skipped.
 """
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from itertools import islice, product
 from typing import TypeAlias
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused, Unavailable
 from coord.protocol.requests import TxnOp, TxnReply
 from coord.recipes.errors import Contended
+from coord.recipes.parts.paging import read_keys
+from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.fleet.functions import wanted_by
 from coord.workers.jobs.job import JobId, enqueued_revision
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.transitions import Move, purge_dead, retract_left
 from coord.workers.jobs.operations.cancellation import WAITING, cancelled
-from coord.workers.jobs.queries.listing import every_job
+from coord.workers.jobs.queries.listing import every_job, found_at, place_of
 from coord.workers.jobs.queries.lookup import JobStatus, find_moved, find_surely, leads_to_job
 from coord.workers.jobs.queries.undos import skipped_by_removal
 from coord.workers.jobs.role_fallback import send
@@ -29,6 +32,7 @@ log = logging.getLogger("coord.workers")
 Warn: TypeAlias = Callable[[str], object] | None
 CHUNK_JOBS = 64  # per transaction; each job needs about ten operations
 _NEED_FEWER = (ErrorCode.DUPLICATE_KEY, ErrorCode.REQUEST_TOO_LARGE)
+_HELD_BACK = (State.LATER, State.PARKED)
 REASON = "purged"
 NOT_UNDONE = "warning: if it has planned undos, they have not run; only a cancellation runs them"
 
@@ -41,7 +45,7 @@ async def purge(
         detail = "cancel running jobs instead"
         raise Misuse(f"nothing is purged from {state.value!r}: {detail}", ErrorCode.INVALID_OPTION)
     return await _sweep(
-        site, queue, state, lambda found: not 0 < until_revision < found.kv.mod_revision, warn
+        site, queue, [state], lambda found: not 0 < until_revision < found.kv.mod_revision, warn
     )
 
 
@@ -59,24 +63,72 @@ async def purge_waiting(site: Site, queue: str, until_revision: int = 0, warn: W
         return found.kv.mod_revision <= until
 
     # Ready jobs go last, or a worker could start the jobs that have waited for them.
-    states = (State.LATER, State.PARKED, State.READY)
+    states = (*_HELD_BACK, State.READY)
     gone = 0
-    while swept := sum([await _sweep(site, queue, state, is_meant, warn) for state in states]):
+    while swept := await _sweep(site, queue, states, is_meant, warn):
         gone += swept
     return gone
 
 
+def ends_from_the_back(found: JobStatus) -> bool:
+    """Tell whether a job is one of those to end before all others, and newest first.
+
+    The end of the first job of an order key lets the next one start. The end of a child wakes its
+    parent, so children keep their turn.
+    """
+    job = found.job
+    return bool(found.state in _HELD_BACK and job and order_limit(job) and not job.has_parent)
+
+
+def newest_first(job_ids: Iterable[JobId]) -> list[JobId]:
+    """Sort ids by their age alone, whatever their priority."""
+    return sorted(job_ids, key=lambda job_id: job_id.item[1:], reverse=True)
+
+
+async def _from_the_back(
+    site: Site, queue: str, states: Sequence[State]
+) -> AsyncIterator[JobStatus]:
+    """Yield the jobs that end from the back; each is read twice, as all may not fit into memory."""
+    prefixes = {state: place_of(site, queue, state) for state in states if state in _HELD_BACK}
+    ids = set[JobId]()
+    for state in prefixes:
+        ids |= {it.id async for it in every_job(site, queue, state) if ends_from_the_back(it)}
+    places = product(newest_first(ids), prefixes)
+    while some := list(islice(places, CHUNK_JOBS)):
+        keys = [prefixes[state] + job_id.item.encode() for job_id, state in some]
+        for (_, state), kv in zip(some, await read_keys(site.client, keys), strict=True):
+            if kv and (found := found_at(queue, {state}, prefixes[state], kv)):
+                yield found
+
+
 async def _sweep(
-    site: Site, queue: str, state: State, is_meant: Callable[[JobStatus], bool], warn: Warn
+    site: Site,
+    queue: str,
+    states: Sequence[State],
+    is_meant: Callable[[JobStatus], bool],
+    warn: Warn,
+) -> int:
+    gone = await _drop_meant(site, queue, _from_the_back(site, queue, states), is_meant, warn)
+    for state in states:
+        gone += await _drop_meant(site, queue, every_job(site, queue, state), is_meant, warn)
+    return gone
+
+
+async def _drop_meant(
+    site: Site,
+    queue: str,
+    jobs: AsyncIterator[JobStatus],
+    is_meant: Callable[[JobStatus], bool],
+    warn: Warn,
 ) -> int:
     chunk: list[JobStatus] = []
     gone = 0
     kinds: set[str] = set()
-    async for found in every_job(site, queue, state):
+    async for found in jobs:
         if not is_meant(found):
             continue
         chunk.append(found)
-        if state is State.PARKED and found.job is not None:
+        if found.state is State.PARKED and found.job is not None:
             kinds.add(wanted_by(found.job).kind)
         if len(chunk) == CHUNK_JOBS:
             gone += await drop(site, chunk, warn)

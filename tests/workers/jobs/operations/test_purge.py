@@ -4,6 +4,7 @@ import pytest
 
 from coord.testing.local import in_loop
 from coord.workers import App, Flow, Job, Kit, Limit, State
+from coord.workers.jobs.calls.order import first_in_line
 from coord.workers.jobs.operations import purge
 
 app = App()
@@ -57,3 +58,25 @@ async def test_jobs_that_move_during_a_purge_go_and_newer_changes_stay(store, mo
     assert await store.purge_waiting("q", until_revision=counted) == 2
     assert (await store.find(moving)).state is State.CANCELLED
     assert [found.id async for found in store.every("q", State.READY)] == kept
+
+
+@pytest.mark.parametrize("due_unix_ms", [0, 2**42])
+@in_loop
+async def test_a_purge_lets_no_job_advance_to_the_front_of_its_order_key(
+    store, monkeypatch, due_unix_ms
+):
+    limits = ("@order.host",)
+    first = await store.enqueue("q", Job("f", limits=limits, due_unix_ms=due_unix_ms))
+    for priority in range(10):
+        await store.enqueue("q", Job("f", limits=limits), priority=priority)
+    drop, fronts = purge.drop, set()
+
+    async def observed(site, *rest):
+        gone = await drop(site, *rest)
+        fronts.add(await first_in_line(site.client, site.places, *limits))
+        return gone
+
+    monkeypatch.setattr(purge, "drop", observed)
+    monkeypatch.setattr(purge, "CHUNK_JOBS", 3)
+    assert await store.purge_waiting("q") == 11
+    assert fronts == {first, None}

@@ -149,3 +149,16 @@ def test_lists_of_dead_jobs_and_of_activity_say_when_they_are_cut(coord_command:
             shown = coord_command(*line, "--limit", str(limit), "-w", "json")
             assert len(json.loads(shown.stdout)) == limit
             assert ("raise --limit" in shown.stderr) == is_cut
+
+
+@pytest.mark.parametrize(
+    "words", ["queue purge mail --state later --state parked", "job cancel --all-of mail"]
+)
+def test_the_first_job_of_an_order_key_ends_last(coord_command, words):
+    store = coord_command.store
+    jobs = [Job("f", limits=("@order.host",), due_unix_ms=due) for due in (2**42, 0, 0)]
+    ids = [asyncio.run(store.enqueue("mail", job)) for job in jobs]
+    assert coord_command(*words.split(), "--yes").exit_code == 0
+    first, *others = ended = [asyncio.run(store.find(job_id)) for job_id in ids]
+    assert {each.state for each in ended} == {State.CANCELLED}
+    assert all(each.kv.mod_revision < first.kv.mod_revision for each in others)
