@@ -27,7 +27,7 @@ from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fleet.functions import Wanted
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.job import wait_ms as wait_ms
-from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.lifecycle.attempts import LOST as LOST
 from coord.workers.jobs.lifecycle.durable import undo_advice
 from coord.workers.jobs.states import State
@@ -321,6 +321,8 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
             return _dead(held, attempt)
         if after_ms < 0:
             after_ms = wait_ms(held.job.backoff, held.attempt, draw)
+        else:
+            after_ms = max(after_ms, retry_time.wait_ms_min(held.job, held.attempt))
         verdict = RetryLater(attempt, now_unix_ms + after_ms)
     if held.is_overdue or 0 < held.job.overdue_unix_ms(held.started_unix_ms) <= verdict.due_unix_ms:
         how = "exceeded" if held.is_overdue else "ends before the next attempt"

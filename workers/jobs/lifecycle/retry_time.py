@@ -20,6 +20,7 @@ from coord.workers.jobs.run_info import run_of
 
 CRASHES_MAX = 5  # in a row
 LEVEL = 3
+EXTRA_WAIT_MS = 1_000
 
 
 def by_backoff(job: Job) -> int:
@@ -27,6 +28,15 @@ def by_backoff(job: Job) -> int:
     if not job.retry_for_ms:
         return job.attempts_max
     return min(attempts_within(job.retry_for_ms, job.backoff), ATTEMPTS_MAX)
+
+
+def wait_ms_min(job: Job, attempt: int) -> int:
+    """Return the least wait that a job may choose after a failed attempt.
+
+    Only waits use up the time. Without any, a job would fail at full speed for all of it.
+    """
+    is_extra = job.retry_for_ms and attempt >= by_backoff(job)
+    return min(job.backoff.base_ms, EXTRA_WAIT_MS) if is_extra else 0
 
 
 def after_failure(job: Job, attempt: int, now_unix_ms: int, due_unix_ms: int) -> Job:
