@@ -13,12 +13,13 @@ import os
 import sys
 import types
 import typing
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from fractions import Fraction
-from numbers import Real
+from numbers import Number, Real
 from pathlib import Path, PurePath
 from typing import Any
+from uuid import UUID
 
 import msgspec
 
@@ -30,6 +31,7 @@ from coord.workers.errors import BadArguments
 from coord.workers.jobs.job import JobId
 
 _BYTES = (bytes, bytearray, memoryview)
+_NESTING = frozenset({list, tuple, dict})
 _DENOMINATOR_MAX = 10**6
 
 
@@ -72,6 +74,37 @@ def _plain(found: object) -> object:
     if number is None:
         raise TypeError(f"Encoding objects of type {type(found).__qualname__} is unsupported")
     return number
+
+
+def _sort_sets(value: Any, plain: Any) -> None:
+    """Sort the lists in a plain form that stand for sets, so that all processes make one key of it.
+
+    A set whose order has no seed keeps it, because stored keys and journals rely on that.
+    """
+    if type(plain) not in _NESTING:
+        return
+    parts = plain.values() if type(plain) is dict else plain
+    if not _NESTING.isdisjoint(map(type, parts)):
+        for given, part in zip(_parts_of(value, plain), parts, strict=False):
+            _sort_sets(given, part)
+    if type(value) in (set, frozenset) and type(plain) is list and _has_seed(value):
+        plain.sort(key=lambda item: (str(item), type(item).__name__))
+
+
+def _parts_of(value: Any, plain: Any) -> Iterable[object]:
+    """Return what the parts of a plain form were made of, as far as that is known."""
+    if isinstance(value, dict):
+        return map(value.get, plain)
+    if isinstance(value, list | tuple | set | frozenset):
+        return value
+    return [getattr(value, str(name), None) for name in plain] if type(plain) is dict else ()
+
+
+def _has_seed(value: object) -> bool:
+    """Tell whether the hash of a value, or of one of its items, may differ between processes."""
+    if isinstance(value, tuple | set | frozenset):
+        return any(map(_has_seed, value))
+    return not isinstance(value, Number | UUID)
 
 
 def _number(found: object) -> object:
@@ -357,6 +390,7 @@ class Signature:
             return value
         try:
             plain = to_plain(value)
+            _sort_sets(value, plain)
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
             raise BadArguments(f"{self._name}: argument {each!r}: {error}") from None
         if not self._hints.is_written(self._named(each)) and each not in self._warned:
