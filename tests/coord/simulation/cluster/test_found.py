@@ -124,6 +124,8 @@ def test_a_full_disk_has_a_way_out(seed: int, monkeypatch: pytest.MonkeyPatch) -
     assert run_seed(seed, kind="filling").failure == ""
 
 
-@pytest.mark.parametrize("seed", [11, 100])
-def test_the_snapshot_that_would_free_a_disk_gets_the_reserve_of_the_log(seed: int) -> None:
+@pytest.mark.parametrize(("seed", "purges"), [(11, False), (100, False), (151, True)])
+def test_the_snapshot_that_would_free_a_disk_gets_the_reserve_of_the_log(seed, purges, monkeypatch):
+    small_reserve = (purges, filling._RESERVE_BYTES // 4, filling._SCALED_FILES)
+    monkeypatch.setattr(filling, "_VARIANTS", [small_reserve])
     assert run_seed(seed, kind="filling").failure == ""
