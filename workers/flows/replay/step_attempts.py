@@ -347,6 +347,8 @@ class StepAttempts:
         if after_ms is None:
             draw = random.Random(run.key(f"{call.name}/{attempts}")).random
             after_ms = wait_ms(step.options.backoff or run.link.job.backoff, attempts, draw)
+        elif not step.options.attempts_max:
+            after_ms = max(after_ms, retry_time.wait_ms_min(self._job, attempts))
         record = replace(record, due_unix_ms=now_unix_ms + after_ms)
         return self._corrected(step, record, has_crashed=has_crashed)
 

@@ -322,17 +322,21 @@ def test_the_new_fields_are_those_of_the_golden_file_and_only_the_time_needs_no_
     assert level_of(Job("f", retry_until_unix_ms=10)) == level_of(job) == 3
 
 
-def test_retries_without_a_wait_do_not_spin_for_the_whole_time():
+@pytest.mark.parametrize("is_step", [False, True])
+def test_retries_without_a_wait_do_not_spin_for_the_whole_time(is_step):
     app, times_ms = App(), []
 
-    @app.job(retry_for=10)
     def deliver():
         times_ms.append(kit.now_unix_ms)
         if len(times_ms) < 50:
             raise Retry("busy", after=0)
 
+    def durably(flow: Flow) -> None:
+        flow.step(deliver)
+
+    job = app.job(retry_for=10)(durably if is_step else deliver)
     with Kit(app) as kit:
-        handle = deliver.enqueue()
+        handle = job.enqueue()
         kit.advance(seconds=20)
         assert handle.status().state is State.DEAD
     assert [(each - times_ms[0]) // 1000 for each in times_ms] == [0] * 5 + [*range(1, 11)]
