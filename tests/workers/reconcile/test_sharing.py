@@ -231,3 +231,18 @@ def test_first_guesses_work_or_are_explained(shop):
     at: Any = datetime(2099, 1, 1, tzinfo=UTC)
     with pytest.raises(Misuse, match="the datetime, as `when`"):
         shop.app.schedule("once", Once(at), tick)
+
+
+@pytest.mark.parametrize("is_single", [True, False])
+def test_what_was_ended_early_is_not_forgotten_and_declared_anew(is_single):
+    shop, end = Shop(), datetime(2031, 3, 9, 8, tzinfo=UTC)
+    when = {"line": end} if is_single else {"calendar": Calendar(last_day=end.date())}
+    with Kit(shop.app, start="2031-03-03T07:00:00Z") as kit:
+        shop.start(**when, forget_after=3600)
+        shop.edit(**{"at": "2031-03-03T08:00"} if is_single else {"last_day": "2031-03-03"})
+        kit.advance(days=2)
+        assert kit.schedules.expire() == ()
+        shop.start(**when, forget_after=3600)
+        assert not kit.schedules.next("morning", 1)
+        kit.advance(days=5)
+        assert not kit.schedules.list()

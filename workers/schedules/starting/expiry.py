@@ -2,9 +2,12 @@
 
 from coord.client import ops
 from coord.protocol.requests import TxnOp
+from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
-from coord.workers.reconcile.kind import record_key
+from coord.workers.reconcile.kind import decode_record, record_key
+from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.starting.firing import ScheduleSnapshot, unchanged
 from coord.workers.schedules.starting.runs import read_firings, read_runs
@@ -36,7 +39,7 @@ def expiring(at: SchedulePlaces, known: ScheduleSnapshot) -> Move:
 
 
 async def expiry_unix_ms(site: Site, known: ScheduleSnapshot) -> int | None:
-    """Return when a schedule expires; None if it does not, as things are.
+    """Return when a schedule expires at the earliest; None if it does not, as things are.
 
     One whose last due time has failed or was missed stays, since somebody has to see that.
     """
@@ -49,5 +52,19 @@ async def expiry_unix_ms(site: Site, known: ScheduleSnapshot) -> int | None:
     last = await read_firings(site.client, places, schedule.name, state.firings - 1)
     for run in await read_runs(site, schedule, last):
         if run.state == "done" and next_due(schedule.rule, run.due_unix_ms) is None:
-            return max(run.ended_unix_ms, schedule.edited_unix_ms) + schedule.forget_after_ms
+            due = await _declared_due(site, schedule.name) or 0
+            return max(run.ended_unix_ms, schedule.edited_unix_ms, due) + schedule.forget_after_ms
+    return None
+
+
+async def _declared_due(site: Site, name: str) -> int | None:
+    """Return the next due time of a schedule as it is declared; None if there is none.
+
+    If an edit has ended it early, only the stored schedule keeps its source from starting it again.
+    """
+    with if_permitted():
+        kv = only(await site.client.get(record_key(site.places, "schedule", name)))
+        record = decode_record(kv.value) if kv else None
+        if record and not record.has_left and (declared := decode_schedule(record.value)):
+            return next_due(declared.rule, site.timer.now_unix_ms())
     return None
