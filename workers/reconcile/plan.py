@@ -59,14 +59,23 @@ class Plan(Generic[T]):
 
 
 def plan(
-    definition: Definition[T], source: str, stored: T | None, record: LastDeclared | None
+    definition: Definition[T],
+    source: str,
+    stored: T | None,
+    record: LastDeclared | None,
+    removed: T | None = None,
 ) -> Plan[T]:
-    """Return what a declaration changes, given the stored definition and the last declaration."""
+    """Return what a declaration changes, given the stored definition and the last declaration.
+
+    If it brings back the version `removed`, the fields that it does not state stay as they were.
+    """
     kind, declared = definition.kind, definition.value
     if stored is not None and declared is not None:
         kind.check_comparable(stored, declared)
     base = kind.decode(record.value) if record else None
     value, conflicts = _merged(definition, base, stored)
+    if removed is not None and value is not None:
+        value = _overwritten(definition, removed)
     known, owner = (record.conflicts, record.source) if record else ((), "")
     drift = drift_of(kind, source or owner, value, declared, {*conflicts, *known})
     if declared is not None and _compare(kind, base, declared):

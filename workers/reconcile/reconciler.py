@@ -199,7 +199,8 @@ class Reconciler:
             kept = Change(kind.name, name, "keep", (), Drift(source))  # another source has it now
             return Plan(kept, stored, record, ()), Move((), ())
         base = record or await _inferred(definition, stored) if has_record else None
-        planned = plan(definition, source, stored, base)
+        earlier = await kind.versions(name) if source and stored is None else []
+        planned = plan(definition, source, stored, base, earlier[-1] if earlier else None)
         compare = [ops.modified(key, "==", kv.mod_revision if kv else 0) for key, kv in kvs.items()]
         move = Move((), ())
         if planned.change.action != "keep":

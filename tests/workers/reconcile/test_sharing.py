@@ -246,3 +246,28 @@ def test_what_was_ended_early_is_not_forgotten_and_declared_anew(is_single):
         assert not kit.schedules.next("morning", 1)
         kit.advance(days=5)
         assert not kit.schedules.list()
+
+
+@pytest.mark.parametrize("when", ["0 8 * * *", datetime(2031, 3, 3, 8, tzinfo=UTC)])
+@pytest.mark.parametrize(
+    ("stop", "how", "stated", "runs"),
+    [
+        ("pause", {}, {}, 0),
+        ("pause", {"until": "2031-03-05"}, {}, 0),
+        ("skip", {}, {}, 0),
+        ("pause", {}, {"paused": False}, 1),
+    ],
+)
+def test_what_returns_to_its_source_has_its_stops(when, stop, how, stated, runs):
+    with Kit((shop := Shop()).app, start="2031-03-03T07:00:00Z") as kit:
+        with shop.app.applying("shop"):
+            shop.start(when)
+        getattr(kit.schedules, stop)("morning", by="operator", **how)
+        with shop.app.applying("shop"):
+            pass
+        for action in ("add", "keep"):
+            with shop.app.applying("shop") as changes:
+                shop.start(when, "new", **stated)
+            assert [each.action for each in changes] == [action]
+        kit.advance(hours=2)
+        assert (shop.stored("text"), len(kit.schedules.firings("morning"))) == (("new",), runs)

@@ -194,7 +194,7 @@ class EditContext:
             Refused: it is above the format level of the space.
         """
         if _has_new_times(old, new):
-            self.check_ever_due(new)
+            self.check_ever_due(new if old else _without_gaps(new))
         await FormatLevel(self.client, self.places.space).check(new)
         if new.pipeline is not None:
             await check_gates(self.client, self.places.space, new.pipeline, new.name)
@@ -428,12 +428,17 @@ def _check_still_due(
     before, state = states
     since = now_unix_ms if is_settled_ahead(state, now_unix_ms) else state.settled_unix_ms
     if what == "set" and _has_new_times(old, new):
-        _check_due_after(new, since)
+        _check_due_after(new if old else _without_gaps(new), since)
     elif what in ("resume", "undo") and not state.owed and next_due(new.rule, since) is None:
         # A single push that has gone out long ago loses nothing.
         was_over = before and next_due(with_gaps(new.rule, ()), before.settled_unix_ms) is None
         if not was_over or (old and _has_new_times(old, new)):
             log.warning("schedule %s: its rule is never due any more", new.name)
+
+
+def _without_gaps(schedule: Schedule) -> Schedule:
+    """Return a schedule for the check of its creation: it may come back with all times skipped."""
+    return msgspec.structs.replace(schedule, rule=with_gaps(schedule.rule, ()))
 
 
 def _check_due_after(schedule: Schedule, unix_ms: int) -> None:
