@@ -7,8 +7,8 @@ from attrs import frozen
 from msgspec.structs import replace
 
 from coord.workers.schedules.pauses.gaps import gaps_of, paused_until, skipped_dues, with_gaps
-from coord.workers.schedules.pauses.periods import period_of
-from coord.workers.schedules.schedule import Rule
+from coord.workers.schedules.pauses.periods import Period, period_of
+from coord.workers.schedules.schedule import Cron, Rule
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.times import dues, iso, next_due
@@ -37,18 +37,28 @@ def repeat_of(old: Rule, new: Rule, firings: Iterable[Interval], now_unix_ms: in
     if with_gaps(old, ()) == whole or (period := period_of(new, now_unix_ms)) is None:
         return None
     regular = (each for each in firings if not each.is_requested)
-    ran = sorted(each.due_unix_ms for each in regular if each.due_unix_ms >= period.first)
+    first = _before_move(period, old, new, now_unix_ms).first
+    ran = sorted(each.due_unix_ms for each in regular if each.due_unix_ms >= first)
     coming = list(dues(new, now_unix_ms, period.last))
     excess = len(ran) + len(coming) - sum(1 for _ in dues(whole, period.first - 1, period.last))
     if excess <= 0 or not coming:
         return None
     when = "today" if period.unit == "day" else f"this {period.unit}"
+    zone = new.zone if ran[-1] >= period.first else old.zone
     warning = (
-        f"it has run {when} already, at {iso(ran[-1], new.zone)}, "
+        f"it has run {when} already, at {iso(ran[-1], zone)}, "
         f"and runs again at {iso(coming[0], new.zone)}"
     )
     last = period.last if excess >= len(coming) else coming[excess - 1]
     return Repeat(period.unit, warning, Gap("skip", now_unix_ms + 1, last))
+
+
+def _before_move(period: Period, old: Rule, new: Rule, now_unix_ms: int) -> Period:
+    """Return the period of a cron line as it lay in the old zone, if both are in the same one."""
+    is_moved = isinstance(old, Cron) and isinstance(new, Cron) and old.line == new.line
+    was = period_of(old, now_unix_ms) if is_moved and old.zone != new.zone else None
+    is_same = was and iso(was.first, old.zone)[:13] == iso(period.first, new.zone)[:13]
+    return was if was and is_same else period
 
 
 def lost_skips(old: Rule, new: Rule, now_unix_ms: int) -> list[str]:
@@ -92,8 +102,9 @@ def lost_run(old: Rule, new: Rule, now_unix_ms: int) -> str:
     was, period = period_of(old, now_unix_ms), period_of(new, now_unix_ms)
     if was is None or period is None or was.unit != period.unit or period.unit == "hour":
         return ""
-    had, passed = (list(dues(it, period.first - 1, now_unix_ms)) for it in (old, new))
-    wanted, coming = (list(dues(it, now_unix_ms, period.last)) for it in (old, new))
+    sides = (old, _before_move(period, old, new, now_unix_ms)), (new, period)
+    had, passed = (list(dues(rule, its.first - 1, now_unix_ms)) for rule, its in sides)
+    wanted, coming = (list(dues(rule, now_unix_ms, its.last)) for rule, its in sides)
     if len(passed) <= len(had) or len(coming) >= len(wanted):
         return ""
     return (
