@@ -50,6 +50,7 @@ from coord.workers.schedules.pauses.repeats import (
 )
 from coord.workers.schedules.schedule import (
     Edit,
+    Once,
     Schedule,
     ScheduleState,
     encode,
@@ -69,6 +70,10 @@ Change = Callable[[Schedule | None], Schedule | None]
 _COUNTED_LATE = (
     "no worker is running, and this role may not begin to count the jobs that a stage waits for; "
     "those that end while the first worker starts count only if their results are kept"
+)
+_LEFT_RUN = (
+    "a run has not ended, and goes on although its due time is gone; "
+    "end it with `coord schedule stop-runs`, or cancel it in the console"
 )
 
 OLD_RUNS = "a run has not ended, and keeps its old arguments unless you stop its runs"
@@ -209,6 +214,8 @@ class EditContext:
             return late
         if not old.starts_the_same(new) and await unended_runs(site_of(self), old.name):
             late.append(OLD_RUNS)
+        elif await self._leaves_a_run(old, new):
+            late.append(_LEFT_RUN)
         repeat = await self.repeat(old, new)
         now = self.timer.now_unix_ms()
         lost = lost_skips(old.rule, new.rule, now) + shifted_stops(old.rule, new.rule, now)
@@ -264,6 +271,15 @@ class EditContext:
         after = state.firings - RUNS_COMPARED if state else 0
         fired = await read_firings(self.client, self.places, old.name, after)
         return [each.firing for each in fired]
+
+    async def _leaves_a_run(self, old: Schedule, new: Schedule) -> bool:
+        """Tell whether an edit excludes the day of an unended run, or moves its single time."""
+        was, rule = with_gaps(old.rule, ()), with_gaps(new.rule, ())
+        if not isinstance(was, Once):
+            rule = msgspec.structs.replace(was, calendar=rule.calendar)
+        runs = await unended_runs(site_of(self), old.name) if rule != was else []
+        times = (each.due_unix_ms for each in runs)
+        return any(next_due(was, due - 1) == due != next_due(rule, due - 1) for due in times)
 
     async def _has_been_due(self, old: Schedule) -> bool:
         return any(not each.is_requested for each in await self._last_firings(old))

@@ -30,3 +30,23 @@ def test_a_run_belongs_to_the_day_of_its_own_zone(kit, line, old, hour, new, tol
     kit.advance(days=1, hours=hour)
     (change,) = kit.schedules.plan_edit(["a"], {"zone": new}).changes
     assert [each[:17].strip() for each in change.warnings] == told
+
+
+@pytest.mark.parametrize(
+    ("rule", "cells", "is_told"),
+    [
+        ({"at": "2031-03-03T20:00"}, {"date": "2031-03-05"}, True),
+        ({}, {"exclude": "2031-03-03"}, True),
+        ({}, {"last_day": "2031-03-02"}, True),
+        ({}, {"last_day": "2031-03-03"}, False),
+        ({}, {"time": "19:00"}, False),
+    ],
+)
+def test_an_edit_tells_of_the_run_whose_due_time_it_takes_away(kit, rule, cells, is_told):
+    kit.schedules.edit("a", **rule)
+    kit.fail_next("push", OSError(), times=3)
+    kit.advance(hours=20, seconds=1)
+    (change,) = kit.schedules.plan_edit(["a"], cells).changes
+    assert ["has not ended" in each for each in change.warnings] == [True] * is_told
+    kit.advance(minutes=1)
+    assert kit.schedules.plan_edit(["a"], cells).changes[0].warnings == ()
