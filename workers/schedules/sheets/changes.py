@@ -35,7 +35,7 @@ from coord.workers.schedules.sheets.csv_file import (
     text_cell,
 )
 from coord.workers.schedules.sheets.encodings import decoded
-from coord.workers.schedules.sheets.exported_rows import Origin, merged_row
+from coord.workers.schedules.sheets.exported_rows import Origin, merged_row, replaced_edit
 from coord.workers.schedules.sheets.rows import (
     ARGS,
     DATE_COLUMNS,
@@ -184,11 +184,13 @@ class SheetPlanner:
         style = Style(zone, dates or date_order(days), decimal_mark_of(table.separator))
         signed = await self.actions.context.with_user(self.actions.signed)
         origin = await origin_of(self.actions.context)
+        undated = {name for name, row in rows.items() if not cell_text(row.get(REVISION, ""))}
         changes = await with_each(
             [*rows], lambda it: self._of_row(it, rows[it], style, signed, origin, request)
         )
         request.changes.update(zip(rows, changes, strict=True))
-        return await self._with_twins(await self._plan(request), rows)
+        plan = await self._with_replaced(await self._plan(request), undated)
+        return await self._with_twins(plan, rows)
 
     async def _of_row(
         self,
@@ -291,6 +293,20 @@ class SheetPlanner:
             self.next_period,
             tuple(changed),
         )
+
+    async def _with_replaced(self, plan: ChangePlan, undated: Collection[str]) -> ChangePlan:
+        """Begin the warnings with the edits that rows without a revision replace."""
+        context, rows = self.actions.context, {it.name: it.row for it in plan.changes}
+
+        async def warning(it: Planned) -> str:
+            if it.name not in undated or it.before is None or it.after is None:
+                return ""
+            history = await read_history(context.client, context.places, it.name)
+            text = replaced_edit(self.actions.planner.kind, history, it.before, it.after)
+            return text and f"{_place(rows[it.name], it.name)}: {text}"
+
+        told = await with_each(plan.planned, warning)
+        return evolve(plan, warnings=(*filter(None, told), *plan.warnings))
 
     async def _with_twins(self, plan: ChangePlan, in_file: Collection[str]) -> ChangePlan:
         """Warn of new rows that repeat a schedule outside the file, as a renamed row does."""

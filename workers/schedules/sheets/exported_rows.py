@@ -6,7 +6,7 @@ from itertools import pairwise
 
 from attrs import frozen
 
-from coord.workers.reconcile.merge import ABSENT, changed_fields, field_label, merge, same
+from coord.workers.reconcile.merge import ABSENT, Fields, changed_fields, field_label, merge, same
 from coord.workers.schedules.changes.history import Version
 from coord.workers.schedules.changes.kind import ScheduleKind
 from coord.workers.schedules.many.action_plans import did, why_set_back
@@ -59,11 +59,7 @@ def merged_row(
         return None, f"{did(since[-1], 'removed')} since the export, so it stays removed"
     versions = [(it, kind.fields(it.edit.schedule)) for it in since if it.edit.schedule]
     base, ours, theirs = dict(versions[0][1]), kind.fields(present), kind.fields(wanted)
-    editors = {  # the last one of each field
-        name: version
-        for (_, before), (version, after) in pairwise(versions)
-        for name in changed_fields(before, after)
-    }
+    editors = _editors(versions)
     failures = {why_set_back(it.edit.action) for it in since}
     taken_back = []
     for name, last in editors.items():
@@ -92,3 +88,41 @@ def merged_row(
     last = next((editors[name] for name in sorted(conflicts) if name in editors), since[-1])
     names = ", ".join(sorted(map(field_label, conflicts)))
     return new, f"{did(last, 'edited')} since the export, so your change of {names} is left out"
+
+
+def replaced_edit(
+    kind: ScheduleKind, history: Sequence[Version], old: Schedule, new: Schedule
+) -> str:
+    """Return a warning if a row without a revision replaces an edit that it may not know, or "".
+
+    A new value after an action on many is no such case: that is how people work in a file.
+    """
+    versions = [(it, kind.fields(it.edit.schedule)) for it in history if it.edit.schedule]
+    theirs, failures = kind.fields(new), {why_set_back(it.edit.action) for it in history}
+    changed = changed_fields(kind.fields(old), theirs) - kind.switches
+
+    def is_return(name: str) -> bool:
+        return any(same(it.get(name, ABSENT), theirs.get(name, ABSENT)) for _, it in versions)
+
+    lost = {
+        name: last
+        for name, last in _editors(versions).items()
+        if name in changed and last.edit.why not in failures
+        if is_return(name) or not last.edit.action
+    }
+    if not lost:
+        return ""
+    names = ", ".join(sorted(map(field_label, lost)))
+    return (
+        f"{did(lost[min(lost)], 'edited')}, and this row replaces that {names}, since it has no "
+        "revision; to keep the edit, use a new export"
+    )
+
+
+def _editors(versions: Sequence[tuple[Version, Fields]]) -> dict[str, Version]:
+    """Return the last edit of each field that has changed."""
+    return {
+        name: version
+        for (_, before), (version, after) in pairwise(versions)
+        for name in changed_fields(before, after)
+    }

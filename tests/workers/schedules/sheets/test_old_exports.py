@@ -204,3 +204,23 @@ def test_a_return_to_an_earlier_value_is_told_with_the_way_out(kit, earlier):
     assert warning.startswith("row 2 (a): it goes back to an earlier args.text")
     load(kit, kit.schedules.export_csv().replace(b"second", earlier))
     assert texts(kit)["a"] == earlier.decode()
+
+
+@pytest.mark.parametrize("head", [HEAD, HEAD.replace("\n", ",revision\n")])
+@pytest.mark.parametrize(
+    "correct",
+    [
+        lambda store: store.edit("c", args={"text": "mended"}, by="bob"),
+        lambda store: store.apply_plan(store.plan_edit(["c"], {"args.text": "mended"}), by="bob"),
+    ],
+)
+def test_an_added_row_tells_of_the_correction_that_it_replaces(kit, head, correct):
+    for text in ("first", "second", "third"):
+        assert load(kit, file := f"{head}c,push,,daily,9:00,{text}".encode()).warnings == ()
+        kit.schedules.edit("c", title=text, by="bob")
+    correct(kit.schedules)
+    assert load(kit, file).warnings == (
+        "row 2 (c): bob has edited it, and this row replaces that args.text, since it has no "
+        "revision; to keep the edit, use a new export",
+    )
+    assert texts(kit)["c"] == "third"
