@@ -396,7 +396,7 @@ def _replaced(schedule: Schedule, old: str, new: str, warnings: list[str]) -> di
     for name, value in split_encoded(schedule.job.args)[0].items():
         if isinstance(value, str) and not has_secret(name, value):
             texts[ARGS + name] = value
-    before = r"(?<!\d)(?<!\d[.,])" if old[0].isdecimal() else ""
+    before = r"(?<!\d)(?<!\d[.,])(?<!(?<![\w.])\.)" if old[0].isdecimal() else ""
     after = r"(?![.,]?\d)" if old[-1].isdecimal() else ""
     pattern = re.compile(before + re.escape(old) + after)
     parts = {column: pattern.split(text) for column, text in texts.items()}

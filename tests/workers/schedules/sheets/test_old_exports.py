@@ -224,3 +224,9 @@ def test_an_added_row_tells_of_the_correction_that_it_replaces(kit, head, correc
         "revision; to keep the edit, use a new export",
     )
     assert texts(kit)["c"] == "third"
+
+
+def test_a_number_without_its_leading_zero_is_replaced_only_whole(kit):
+    kit.schedules.edit("a", args={"text": ".5 l, 5 l, (.5 l), ca.5 l"})
+    kit.schedules.apply_plan(kit.schedules.plan_edit(["a"], {}, replace=("5 l", "10 l")))
+    assert texts(kit)["a"] == ".5 l, 10 l, (.5 l), ca.10 l"
