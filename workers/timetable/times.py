@@ -265,7 +265,10 @@ def debian_line(line: str) -> str:
 
 def line_in_words(line: str) -> str:
     """Return a checked cron line in English: "At 07:00 on Monday through Friday"."""
-    return CronSim(debian_line(_NAMED.get(line, line)), wall_at(0, 0)).explain()
+    words = CronSim(debian_line(_NAMED.get(line, line)), wall_at(0, 0)).explain()
+    for ordinal in ("1st", "2nd", "3rd"):  # cronsim writes "31th"
+        words = re.sub(f"(?<=[2-5]){ordinal[0]}th", ordinal, words)
+    return re.sub("(29th|30th|31st) day of every month$", r"\g<0> that has one", words)
 
 
 def misplaced_seconds(line: str) -> list[str]:
