@@ -143,3 +143,19 @@ async def test_thousands_of_async_jobs_wait_at_once_in_few_processes(store):
             await store.wait(each)
         assert len(worker.pids) == 3
     assert worker.tally.done == count
+
+
+@pytest.mark.parametrize(("old", "new"), [("def", "async def"), ("async def", "def")])
+@in_loop
+async def test_a_release_may_add_the_first_job_of_another_kind(
+    store, monkeypatch, tmp_path, old, new
+):
+    monkeypatch.chdir(tmp_path)
+    code = f"from coord.workers import App\napp = App()\n@app.job\n{old} lend(): return 1\n"
+    (tmp_path / "loans.py").write_text(code)
+    async with working(store.client, "loans:app", crew=PRELOAD) as worker:
+        assert result(await ended(store, Job("lend"))) == 1
+        (tmp_path / "loans.py").write_text(f"{code}@app.job\n{new} remind(): return 2\n")
+        worker.restart_children()
+        assert result(await ended(store, Job("lend"))) == 1
+        assert result(await ended(store, Job("remind"))) == 2

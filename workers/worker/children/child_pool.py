@@ -280,9 +280,14 @@ class ChildPool:
         if has_grown and "thread" in self.functions.values():  # its threads are limited
             for child in [each for each in self._children if each.concurrent and each.is_ready]:
                 self._retire(child)
+        self._spawn_missing()
+        self._notify_capacity()
+
+    def _spawn_missing(self) -> None:
         for _ in range(self._missing(concurrent=False) if self._has_sequential_functions else 0):
             self._spawn_child(concurrent=False)
-        self._notify_capacity()
+        if self._has_concurrent_functions and self._missing(concurrent=True) > 0:
+            self._spawn_child(concurrent=True)
 
     def _note_kinds(self) -> None:
         kinds = {kind == IN_CHILD for kind in self.functions.values()} or {True}
@@ -736,7 +741,7 @@ class ChildPool:
     # --- events of children ---
 
     def on_loaded(self, child: ChildProcess) -> None:
-        """See ChildOwner. The first child reports which kinds of children are needed."""
+        """See ChildOwner. Each child reports which kinds of children are needed."""
         assert child.functions is not None
         first = not self._is_loaded.is_set()
         self._failed_starts.pop(child.concurrent, None)
@@ -759,6 +764,8 @@ class ChildPool:
             missing += [True] * (self._has_concurrent_functions and not child.concurrent)
             for concurrent in missing:
                 self._spawn_child(concurrent)
+        elif self._is_started:  # a release may have the first function of its kind
+            self._spawn_missing()
         self._drop_spare_children()  # it may have been starting when the pool shrank
         self._notify_capacity()
 
