@@ -143,7 +143,8 @@ class Relay:
                 self.run_once()
             except Exception as error:  # noqa: BLE001 - each driver has errors of its own
                 previous, failure = failure, f"{type(error).__name__}: {error}"
-                if failure != previous:  # a lasting error is logged once
+                # A lasting error is logged once. SQLAlchemy adds lines with the time of the query.
+                if failure.partition("\n")[0] != previous.partition("\n")[0]:
                     then = "stops" if self._stopping.done() else "connects again"
                     name = self._table.name
                     log.warning("the rows of %s wait: %s; the relay %s", name, failure, then)

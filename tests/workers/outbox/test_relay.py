@@ -456,3 +456,19 @@ def test_mistakes_are_named_before_anything_is_written(tmp_path):
         Relay(outbox, f"sqlite:///{tmp_path}/misspelt.db")
     with pytest.raises(Misuse, match="a database is a URL"):
         Relay(outbox, "shop.db")
+
+
+def test_a_lasting_error_is_logged_once_although_sqlalchemy_adds_the_time(url, monkeypatch, caplog):
+    sqlalchemy = pytest.importorskip("sqlalchemy")
+    engine = sqlalchemy.create_engine(url, poolclass=sqlalchemy.NullPool)
+    relay, reports = Relay(outbox, engine, every=0.001), []
+
+    def report(failure):
+        reports.append(failure)
+        if len(reports) == 3:
+            relay.stop()
+
+    monkeypatch.setattr(relay, "_report", report)
+    relay.run()
+    assert reports == ["OperationalError"] * 3
+    assert caplog.text.count("no such table") == 1
