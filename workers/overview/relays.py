@@ -88,13 +88,13 @@ def relay_findings(reports: Iterable[RelayReport], now_unix_ms: int) -> Iterator
         about, silent_ms = f"outbox {each.name}", now_unix_ms - each.unix_ms
         if silent_ms >= PATIENCE_MS:
             text = f"no relay has run for {span_text(silent_ms)}; its jobs may wait"
-            text += f"{MEND}outbox relay"
+            text += f"{MEND}outbox relay -A MODULE"
             yield error(about, text).named("relay_down")
         elif each.failure:
             text = f"its relay fails with {each.failure}; see the relay's log"
             yield error(about, text).named("relay_down")
         elif each.set_aside:
-            text = f"rows set aside: {each.set_aside}; see coord outbox status"
+            text = f"rows set aside: {each.set_aside}; see coord outbox status -A MODULE"
             yield warning(about, text).named("set_aside", each.set_aside)
         elif each.oldest_ms >= PATIENCE_MS:
             text = f"rows waiting: {each.rows}, for up to {span_text(each.oldest_ms)}"

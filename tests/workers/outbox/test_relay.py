@@ -384,6 +384,7 @@ def test_rows_of_another_space_are_left_and_the_doctor_learns_of_late_ones(kit, 
     (now,), (later,) = (relay_findings(reports, kit.now_unix_ms + ms) for ms in (0, 601_000))
     assert (now.about, now.text[:17]) == ("outbox coord_outbox@ä shop.db", "rows set aside: 1")
     assert later.text.startswith("no relay has run")
+    assert all(each.text.endswith(" -A MODULE") for each in (now, later))
 
 
 def test_an_outbox_that_cannot_be_read_does_not_look_empty_in_the_metrics():
