@@ -31,6 +31,7 @@ class RelayProcess:
         self._database = database
         self._options = options
         self._process: asyncio.subprocess.Process | ForkedProgram | None = None
+        self._is_outdated = False
 
     def is_needed(self, pool: ChildPool) -> bool:
         """Tell whether the application, as it was last imported, gives it anything to relay."""
@@ -42,10 +43,11 @@ class RelayProcess:
             if pool.edits.is_untried or not self.is_needed(pool):
                 await asyncio.sleep(LOOK_S)
                 continue
+            self._is_outdated = False
             code = await self._run_forked(pool)
             if code is None:
                 code, _ = await self._run()
-            if code:
+            if code and not self._is_outdated:  # one that still starts dies of the TERM
                 log.error("the relay has ended, and is started again", exit_code=code)
                 await asyncio.sleep(RESTART_S)
 
@@ -55,6 +57,7 @@ class RelayProcess:
         Raises:
             ClickException: the relay has failed.
         """
+        self._is_outdated = False
         code, output = await self._run("--once")
         if code:
             raise click.ClickException("the relay has failed, so rows of the outbox may be left")
@@ -62,9 +65,16 @@ class RelayProcess:
 
     def restart(self) -> None:
         """Let it import the application again."""
+        self._is_outdated = True
         if self._process is not None:
             with suppress(ProcessLookupError):
                 self._process.terminate()
+
+    def _note_start(self, process: asyncio.subprocess.Process | ForkedProgram) -> None:
+        self._process = process
+        if self._is_outdated:  # a reload has come meanwhile, so it may have the old release
+            with suppress(ProcessLookupError):
+                process.kill()  # a new fork does not heed TERM yet
 
     async def _run_forked(self, pool: ChildPool) -> int | None:
         """Return the exit code of a fork; None if there can be none."""
@@ -74,7 +84,7 @@ class RelayProcess:
         command = ("coord.cli", "outbox", "relay", *self._options)
         if (process := await pool.fork_program(command, variables)) is None:
             return None
-        self._process = process
+        self._note_start(process)
         try:
             return await process.wait()
         finally:
@@ -82,7 +92,7 @@ class RelayProcess:
             await process.wait()
 
     async def _run(self, *more: str) -> tuple[int | None, bytes]:
-        process = self._process = await asyncio.create_subprocess_exec(
+        process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", "coord.cli", "outbox", "relay", f"--parent-pid={os.getpid()}"),
             *self._options,
             *more,
@@ -91,6 +101,7 @@ class RelayProcess:
             stdout=asyncio.subprocess.PIPE if more else None,
             start_new_session=True,  # Ctrl-C is for the worker
         )
+        self._note_start(process)
         try:
             output, _ = await process.communicate()
         finally:

@@ -1,0 +1,41 @@
+"""The relay of a worker follows a reload, whenever that comes."""
+
+import asyncio
+import signal
+from unittest.mock import Mock
+
+import pytest
+import structlog
+
+from coord.cli.jobs.workers import relay_process
+from coord.testing.local import in_loop
+
+
+@pytest.mark.parametrize("reload_during", ["fork", "start"])
+@in_loop
+async def test_a_reload_replaces_a_starting_relay_and_only_a_crash_is_an_error(
+    monkeypatch, reload_during
+):
+    monkeypatch.setattr(relay_process, "RESTART_S", 0)
+    relay, forks = relay_process.RelayProcess("sqlite:///shop.db", []), []
+
+    def reload_at(moment):
+        if moment == reload_during and len(forks) == 1:
+            relay.restart()
+
+    async def wait():
+        reload_at("start")
+        if forks[-1].kill.called:
+            return -signal.SIGKILL
+        return -signal.SIGTERM if forks[-1].terminate.called else 7
+
+    async def fork(*_):
+        if len(forks) == 2:
+            raise asyncio.CancelledError
+        forks.append(Mock(wait=wait))
+        reload_at("fork")
+        return forks[-1]
+
+    with structlog.testing.capture_logs() as logs, pytest.raises(asyncio.CancelledError):
+        await relay.run(Mock(edits=Mock(is_untried=False), fork_program=fork))
+    assert [each["exit_code"] for each in logs] == [7]  # that of the second
