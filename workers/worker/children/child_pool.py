@@ -262,6 +262,11 @@ class ChildPool:
         await asyncio.gather(*(child.over() for child in children))
         await self._launcher.close()
 
+    @property
+    def is_stopping(self) -> bool:
+        """Whether its processes are being ended for good."""
+        return self._stopping
+
     def restart(self) -> None:
         """Replace each child once it has finished its jobs, as when the application changed."""
         self._restarts += 1

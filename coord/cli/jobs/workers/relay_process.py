@@ -38,7 +38,7 @@ class RelayProcess:
         return self._database != NAMED or bool(pool.application.outboxes)
 
     async def run(self, pool: ChildPool) -> None:
-        """Keep it running until cancelled, whenever it is needed."""
+        """Keep it running until the worker stops, whenever it is needed."""
         while True:
             if pool.edits.is_untried or not self.is_needed(pool):
                 await asyncio.sleep(LOOK_S)
@@ -47,6 +47,8 @@ class RelayProcess:
             code = await self._run_forked(pool)
             if code is None:
                 code, _ = await self._run()
+            if pool.is_stopping:  # a fork dies with the application
+                return
             if code and not self._is_outdated:  # one that still starts dies of the TERM
                 log.error("the relay has ended, and is started again", exit_code=code)
                 await asyncio.sleep(RESTART_S)
