@@ -41,7 +41,7 @@ class MemoryWorker:
 
     id, name, queue = "default:1", "main", "default"
     attempt, tags, deadline_unix_ms = 1, (), 0
-    is_over = is_stopping = False
+    is_over = is_cut = is_stopping = has_seen_interruption = False
 
     def __init__(self, case: Case) -> None:
         self.link, self.job, self.cancelled = self, JOB, threading.Event()
@@ -179,6 +179,10 @@ class MemoryWorker:
 
     def report_start(self) -> None:
         """Do nothing, as there are no rates."""
+
+    def was_terminated_within(self, seconds: float) -> bool:
+        """Return False, as there are no signals."""
+        return False
 
     def forget_output(self) -> None:
         """Do nothing, as no log is kept."""
