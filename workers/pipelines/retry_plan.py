@@ -300,12 +300,20 @@ def left_stale(spec: Pipeline, run: Run, plan: Collection[StageRetry]) -> list[s
 
     Only a stage that runs alone leaves any.
     """
-    redone = {it.stage for it in plan if it.action == "redo"}
+    taking = takers(spec, {it.stage for it in plan if it.action == "redo"})
     return [
         it.stage
         for it in plan
-        if it.action == "keep" and run.stages[it.stage].opened_unix_ms
-        if any(takes and name in redone for name, takes in _sources(spec, spec.stage(it.stage)))
+        if it.action == "keep" and run.stages[it.stage].opened_unix_ms and it.stage in taking
+    ]
+
+
+def takers(spec: Pipeline, sources: Collection[str]) -> list[str]:
+    """Return the stages that take data directly from one of some others."""
+    return [
+        stage.name
+        for stage in spec.stages
+        if any(takes and name in sources for name, takes in _sources(spec, stage))
     ]
 
 

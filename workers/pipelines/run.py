@@ -214,7 +214,9 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
         """Its state, as the history of its schedule shows it."""
         if self.state is RunState.STOPPING:
             return RunOutcome("running")
-        text = "; ".join(self.lacks) if self.state is RunState.DONE else self.cause
+        # Stale stages come first: this text is cut, and alone tells later that the run is outdated.
+        lacks = sorted(self.lacks, key=lambda it: not it.endswith(STALE))
+        text = "; ".join(lacks) if self.state is RunState.DONE else self.cause
         return RunOutcome(self.state.value, self.ended_unix_ms, text[:ERROR_CHARS_MAX])
 
     @property

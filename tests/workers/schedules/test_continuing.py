@@ -31,7 +31,7 @@ from coord.workers import (
 from coord.workers.errors import NotEnded, NothingToRetry, Repetition, UnknownPipeline
 from coord.workers.gates.awaited_dues import awaited_dues
 from coord.workers.jobs.fleet.format_level import FormatLevel
-from coord.workers.jobs.run_info import RunInfo
+from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo
 from coord.workers.overview.run_findings import run_findings
 from coord.workers.overview.run_health import read_run_health
 from coord.workers.pipelines.run import LEFT_BEHIND, STALE
@@ -631,3 +631,40 @@ def test_a_stage_that_runs_alone_leaves_its_mark_on_those_that_took_its_data(kit
     app.schedules.run("s", due=DAY, stage="sum")
     kit.run()
     assert app.schedules.runs("s")[-1].error == ""
+
+
+def with_late_input(kit, *more, age=0):
+    release(stage("scan", gate=AnyOf((Signal("data"), RunTime("1m")))), *more, last_day=DAY)
+    kit.advance(days=age, hours=2)
+    app.schedules.signal("s", "data", due=DAY)
+
+
+@pytest.mark.parametrize("age", [0, 9])
+def test_one_stage_leaves_a_day_outdated_while_others_have_its_old_results(kit, age):
+    with_late_input(kit, sending(), age=age)
+    app.schedules.start_backfill("s", DAY, outdated=True, stage="scan")
+    kit.advance(days=9)
+    assert "stage send" in app.schedules.intervals("s", outdated=True)[0].outdated_by
+    app.schedules.start_backfill("s", DAY, outdated=True)
+    kit.run()
+    assert (ran.count("bob 1"), days(outdated=True)) == (2, [])
+
+
+def test_one_stage_after_the_other_brings_a_day_up_to_date(kit):
+    with_late_input(kit, stage("ask", gate=Signal("go")), sending())
+    app.pipelines.mark_done(str(app.schedules.runs("s")[0].id), "ask", "x" * ERROR_CHARS_MAX)
+    kit.run()
+    for alone, outdated in (("scan", [1]), ("send", [])):
+        app.schedules.run("s", due=DAY, stage=alone)
+        kit.run()
+        assert days(outdated=True) == outdated
+
+
+def test_one_stage_that_fails_in_its_own_pipeline_leaves_a_day_outdated(kit):
+    with_late_input(kit, age=9)
+    broken.add("scan 1")
+    for outdated in ([1], []):
+        app.schedules.start_backfill("s", DAY, outdated=True, stage="scan")
+        kit.run()
+        assert days(outdated=True) == outdated
+        broken.clear()

@@ -15,12 +15,14 @@ from coord.workers.gates.run_states import due_of
 from coord.workers.gates.stragglers import find_stragglers
 from coord.workers.gates.windows import Mark, Opening, mark_key, opening_key
 from coord.workers.jobs.fields.unknown_fields import decode_as
-from coord.workers.jobs.run_info import RunInfo
+from coord.workers.jobs.run_info import RunInfo, RunOutcome
 from coord.workers.jobs.site import Site
+from coord.workers.pipelines.retry_plan import takers
+from coord.workers.pipelines.run import STALE
 from coord.workers.pipelines.run_gates import signal_prefixes
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.starting.intervals import IntervalRecord
-from coord.workers.timetable.intervals import NO_PIPELINE
+from coord.workers.timetable.intervals import NO_PIPELINE, Fired, read_fired
 
 
 async def with_outdated(
@@ -29,7 +31,8 @@ async def with_outdated(
     """Return consecutive records, in which the successful ones say what has outdated them."""
     if schedule.pipeline is None:
         return list(records)
-    inputs, is_chain = _Inputs(site, schedule), schedule.pipeline.waits_for_runs_of(schedule.name)
+    inputs = _Inputs(site, schedule, await read_fired(site.client, site.places, schedule.name))
+    is_chain = schedule.pipeline.waits_for_runs_of(schedule.name)
     found: list[IntervalRecord] = []
     for record in records:
         why = await inputs.change_since(record) if record.state == "done" else ""
@@ -42,10 +45,15 @@ async def with_outdated(
 class _Inputs:
     """Compares each opening of a schedule's stages with all that their gates wait for."""
 
-    def __init__(self, site: Site, schedule: Schedule) -> None:
+    def __init__(self, site: Site, schedule: Schedule, firings: Sequence[Fired]) -> None:
         assert schedule.pipeline is not None
         self._site = site
         self._schedule = schedule.name
+        self._pipeline = schedule.pipeline
+        self._last: dict[int, dict[str, Fired]] = {}
+        """By due time, the last run of each stage alone, and under "" that of all."""
+        for each in (it for it in firings if not it.firing.is_for_now):
+            self._last.setdefault(each.firing.due_unix_ms, {})[each.firing.stage] = each
         self._gates = {at.name: list(leaves(at.gate)) for at in schedule.pipeline.stages}
         rules = RuleVersions(site.client, site.places)
         self._histories = {
@@ -56,6 +64,10 @@ class _Inputs:
 
     async def change_since(self, record: IntervalRecord) -> str:
         """Return what has come after a stage of a due time had opened; "" for nothing."""
+        if stale := [it for it in record.error.split("; ") if it.endswith(STALE)]:
+            return stale[0]
+        if why := await self._left_by_lone_stages(record.due_unix_ms):
+            return why
         if not any(self._gates.values()):
             return ""
         own = RunInfo(
@@ -72,6 +84,29 @@ class _Inputs:
                     if what := await self._change_of(leaf, own, kv):
                         return f"{what} after stage {stage} began"
         return ""
+
+    async def _left_by_lone_stages(self, due_unix_ms: int) -> str:
+        """Return what stages have left undone that have run in pipelines of their own.
+
+        They have replaced their openings, which therefore no longer tell of it.
+        """
+        last = self._last.get(due_unix_ms, {})
+        for stage, run in last.items():
+            if run.firing.is_decisive or "" not in last:
+                continue
+            whole, end = await self._end_of(last[""]), await self._end_of(run)
+            if not (whole and end) or end.mod_revision < whole.mod_revision:
+                continue
+            if (outcome := decode_as(end.value, RunOutcome)) and outcome.state == "done":
+                if taking := takers(self._pipeline, {stage}):
+                    return f"stage {taking[0]}: {STALE}"
+            elif self._gates.get(stage):
+                return f"stage {stage} has run again alone, and has not succeeded"
+        return ""
+
+    async def _end_of(self, run: Fired) -> KeyValue | None:
+        key = self._site.places.run_outcome(self._schedule, run.number)
+        return only(await self._site.client.get(key))
 
     async def _change_of(self, leaf: Leaf, own: RunInfo, kv: KeyValue) -> str:
         client, places = self._site.client, self._site.places
