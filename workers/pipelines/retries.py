@@ -58,7 +58,7 @@ from coord.workers.pipelines.run import (
     encode,
     encode_run,
 )
-from coord.workers.pipelines.run_gates import noting_repair
+from coord.workers.pipelines.run_gates import ending_wait, noting_repair
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.timetable.intervals import read_fired
 
@@ -190,7 +190,11 @@ async def prepare_retry(
     now_unix_ms = site.timer.now_unix_ms()
     after = retried(spec, fit.run, plan, now_unix_ms, revision)
     remarks: list[str] = []
+    notes: list[TxnOp] = []
     if request.scope == "done":
+        with if_permitted():
+            marked = spec.stage(request.stage)
+            notes += await ending_wait(site.client, site.places, fit.run, marked, now_unix_ms)
         remarks = await missing_inputs(site, pipeline, spec, run, request.stage)
         done = replace(after.stages[request.stage], state=StageState.DONE, cause=request.reason)
         after = after.with_stage(request.stage, replace(done, since_unix_ms=now_unix_ms))
@@ -198,13 +202,12 @@ async def prepare_retry(
         after = with_new_jobs(after, spec, hooked=hooked)
     if current and after.info:  # a stage that was added may need a parameter that came with it
         after = replace(after, info=replace(after.info, params=current.params | after.info.params))
-    notes: list[TxnOp] = []
     if await site.levels.is_reached(3):
         after = _with_traces(after, plan, fit, left, has_definition=definition is not None)
         is_adopted = definition is not None and asked.scope != "alone"
         is_own = bool(run.schedule) and is_given if is_adopted else run.has_own_definition
         after = replace(after, has_own_definition=is_own)
-        notes = await _notes(site, pipeline, spec, run, plan, left)
+        notes += await _notes(site, pipeline, spec, run, plan, left)
         if redone:  # not only the durable ones: a deleted function may have left children
             notes += noting_restart(site, pipeline, revision, Restart(tuple(sorted(redone))))
     options = spec if definition is not None else current.pipeline if current else None

@@ -149,6 +149,19 @@ async def noting_repair(
     return steps
 
 
+async def ending_wait(
+    client: KeyStore, places: Places, run: Run, stage: Stage, now_unix_ms: int
+) -> list[TxnOp]:
+    """Return the operations with which a run goes on without a stage, as after its timeout."""
+    at = run.stages[stage.name]
+    has_closed_count = counted_leaves(stage.gate) and at.state is not StageState.WAITING
+    if not run.schedule or at.opened_unix_ms or has_closed_count or not needs_reading(stage, run):
+        return []
+    found = await RunGates(client, places, is_steward=False).read(run, [stage], now_unix_ms)
+    move = found[stage.name].skipping
+    return [ops.txn(move.compare, move.ops)] if move.ops else []
+
+
 @frozen
 class _CountEnd:
     """How a count ends if its stage opens now.

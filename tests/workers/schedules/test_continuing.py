@@ -668,3 +668,34 @@ def test_one_stage_that_fails_in_its_own_pipeline_leaves_a_day_outdated(kit):
         kit.run()
         assert days(outdated=True) == outdated
         broken.clear()
+
+
+@pytest.mark.parametrize(("hours", "marked"), [(2, "stage"), (5, "stage"), (5, "day")])
+def test_a_signal_after_a_mark_outdates_the_day(kit, hours, marked):
+    gate = AllOf((Signal("early"), Signal("late")))
+    release(stage("load", gate=gate, gate_timeout="3h"), last_day=DAY)
+    app.schedules.signal("s", "early", due=DAY)
+    kit.advance(hours=hours)
+    if marked == "day":
+        app.schedules.mark_done("s", DAY, reason="no data")
+    else:
+        app.pipelines.mark_done(str(app.schedules.runs("s")[0].id), "load", "no data")
+    kit.run()
+    assert days(outdated=True) == []
+    app.schedules.signal("s", "late", due=DAY)
+    app.schedules.start_backfill("s", DAY, outdated=True)
+    kit.run()
+    assert (ran, days(outdated=True)) == (["load 1"], [])
+
+
+def test_the_night_after_a_mark_counts_only_its_own_jobs(kit):
+    release(stage("load", gate=all_done("uploads", 3)))
+    kit.advance(hours=2)
+    app.enqueue_many([upload.call()] * 2)
+    kit.run()
+    app.pipelines.mark_done(str(app.schedules.runs("s")[0].id), "load", "a shop is closed")
+    kit.advance(days=1)
+    for expected in ([], [], ["load 2"]):
+        upload.enqueue()
+        kit.run()
+        assert ran == expected

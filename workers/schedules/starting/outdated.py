@@ -83,6 +83,18 @@ class _Inputs:
                 for leaf in gate:
                     if what := await self._change_of(leaf, own, kv):
                         return f"{what} after stage {stage} began"
+        return await self._signal_after_mark(own) if record.id == NO_PIPELINE else ""
+
+    async def _signal_after_mark(self, own: RunInfo) -> str:
+        """Return which signal has come for a due time since it was marked as done, if any."""
+        run = self._last.get(own.due_unix_ms, {}).get("")
+        if run is None or (mark := await self._end_of(run)) is None:
+            return ""
+        for prefix in signal_prefixes(self._site.places, own):
+            for kv in (await self._site.client.get(prefix, prefix=True)).kvs:
+                if kv.mod_revision > mark.mod_revision:
+                    name = kv.key.removeprefix(prefix).decode()
+                    return f"the signal {name} was given after it was marked as done"
         return ""
 
     async def _left_by_lone_stages(self, due_unix_ms: int) -> str:
