@@ -699,3 +699,26 @@ def test_the_night_after_a_mark_counts_only_its_own_jobs(kit):
         upload.enqueue()
         kit.run()
         assert ran == expected
+
+
+@app.job
+def price(ctx: Context) -> None:
+    ran.append(f"rate {ctx.run.params['rate']}")
+
+
+def release_rate(rate):
+    gate = AnyOf((Signal("data"), RunTime("1m")))
+    release(Stage("price", listed(price.call()), gate=gate), params={"rate": rate}, last_day=DAY)
+
+
+@pytest.mark.parametrize("age", [0, 9])
+def test_an_outdated_day_is_redone_with_its_own_parameters(kit, age):
+    release_rate(1)
+    kit.advance(hours=2)
+    app.schedules.run("s", due=DAY, params={"rate": 2}, again=True)
+    for options in ({"stage": "price"}, {}, {"params": {"rate": 3}}):
+        kit.advance(days=age, hours=1)
+        app.schedules.signal("s", "data", due=DAY)
+        app.schedules.start_backfill("s", DAY, outdated=True, **options)
+    kit.run()
+    assert ran == ["rate 1", "rate 2", "rate 2", "rate 2", "rate 3"]

@@ -135,6 +135,8 @@ class Repairs:
             Refused: the result could be wrong; the message names the due time and the way out.
         """
         request, record = self._request, Interval(last.due_unix_ms, cause, 0, last.start_unix_ms)
+        if last.outdated_by:
+            record = replace(record, params=_own_params(self._schedule, last) or None)
         if request.stage:
             return await self._alone(last, record)
         last, own = await self._before_marks(last)
@@ -228,6 +230,7 @@ class Repairs:
         if own is not None and last.state == "done" and not request.params:
             has_steps = (await self._notes()).get(own.number, False)
             within = replace(record, continues=str(last.id), without_steps=not has_steps)
+            within = replace(within, params=_own_params(self._schedule, last) or None)
             with suppress(UnknownPipeline):
                 prepared = await continuing(self._site, self._schedule, within, again=request.again)
                 self._remarks.update(dict.fromkeys(prepared.warnings))
@@ -435,6 +438,10 @@ def _failed_params(
             f"the run of {iso(last.due_unix_ms, last.zone)} was requested under an older "
             f"version, which kept no parameters: give those it had, of {', '.join(schedule.params)}"
         )
+    return _own_params(schedule, last)
+
+
+def _own_params(schedule: Schedule, last: IntervalRecord) -> dict[str, object]:
     return {name: value for name, value in (last.params or {}).items() if name in schedule.params}
 
 
