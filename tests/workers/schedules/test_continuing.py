@@ -722,3 +722,15 @@ def test_an_outdated_day_is_redone_with_its_own_parameters(kit, age):
         app.schedules.start_backfill("s", DAY, outdated=True, **options)
     kit.run()
     assert ran == ["rate 1", "rate 2", "rate 2", "rate 2", "rate 3"]
+
+
+def test_a_stage_that_runs_alone_with_old_parameters_warns_of_them(kit):
+    release_rate(1)
+    kit.advance(hours=2)
+    for rate in (1, 2):
+        release_rate(rate)
+        warnings = []
+        app.schedules.start_backfill("s", DAY, stage="price", warn=warnings.append)
+        kit.run()
+        assert any("own value of rate" in each for each in warnings) == (rate == 2)
+    assert ran == ["rate 1"] * 3

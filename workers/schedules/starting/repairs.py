@@ -234,11 +234,24 @@ class Repairs:
             with suppress(UnknownPipeline):
                 prepared = await continuing(self._site, self._schedule, within, again=request.again)
                 self._remarks.update(dict.fromkeys(prepared.warnings))
+                self._remark_on_params(prepared)
                 return within
         names = {call.name for call in check_alone(self._schedule, request.stage).calls}
         if not request.again and last.state != "missing" and await self._knows_durable(names):
             raise _might_repeat(last, f"Stage {request.stage} would run in a new pipeline")
         return record
+
+    def _remark_on_params(self, prepared: PreparedRetry) -> None:
+        info = prepared.after.info
+        had = readable_params(self._codecs, info.params if info else {})
+        current = readable_params(self._codecs, self._schedule.params)
+        if other := [name for name, value in current.items() if had.get(name, value) != value]:
+            text = (
+                f"stage {self._request.stage} runs in a pipeline that keeps its own value of "
+                f"{', '.join(other)}; for that of the schedule, run the whole day with --again "
+                "(again=True)"
+            )
+            self._remarks[text] = None
 
     async def _continued(
         self, last: IntervalRecord, record: Interval, *, has_steps: bool
