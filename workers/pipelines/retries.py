@@ -15,6 +15,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.paging import read_keys
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import PipelineRuns, UnknownPipeline
 from coord.workers.gates.conditions import signal_names_of
@@ -198,6 +199,7 @@ async def prepare_retry(
         remarks = await missing_inputs(site, pipeline, spec, run, request.stage)
         done = replace(after.stages[request.stage], state=StageState.DONE, cause=request.reason)
         after = after.with_stage(request.stage, replace(done, since_unix_ms=now_unix_ms))
+    remarks += await _standing_signals(site, pipeline, spec, after, redone)
     if is_corrected:
         after = with_new_jobs(after, spec, hooked=hooked)
     if current and after.info:  # a stage that was added may need a parameter that came with it
@@ -215,6 +217,26 @@ async def prepare_retry(
     return PreparedRetry(
         pipeline, kv, run, after, plan, spec, is_corrected, left.done, notes, remarks
     )
+
+
+async def _standing_signals(
+    site: Site, pipeline: str, spec: Pipeline, after: Run, redone: set[str]
+) -> list[str]:
+    """Return warnings of signals that may have approved the results which a retry replaces."""
+    awaited = [
+        (stage.name, name)
+        for stage in spec.stages
+        if after.stages[stage.name].state in (StageState.WAITING, StageState.CLEARING)
+        for name in signal_names_of(stage.gate)
+        if not redone.isdisjoint(spec.suppliers(stage))
+    ]
+    keys = [PipelinePlaces(site.places).signal(pipeline, name) for _, name in awaited]
+    return [
+        f"stage {stage}: the signal {name} was given before this repair, and also holds for its "
+        "new results; only a pipeline that has ended, as by a cancel, waits for it again"
+        for (stage, name), kv in zip(awaited, await read_keys(site.client, keys), strict=True)
+        if kv
+    ]
 
 
 def _redone(

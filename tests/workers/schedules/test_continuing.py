@@ -734,3 +734,16 @@ def test_a_stage_that_runs_alone_with_old_parameters_warns_of_them(kit):
         kit.run()
         assert any("own value of rate" in each for each in warnings) == (rate == 2)
     assert ran == ["rate 1"] * 3
+
+
+@pytest.mark.parametrize("is_approved", [False, True])
+def test_a_repair_warns_if_an_earlier_approval_releases_its_results(kit, caplog, is_approved):
+    approved = replace(adding_up(), gate=Signal("ok"))
+    release(stage("scan"), sending(), approved, stage("file", gate=Signal("paid")), last_day=DAY)
+    kit.advance(hours=2)
+    made = str(app.schedules.runs("s")[0].id)
+    if is_approved:
+        app.pipelines.signal(made, "ok")
+    kit.run()
+    app.pipelines.retry(made, "scan", again=True)
+    assert ("stage sum: the signal ok was given before" in caplog.text) == is_approved
