@@ -12,7 +12,7 @@ import shutil
 import stat
 import sys
 import tarfile
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from pathlib import Path, PurePosixPath
 
 from coord.errors import ErrorCode, Misuse
@@ -25,23 +25,23 @@ _AT_CURRENT_FOLDER, _EXCHANGE = -100, 2  # AT_FDCWD of Linux; the flag is the sa
 log = logging.getLogger("coord")
 
 
-def packed(folder: Path) -> Iterator[bytes]:
-    """Yield the archive of a folder. A link to a file counts as that file.
+def packed(folder: Path, without: Container[Path] = ()) -> Iterator[bytes]:
+    """Yield the archive of a folder, `without` some paths. A link to a file counts as that file.
 
     Raises:
         Misuse: it contains something else than files and folders, or a file changed its size.
     """
-    yield from _entries(folder, PurePosixPath())
+    yield from _entries(folder, PurePosixPath(), without)
     yield bytes(2 * tarfile.BLOCKSIZE)
 
 
-def _entries(folder: Path, within: PurePosixPath) -> Iterator[bytes]:
-    for path in sorted(folder.iterdir()):
+def _entries(folder: Path, within: PurePosixPath, without: Container[Path]) -> Iterator[bytes]:
+    for path in sorted(each for each in folder.iterdir() if each not in without):
         entry, found = tarfile.TarInfo(str(within / path.name)), path.stat()
         if stat.S_ISDIR(found.st_mode) and not path.is_symlink():
             entry.type, entry.mode = tarfile.DIRTYPE, 0o755
             yield entry.tobuf()
-            yield from _entries(path, within / path.name)
+            yield from _entries(path, within / path.name, without)
         elif stat.S_ISREG(found.st_mode):
             entry.size, entry.mode = found.st_size, 0o755 if found.st_mode & 0o100 else 0o644
             yield entry.tobuf()

@@ -8,7 +8,7 @@ import hashlib
 import os
 import secrets
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
@@ -22,6 +22,8 @@ from coord.recipes.builds.targets import has_content
 from coord.recipes.builds.turns import Turn
 from coord.recipes.errors import Undecodable
 
+_SQLITE_HEADER = b"SQLite format 3\0"
+
 
 class BuildResults:
     """The results of the build with the key prefix `prefix`."""
@@ -34,14 +36,15 @@ class BuildResults:
         """Return a result that fits into a key, or store it as a blob.
 
         Raises:
-            Misuse: it is too large, and there is no blob store; or it is a database in use.
+            Misuse: it is too large, and there is no blob store; or it has a database in use.
             OSError: its file cannot be opened.
             StorageUnavailable: it could not be stored, or `given_up` was set meanwhile.
         """
-        size_bytes = 0
+        size_bytes, logs = 0, set[Path]()
         if isinstance(result, Path) and result.is_dir():
+            logs = _checkpoint_all(result)
             small = []
-            for chunk in _chunks(result):
+            for chunk in _chunks(result, logs):
                 size_bytes += len(chunk)
                 if size_bytes <= VALUE_BYTES_MAX:
                     small.append(chunk)
@@ -59,7 +62,7 @@ class BuildResults:
             detail = f"{size_bytes} bytes; above {VALUE_BYTES_MAX}, give Build a BlobStore as blobs"
             raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
         name = f"{self._stem}{token}-{secrets.token_hex(8)}"
-        return self._blobs.put(name, _until(given_up, _chunks(result)))
+        return self._blobs.put(name, _until(given_up, _chunks(result, logs)))
 
     def check(self) -> None:
         """Raise StorageUnavailable if the blob store is not set up."""
@@ -179,6 +182,22 @@ def decode_blob(value: bytes) -> Blob:
         raise Undecodable(f"the reference to a result is damaged: {error}") from None
 
 
+def _checkpoint_all(folder: Path) -> set[Path]:
+    """Complete the open SQLite databases of a folder. Return the files that they no longer need.
+
+    Those differ between equal results, and vanish whenever a forgotten connection is collected.
+    """
+    logs = set[Path]()
+    for path in folder.rglob("*"):
+        if path.is_file() and os.path.isfile(f"{path.resolve()}-wal"):
+            with path.open("rb") as file:
+                is_database = file.read(len(_SQLITE_HEADER)) == _SQLITE_HEADER
+            if is_database:
+                _checkpoint(path)
+                logs |= {Path(f"{path}-wal"), Path(f"{path}-shm")}
+    return logs
+
+
 def _checkpoint(path: Path) -> None:
     """Move into an SQLite database what is still in its write-ahead log, which is not sent."""
     wal = Path(f"{path.resolve()}-wal")
@@ -218,9 +237,9 @@ def digest_of(path: Path) -> str:
     return digest.hexdigest()
 
 
-def _chunks(result: bytes | Path) -> Iterator[bytes | memoryview]:
+def _chunks(result: bytes | Path, without: Container[Path] = ()) -> Iterator[bytes | memoryview]:
     if isinstance(result, Path) and result.is_dir():
-        yield from folders.packed(result)
+        yield from folders.packed(result, without)
     elif isinstance(result, Path):
         with result.open("rb") as file:
             while chunk := file.read(CHUNK_BYTES):

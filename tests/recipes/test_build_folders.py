@@ -3,8 +3,10 @@
 import asyncio
 import io
 import os
+import sqlite3
 import tarfile
 import threading
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -247,3 +249,19 @@ async def test_a_file_replaces_a_folder_only_if_that_is_a_kept_version(
     with pytest.raises(IsADirectoryError):
         await site.build.wait(into=other)
     assert files_of(other) == {"of the user": b""}
+
+
+@pytest.mark.parametrize("size", [10, 2**20])
+@in_loop
+async def test_a_database_in_a_folder_arrives_with_all_that_is_committed(tmp_path, size):
+    site, others = Site(tmp_path), {"deep/other": bytes(size), "deep/other-wal": b"of no database"}
+    result = made(tmp_path / "new", others)
+    with closing(sqlite3.connect(result / "deep/names")) as database:
+        database.executescript(
+            "CREATE TABLE names (name); PRAGMA journal_mode=WAL; INSERT INTO names VALUES ('Ann')"
+        )
+        await site.publish(result)
+    await site.build.wait(into=site.into)
+    with closing(sqlite3.connect(f"{site.into.as_uri()}/deep/names?immutable=1", uri=True)) as copy:
+        assert copy.execute("SELECT name FROM names").fetchall() == [("Ann",)]
+    assert set(files_of(site.into)) == {*others, "deep/names"}
