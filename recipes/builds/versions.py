@@ -11,7 +11,7 @@ import hashlib
 import logging
 import shlex
 import threading
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -22,6 +22,7 @@ from attrs import evolve, field, frozen
 
 from coord.client import ops
 from coord.client.concurrency.shield import outlasting
+from coord.client.concurrency.tasks import unless
 from coord.errors import ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, RangeReply, Reply, TxnOp
@@ -406,19 +407,24 @@ class Versions:
         read: Read,
         *,
         keeps_old: bool = False,
+        rolled_back: asyncio.Event | None = None,
     ) -> Built:
         """Return a version or a later one, which `read` finds; see `Build.wait`.
 
         With `keeps_old`, `path` gets its earlier content back if `load` fails.
+
+        Raises:
+            RolledBack: `rolled_back` was set first. That ends a transfer, but waits for `load`.
         """
         if path is None:
-            return await self._fetch(found, None, read)
+            return await _unless(rolled_back, self._fetch(found, None, read))
         withdrawals.note(path, found.stamp.withdrawn)  # its turn may never come
         async with Turn(path) as turn:
             # Another follower may have put a later version there, which must not be undone.
-            built = await self._fetch((await read()).found or found, turn, read, keeps_old)
+            found = (await read()).found or found
+            built = await _unless(rolled_back, self._fetch(found, turn, read, keeps_old))
             if keeps_old:
-                return await _loaded_or_undone(built, path, load, turn)
+                return await _loaded_or_undone(built, path, load, turn, rolled_back)
             return await loaded(built, path, load)
 
     async def receive_previous(self, path: Path, load: Load) -> Built | None:
@@ -473,13 +479,30 @@ class VersionLost(Undecodable):
         self.revision = lost.revision
 
 
+class RolledBack(Exception):
+    """The version on its way to a view may have been withdrawn meanwhile."""
+
+
+async def _unless(rolled_back: asyncio.Event | None, fetch: Coroutine[Any, Any, Built]) -> Built:
+    built = await (fetch if rolled_back is None else unless(rolled_back.wait(), fetch, None))
+    if built is None:
+        raise RolledBack
+    return built
+
+
 async def loaded(built: Built, path: Path, load: Load | None) -> Built:
     """Return a version with its path, and with what `load` makes of that on a thread."""
     made = None if load is None else await outlasting(in_thread(partial(load, path)))
     return evolve(built, path=path, loaded=made)
 
 
-async def _loaded_or_undone(built: Built, path: Path, load: Load | None, turn: Turn) -> Built:
+async def _loaded_or_undone(
+    built: Built,
+    path: Path,
+    load: Load | None,
+    turn: Turn,
+    rolled_back: asyncio.Event | None = None,
+) -> Built:
     """Like `loaded`. A failure puts the earlier copy back, because a restart may have no other."""
 
     def end(is_loaded: bool) -> None:
@@ -496,7 +519,10 @@ async def _loaded_or_undone(built: Built, path: Path, load: Load | None, turn: T
     except Exception:
         await asyncio.to_thread(end, is_loaded=False)
         raise
-    await asyncio.to_thread(end, is_loaded=True)
+    is_wanted = rolled_back is None or not rolled_back.is_set()
+    await asyncio.to_thread(end, is_loaded=is_wanted)
+    if not is_wanted:
+        raise RolledBack
     return built
 
 

@@ -29,7 +29,15 @@ from coord.recipes.builds.builder import Builder, Candidacy, Compute, NotDue
 from coord.recipes.builds.status import SLOW_FACTOR, SLOW_MS_MIN, Status, pause_after
 from coord.recipes.builds.targets import has_content
 from coord.recipes.builds.turns import Turn
-from coord.recipes.builds.versions import Built, Load, VersionLost, Versions, loaded
+from coord.recipes.builds.versions import (
+    Built,
+    Load,
+    Publication,
+    RolledBack,
+    VersionLost,
+    Versions,
+    loaded,
+)
 from coord.recipes.errors import StorageUnavailable
 from coord.recipes.view import View
 
@@ -87,6 +95,7 @@ class BuildView(View):
         self._lost = (0, -math.inf)  # the revision last reported as lost, and when
         self._fetching_since_ms: int | None = None
         self._fetch_took_ms = 0
+        self._on_its_way: tuple[Publication, asyncio.Event] | None = None
         self._receiving = self._add_duty(self._receive)
         if compute is not None:
             self._building = self._add_duty(self._build)
@@ -146,12 +155,21 @@ class BuildView(View):
     def _take(self, events: tuple[Event, ...]) -> None:
         if self._path is not None:  # at once: receiving may hang, or the cluster go away
             withdrawals.note(self._path, self._status.stamp.withdrawn)
+        self._notice_roll_back()
         if self._following.error is None:
             self._report()
 
+    def _notice_roll_back(self) -> None:
+        """Stop receiving after any new withdrawal: it may have gone on to a later version."""
+        if self._on_its_way is not None:
+            found, rolled_back = self._on_its_way
+            withdrawn = set(self._status.stamp.withdrawn).difference(found.stamp.withdrawn)
+            if withdrawn and self._published > found.revision:
+                rolled_back.set()
+
     def _forked(self) -> None:
         self._received = 0  # connections and threads of `loaded` do not work in a child
-        self._fetching_since_ms = None
+        self._fetching_since_ms = self._on_its_way = None
 
     # --- duties ---
 
@@ -194,6 +212,8 @@ class BuildView(View):
         tried = self._published
         try:
             revision = await self._fetch()
+        except RolledBack:
+            log.info("%s drops the version that it was receiving, after a roll-back", self._label)
         except Exception as error:
             if isinstance(error, NotDone | MaybeDone) and not isinstance(error, StorageUnavailable):
                 raise  # of the cluster, and repeated soon
@@ -223,6 +243,9 @@ class BuildView(View):
         if newest.found is None:
             raise Unavailable("its version was deleted")
         began_ms = self._fetching_since_ms = versions.timer.now_unix_ms()
+        rolled_back = asyncio.Event()
+        self._on_its_way = (newest.found, rolled_back)
+        self._notice_roll_back()
         try:
             built = await versions.receive(
                 newest.found,
@@ -230,16 +253,17 @@ class BuildView(View):
                 self._load,
                 versions.newest,
                 keeps_old=self._load is not None,
+                rolled_back=rolled_back,
             )
         except VersionLost as lost:
             await self._report_lost(lost.revision)
             raise
         except Exception as error:
-            if self._current is None and not isinstance(error, CoordError):
+            if self._current is None and not isinstance(error, CoordError | RolledBack):
                 await self._begin_with_previous()
             raise
         finally:
-            self._fetching_since_ms = None
+            self._fetching_since_ms = self._on_its_way = None
         self._fetch_took_ms = versions.timer.now_unix_ms() - began_ms
         self._current, self._received = built, built.revision
         return built.revision

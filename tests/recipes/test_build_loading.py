@@ -9,6 +9,7 @@ import pytest
 
 from coord.recipes import BlobStore, Build
 from coord.recipes.builds import folders, status
+from coord.recipes.builds.turns import Turn
 from coord.testing.local import in_loop
 from tests.recipes.test_build_withdrawals import Away, Machine
 
@@ -160,3 +161,40 @@ async def test_what_a_failed_load_has_read_is_freed(tmp_path):
     async with machine.build.follow(into=machine.into, load=fail) as view:
         await view.until(lambda: "LookupError" in str(view.error))
         assert made[0]() is None
+
+
+@pytest.mark.parametrize("slow", ["transfer", "load"])
+@in_loop
+async def test_a_version_that_is_withdrawn_on_its_way_is_never_used(tmp_path, monkeypatch, slow):
+    def pause(step):
+        if step == slow and not begun.is_set():
+            begun.set()
+            let.wait()
+
+    def chunks(store, blob):
+        fetched.append(blob)
+        pause("transfer")
+        yield from original(store, blob)
+
+    def slowly(path):
+        if content(path) == b"wrong":
+            pause("load")
+        return content(path)
+
+    machine, begun, let = Machine(tmp_path, "large"), threading.Event(), threading.Event()
+    original, fetched = BlobStore.chunks, []
+    await machine.publish(b"good")
+    async with machine.build.follow(into=machine.into, load=slowly) as view:
+        await view.change()
+        async with Turn(machine.into):
+            await machine.publish(b"wrong")
+            monkeypatch.setattr(BlobStore, "chunks", chunks)
+        try:
+            await asyncio.to_thread(begun.wait)
+            revision = await machine.build.roll_back(version=2)
+            await view.until(lambda: view.revision >= revision)
+            fetched.clear()
+        finally:
+            let.set()
+        built = await view.change()
+    assert (built.version, built.loaded, fetched) == (3, b"good", [])
