@@ -4,6 +4,7 @@ import asyncio
 import os
 import threading
 import weakref
+from typing import Any
 
 import pytest
 
@@ -78,7 +79,7 @@ async def test_another_try_fetches_nothing(tmp_path, monkeypatch):
             raise MemoryError
 
     monkeypatch.setattr(status, "PAUSE_S", 0.0)
-    machine, seen = Machine(tmp_path, "large"), []
+    machine, seen = Machine(tmp_path, "large"), list[Any]()
     await machine.publish(b"1")
     async with machine.build.follow(into=machine.into, load=at_second_try) as view:
         await view.change()
@@ -121,6 +122,7 @@ async def test_an_unchanged_result_does_not_displace_the_previous_version(tmp_pa
     assert len(list(tmp_path.glob("build-*"))) == 2 * (kind == "large")
     async with machine.build.follow(into=machine.into, load=load) as view:
         await view.until(lambda: "LookupError" in str(view.error))
+        assert view.current is not None
         assert (view.current.version, view.current.loaded) == (2, b"good")
     revision = await machine.build.roll_back(version=5)
     assert await machine.build.roll_back(version=5) == revision
@@ -156,7 +158,7 @@ async def test_what_a_failed_load_has_read_is_freed(tmp_path):
         except KeyError as error:
             raise LookupError from error
 
-    machine, made = Machine(tmp_path), []
+    machine, made = Machine(tmp_path), list[Any]()
     await machine.publish(b"1")
     async with machine.build.follow(into=machine.into, load=fail) as view:
         await view.until(lambda: "LookupError" in str(view.error))
@@ -182,7 +184,7 @@ async def test_a_version_that_is_withdrawn_on_its_way_is_never_used(tmp_path, mo
         return content(path)
 
     machine, begun, let = Machine(tmp_path, "large"), threading.Event(), threading.Event()
-    original, fetched = BlobStore.chunks, []
+    original, fetched = BlobStore.chunks, list[Any]()
     await machine.publish(b"good")
     async with machine.build.follow(into=machine.into, load=slowly) as view:
         await view.change()

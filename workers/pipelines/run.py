@@ -27,6 +27,7 @@ from coord.workers.pipelines.spec import JobTemplate, Pipeline, StageWhen
 Calls = tuple[JobTemplate, ...]
 WAITED = "it has waited"  # begins the cause of a stage whose gate has timed out
 LEFT_BEHIND = "it is skipped now, but what it made before the repair may still be there"
+# Stored outcomes are recognised by these words, so they must not change.
 STALE = "it has taken results of a stage that has run again since"
 
 

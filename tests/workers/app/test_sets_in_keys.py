@@ -29,4 +29,5 @@ def test_a_set_of_texts_gives_the_keys_of_its_sorted_items(kind, within):
 def test_other_arguments_keep_the_order_that_stored_keys_were_made_of():
     numbers = {8, 1, 20}
     plain = deliver.call({"z": ["b", "a"], "n": numbers}).args["to"]
+    assert isinstance(plain, dict)
     assert list(plain.items()) == [("z", ["b", "a"]), ("n", list(numbers))]

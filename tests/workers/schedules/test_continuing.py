@@ -729,7 +729,7 @@ def test_a_stage_that_runs_alone_with_old_parameters_warns_of_them(kit):
     kit.advance(hours=2)
     for rate in (1, 2):
         release_rate(rate)
-        warnings = []
+        warnings: list[str] = []
         app.schedules.start_backfill("s", DAY, stage="price", warn=warnings.append)
         kit.run()
         assert any("own value of rate" in each for each in warnings) == (rate == 2)

@@ -17,7 +17,7 @@ async def test_a_reload_replaces_a_starting_relay_and_only_a_crash_is_an_error(
     monkeypatch, reload_during
 ):
     monkeypatch.setattr(relay_process, "RESTART_S", 0)
-    relay, forks = relay_process.RelayProcess("sqlite:///shop.db", []), []
+    relay, forks = relay_process.RelayProcess("sqlite:///shop.db", []), list[Mock]()
 
     def reload_at(moment):
         if moment == reload_during and len(forks) == 1:
