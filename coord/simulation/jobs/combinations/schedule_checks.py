@@ -62,6 +62,7 @@ class ScheduleLog:
         self._runs: list[_Run] = []
         self._outcomes: dict[bytes, bytes] = {}
         self._backfill: Backfill | None = None
+        self._backfill_revision = 0
         self._to_fill: list[int] = []
         self._deadlines: dict[bytes, Deadline] = {}
         self._withdrawn: set[bytes] = set()
@@ -128,6 +129,7 @@ class ScheduleLog:
         due, is_backfill = fired.firing.due_unix_ms, fired.firing.cause is Cause.BACKFILL
         max_running = 0 if self._schedule.overlap is Overlap.ALLOW else 1
         if is_backfill:
+            self._pass_over_replayed(due)
             if self._backfill is None or self._backfill.paused or self._to_fill[:1] != [due]:
                 raise Violation(f"{fired} is not next of {self._to_fill} in {self._backfill}")
             del self._to_fill[0]
@@ -207,10 +209,24 @@ class ScheduleLog:
                 if info is None or (info.number, info.due_unix_ms) not in own:
                     raise Violation(f"{trail.id} belongs to {run}, and is told {info!r}")
 
+    def _pass_over_replayed(self, until_due: int | None = None) -> None:
+        """Let a backfill leave out the due times whose dead jobs were replayed since its start."""
+        trails, since = self._record.history.trails, self._backfill_revision
+        replayed = {
+            run.due_unix_ms
+            for run in self._runs
+            if isinstance(run.id, JobId) and trails[run.id].replayed(self._revision) > since
+        } - {until_due}
+        while self._to_fill and self._to_fill[0] in replayed:
+            del self._to_fill[0]
+
     def _change_backfill(self, new: Backfill | None) -> None:
         old, self._backfill = self._backfill, new
+        if new is None:
+            self._pass_over_replayed()
         if old is None and new is not None:
             assert new.rule is not None
+            self._backfill_revision = self._revision
             self._to_fill = list(new.only or dues(new.rule, new.after_unix_ms, new.until_unix_ms))
         # A cancel pauses it first.
         elif new is None and self._to_fill and self._schedule and old and not old.paused:
