@@ -71,6 +71,7 @@ from coord.workers.jobs.lifecycle.durable import (
     origins_under,
     to_undo,
 )
+from coord.workers.jobs.operations.purge import newest_first
 from coord.workers.jobs.queries.lookup import JobStatus, find_all
 from coord.workers.jobs.queries.restarts import Restart
 from coord.workers.jobs.run_info import inherit_run, note_steps, run_of
@@ -610,7 +611,7 @@ class Recorder:
             names = [kv.key.decode().rpartition("/") for kv in page.kvs]
             jobs.update(JobId.parse(job) for place, _, job in names if place.endswith("/open"))
         # The newest go first, or each end would let the next child of a fan-out start.
-        newest = sorted(jobs - set(request.spared), key=lambda job: job.item[1:], reverse=True)
+        newest = newest_first(jobs - set(request.spared))
         for first in range(0, len(newest), JOBS_AT_ONCE):
             some = map(cancel, newest[first : first + JOBS_AT_ONCE])
             for error in filter(None, await asyncio.gather(*some, return_exceptions=True)):
