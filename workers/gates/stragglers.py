@@ -11,6 +11,9 @@ the stage has had to wait for jobs before.
     both signs   they belong to the run that has opened, and outdate it
     one sign     the next run counts them, but they outdate this one, and the doctor warns
     neither      they are early jobs of the next run
+
+That is a guess, so it must not starve the next run: once that has waited for a whole interval, it
+counts them after all, and the doctor warns.
 """
 
 from collections.abc import Iterable
@@ -63,4 +66,12 @@ async def find_stragglers(
                 are_carried = True
         done[queue] += taken
         last = max([last, *own])
-    return Stragglers(replace(mark, done=done), last, are_carried)
+    moved = {queue: more for queue in done if (more := done[queue] - mark.done[queue])}
+    guessed = moved if opening.unsure_unix_ms else {}
+    return Stragglers(replace(mark, done=done, guessed=guessed), last, are_carried)
+
+
+def without_guess(mark: Mark, now_unix_ms: int) -> Mark:
+    """Return the mark from which the presumed stragglers count for the next run."""
+    done = {queue: count - mark.guessed.get(queue, 0) for queue, count in mark.done.items()}
+    return replace(mark, done=done, guessed={}, carried_unix_ms=now_unix_ms)

@@ -44,6 +44,7 @@ class Mark(msgspec.Struct, frozen=True, omit_defaults=True):
         lasted_ms: the longest that the count of a stage without a timeout has lasted beyond a due
             time for which it had to wait; 0 if it never had to.
         carried_unix_ms: when such a stage last counted jobs that may be those of another due time.
+        guessed: by queue, how many of `done` such a stage only presumes to be of its last opening.
     """
 
     revision: int
@@ -52,6 +53,7 @@ class Mark(msgspec.Struct, frozen=True, omit_defaults=True):
     before: "Mark | None" = None
     lasted_ms: Annotated[int, Since(3)] = 0
     carried_unix_ms: Annotated[int, Since(3)] = 0
+    guessed: Annotated[dict[str, int], Since(3)] = {}
 
 
 class Opening(msgspec.Struct, frozen=True, omit_defaults=True):

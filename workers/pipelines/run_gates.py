@@ -33,7 +33,7 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.gates.counts import counting, last_success_unix_ms
 from coord.workers.gates.run_reads import RuleVersions, RunHistory
-from coord.workers.gates.stragglers import find_stragglers
+from coord.workers.gates.stragglers import find_stragglers, without_guess
 from coord.workers.gates.windows import (
     CountedLeaf,
     Mark,
@@ -306,7 +306,7 @@ class RunGates:
         """
         if not await self._levels.is_reached(3):
             return _CountEnd()
-        since = max(run.stages[name].since_unix_ms for name in (stage.name, *stage.awaits))
+        since = _waits_since(run, stage)
         interval_ms = info.due_unix_ms - info.previous_unix_ms
         halfway = info.due_unix_ms + interval_ms // 2
         if stage.gate_timeout:
@@ -375,6 +375,12 @@ class RunGates:
             states = dict(found.states)
             states.update((leaf, LeafState(1, 1, by=_PASSED)) for leaf in counted)
             return evolve(found, states=states, opening=opened, counted=frozenset(counted))
+        if mark.guessed and not (is_past or stage.gate_timeout):
+            until = _waits_since(run, stage) + info.due_unix_ms - info.previous_unix_ms
+            if until <= now_unix_ms:
+                mark = without_guess(mark, now_unix_ms)
+            else:
+                found = evolve(found, wake_unix_ms=min(until, found.wake_unix_ms or until))
         since = await count(self._client, self._places, counted, mark, found.revision, earlier)
         had = earlier or Opening(0, revisions=(mark.revision, found.revision))
         taken = {queue: total - mark.done[queue] for queue, total in since.totals.items()}
@@ -392,6 +398,7 @@ class RunGates:
             done={queue: mark.done[queue] + taken[queue] for queue in taken},
             number=max(mark.number, info.due_unix_ms, counted_until),
             lasted_ms=max(mark.lasted_ms, end.lasted_ms),
+            guessed=mark.guessed if is_past else {},
         )
         taking = replace(moved, carried_unix_ms=now_unix_ms) if end.is_overdrawn else moved
         closed = _storing(key, Opening(now_unix_ms, False, done, revisions))
@@ -405,6 +412,10 @@ class RunGates:
             closing=closing,
             counted=frozenset(counted),
         )
+
+
+def _waits_since(run: Run, stage: Stage) -> int:
+    return max(run.stages[name].since_unix_ms for name in (stage.name, *stage.awaits))
 
 
 def _lacking(counted: Sequence[CountedLeaf], had: Opening, queue: str) -> int:

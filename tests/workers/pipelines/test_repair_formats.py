@@ -71,7 +71,7 @@ def test_a_repaired_run_keeps_the_fields_of_a_newer_release() -> None:
     [
         StageRun(StageState.SKIPPED, is_outworn=True, has_run_before=True, is_stale=True),
         Opening(5, True, {}, (1, 2), 9, 7, True, {"north": 8}, 11),
-        Mark(9, {"uploads": 40}, 2, lasted_ms=6, carried_unix_ms=3),
+        Mark(9, {"uploads": 40}, 2, lasted_ms=6, carried_unix_ms=3, guessed={"uploads": 1}),
         Run("night", {}, 5, has_own_definition=True),
         Job("f", origins=("pipeline.00000000000000360001.load", "", "q:500000000000000020000")),
         Restart(("load",), 7),

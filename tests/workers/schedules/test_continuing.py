@@ -375,6 +375,24 @@ def test_only_a_timeout_tells_a_whole_doubled_count_from_early_jobs(kit: Kit, ti
     assert days(outdated=True) == ([1] if timeout else [])
 
 
+@pytest.mark.parametrize(("timeout", "loads"), [(0, 2), ("30h", 1)])
+def test_only_a_timeout_keeps_an_early_job_from_the_next_run_for_good(
+    kit: Kit, timeout: Any, loads: int
+) -> None:
+    release(stage("load", gate=all_done("uploads", 2), gate_timeout=timeout))
+    kit.advance(hours=2)
+    for count, hours in ((2, 1), (1, 20), (1, 25)):  # the third upload is of the second night
+        app.enqueue_many([upload.call()] * count)
+        kit.advance(hours=hours)
+    assert ran == ["load 1"]
+    kit.advance(hours=2)
+    assert len(ran) == loads
+    assert any("Give it a gate_timeout" in it for it in warned(kit)) == (not timeout)
+    upload.enqueue()
+    kit.advance(hours=25)
+    assert ran == ["load 1", "load 2"]  # no job is counted twice
+
+
 def test_a_run_that_is_redone_at_once_leaves_its_straggler_to_no_other(kit: Kit) -> None:
     release(stage("load", gate=all_done("uploads", 2)))
     begins_early(kit, 1, 1)

@@ -43,6 +43,11 @@ def test_a_job_that_is_retried_before_the_steward_has_seen_it_die_is_not_stopped
     assert run_gated(seed).failure == ""
 
 
+@pytest.mark.parametrize("seed", [730102654, 730102657])
+def test_a_night_whose_upload_was_taken_for_a_straggler_still_runs(seed: int) -> None:
+    assert run_gated(seed).failure == ""
+
+
 def test_a_stage_that_is_skipped_only_in_the_repair_is_named() -> None:
     outcome = run_repairs(7000230)
     assert (outcome.failure, outcome.counts["nights: behind left files"]) == ("", 1)
