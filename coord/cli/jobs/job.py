@@ -20,10 +20,9 @@ from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Refused
 from coord.workers.app.handle import AsyncJobHandle
-from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
-from coord.workers.jobs.operations.purge import ends_from_the_back, newest_first
+from coord.workers.jobs.operations.purge import end_each
 from coord.workers.jobs.queries.lookup import JobStatus, find_moved
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -129,19 +128,16 @@ async def cancel(
     """
     if bool(job_ids) == bool(queue):
         raise click.UsageError("ids are missing; or use --all-of QUEUE")
-    wanted, behind = list(job_ids), list[JobId]()
+    wanted = list(job_ids)
     if queue:
         for state in (State.HELD, *WAITING):
-            async for found in store.every(queue, state):
-                is_behind = state is State.PARKED and ends_from_the_back(found)
-                (behind if is_behind else wanted).append(found.id)
-        confirm(f"cancel {len(behind) + len(wanted)} jobs of {queue}", yes)
+            wanted += [found.id async for found in store.every(queue, state)]
+        confirm(f"cancel {len(wanted)} jobs of {queue}", yes)
 
     async def cancel_one(job_id: JobId) -> None:
         _print_state(job_id, await store.cancel(job_id, reason, now=now), form)
 
-    await with_each(newest_first(behind), cancel_one)
-    await with_each(wanted, cancel_one)
+    await end_each(store.site, wanted, cancel_one)
 
 
 @job.command(name="retry")

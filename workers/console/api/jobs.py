@@ -33,7 +33,7 @@ from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.logs import follow_log
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.ids import resolved
-from coord.workers.jobs.operations.purge import CHUNK_JOBS
+from coord.workers.jobs.operations.purge import CHUNK_JOBS, end_each, ends_from_the_back
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.lookup import JobStatus, find, find_all, find_surely
 from coord.workers.jobs.queries.newest import SearchPage, search_newest
@@ -62,6 +62,7 @@ APPLIES = {
     "wake": frozenset({State.LATER}),
 }
 """The states of jobs that each action applies to."""
+_ENDING = ("cancel", "delete")
 COUNTED = frozenset({State.HELD, State.DEAD, *WAITING})
 """States that the store counts. Done, cancelled and expired jobs of a queue are not separated."""
 
@@ -252,7 +253,7 @@ def _change(action: Action) -> Operation:
         after = ""
         ids: Sequence[JobId] = [await resolved(console.jobs.site, each) for each in body.ids]
         if body.match is not None:
-            page = await _search(console, body.match, APPLIES[action], ACT_JOBS, body.after)
+            page = await _to_change(console, body.match, action, body.after)
             ids, after = [found.id for found in page.jobs], page.after
         changed = await change_jobs(
             console, action, ids, body.reason, only_dead=body.only_dead, force=body.force
@@ -264,6 +265,24 @@ def _change(action: Action) -> Operation:
 
 
 retry_jobs, cancel_jobs, delete_jobs, wake_jobs = map(_change, get_args(Action))
+
+
+async def _to_change(console: Console, match: Match, action: Action, after: str) -> Page:
+    """Return the next jobs for an action; those that end from the back fill the first pages."""
+    if action not in _ENDING or "/" in after:  # only `search` has such positions
+        return await _search(console, match, APPLIES[action], ACT_JOBS, after)
+    first = await search_newest(
+        site=console.jobs.site,
+        queues=set(match.queue or await console.jobs.queues()),
+        states={State.LATER, State.PARKED} & set(match.state or State),
+        wanted=lambda found: ends_from_the_back(found) and match(found),
+        limit=ACT_JOBS - 1,  # which leaves room to begin with the others
+        after=after,
+    )
+    if first.after:
+        return Page(first.jobs, first.after)
+    rest = await _search(console, match, APPLIES[action], ACT_JOBS - len(first.jobs), "")
+    return Page(tuple({it.id: it for it in (*first.jobs, *rest.jobs)}.values()), rest.after)
 
 
 async def change_jobs(
@@ -294,7 +313,11 @@ async def change_jobs(
             return error
         return None
 
-    errors = dict(zip(map(str, ids), await with_each(ids, change_one), strict=True))
+    if action in _ENDING:
+        results = await end_each(console.jobs.site, ids, change_one)
+    else:
+        results = await with_each(ids, change_one)
+    errors = dict(zip(map(str, ids), results, strict=True))
     refused = [{"id": job_id, "error": str(why)} for job_id, why in errors.items() if why]
     denied = [why for why in errors.values() if why and why.code in ACCESS_STATUS]
     if denied and len(refused) == len(errors):

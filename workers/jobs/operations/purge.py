@@ -5,30 +5,39 @@ has changed its state meanwhile is skipped.
 """
 
 import logging
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from itertools import islice, product
-from typing import TypeAlias
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from itertools import groupby, islice, product
+from typing import TypeAlias, TypeVar
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused, Unavailable
 from coord.protocol.requests import TxnOp, TxnReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.paging import read_keys
-from coord.workers.jobs.calls.order import order_limit
+from coord.workers.jobs.calls.order import order_limit, width_of
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fleet.functions import wanted_by
 from coord.workers.jobs.job import JobId, enqueued_revision
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.transitions import Move, purge_dead, retract_left
 from coord.workers.jobs.operations.cancellation import WAITING, cancelled
 from coord.workers.jobs.queries.listing import every_job, found_at, place_of
-from coord.workers.jobs.queries.lookup import JobStatus, find_moved, find_surely, leads_to_job
+from coord.workers.jobs.queries.lookup import (
+    JobStatus,
+    find_all,
+    find_moved,
+    find_surely,
+    leads_to_job,
+)
 from coord.workers.jobs.queries.undos import skipped_by_removal
-from coord.workers.jobs.role_fallback import send
+from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
 
 log = logging.getLogger("coord.workers")
 
+R = TypeVar("R")
 Warn: TypeAlias = Callable[[str], object] | None
 CHUNK_JOBS = 64  # per transaction; each job needs about ten operations
 _NEED_FEWER = (ErrorCode.DUPLICATE_KEY, ErrorCode.REQUEST_TOO_LARGE)
@@ -73,11 +82,9 @@ async def purge_waiting(site: Site, queue: str, until_revision: int = 0, warn: W
 def ends_from_the_back(found: JobStatus) -> bool:
     """Tell whether a job is one of those to end before all others, and newest first.
 
-    The end of the first job of an order key lets the next one start. The end of a child wakes its
-    parent, so children keep their turn.
+    The end of the first job of an order key lets the next one start.
     """
-    job = found.job
-    return bool(found.state in _HELD_BACK and job and order_limit(job) and not job.has_parent)
+    return bool(found.state in _HELD_BACK and found.job and order_limit(found.job))
 
 
 def newest_first(job_ids: Iterable[JobId]) -> list[JobId]:
@@ -85,15 +92,58 @@ def newest_first(job_ids: Iterable[JobId]) -> list[JobId]:
     return sorted(job_ids, key=lambda job_id: job_id.item[1:], reverse=True)
 
 
+async def end_each(
+    site: Site, job_ids: Sequence[JobId], end: Callable[[JobId], Awaitable[R]]
+) -> list[R]:
+    """Do what `with_each` does, but end the first jobs of an order key after those behind them."""
+    limits: dict[JobId, str] = {}
+    for _, group in groupby(sorted(job_ids), lambda job_id: job_id.queue):
+        with if_permitted():  # `end` meets the refusal too
+            while some := list(islice(group, CHUNK_JOBS)):
+                for found in filter(None, await find_all(site, some)):
+                    if found.job and not (found.ending and found.job.skip_if_dead):
+                        limits[found.id] = order_limit(found.job)
+    left, behind = Counter(limits.values()), list[JobId]()
+    for job_id in newest_first(limits):
+        if (limit := limits[job_id]) and left[limit] > width_of(limit):
+            left[limit] -= 1
+            behind.append(job_id)
+    results = dict(zip(behind, await with_each(behind, end), strict=True))
+    others = [job_id for job_id in job_ids if job_id not in results]
+    results.update(zip(others, await with_each(others, end), strict=True))
+    return [results[job_id] for job_id in job_ids]
+
+
+async def _in_turn(site: Site, queue: str, states: Iterable[State]) -> list[JobId]:
+    """Return the jobs that the end of another could start, each before that other one.
+
+    So parents come before their children, and the jobs of an order key newest first. If the two
+    disagree, the order key wins.
+    """
+    ties: dict[JobId, tuple[str, str]] = {}
+    for state in states:
+        async for found in every_job(site, queue, state):
+            if (job := found.job) and (job.is_durable or order_limit(job)):
+                ties[found.id] = order_limit(job), job.group.rpartition(".")[0] + "."
+    ids = newest_first(ties)
+    depths, turns, line_turns = Counter[str](), Counter[JobId](), Counter[str]()
+    for job_id in reversed(ids):
+        _, family = ties[job_id]
+        depths[FlowKeys(site.places, job_id).family("")] = depths[family] + 1
+    for job_id in ids:
+        limit, family = ties[job_id]
+        turns[job_id] = max(depths[family], line_turns[limit])
+        if limit:
+            line_turns[limit] = turns[job_id]
+    return sorted(ids, key=turns.__getitem__)
+
+
 async def _from_the_back(
     site: Site, queue: str, states: Sequence[State]
 ) -> AsyncIterator[JobStatus]:
-    """Yield the jobs that end from the back; each is read twice, as all may not fit into memory."""
+    """Yield the jobs of `_in_turn`; each is read twice, as all may not fit into memory."""
     prefixes = {state: place_of(site, queue, state) for state in states if state in _HELD_BACK}
-    ids = set[JobId]()
-    for state in prefixes:
-        ids |= {it.id async for it in every_job(site, queue, state) if ends_from_the_back(it)}
-    places = product(newest_first(ids), prefixes)
+    places = product(await _in_turn(site, queue, prefixes), prefixes)
     while some := list(islice(places, CHUNK_JOBS)):
         keys = [prefixes[state] + job_id.item.encode() for job_id, state in some]
         for (_, state), kv in zip(some, await read_keys(site.client, keys), strict=True):

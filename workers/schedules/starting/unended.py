@@ -16,6 +16,7 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING, cancel, cancel_dead
+from coord.workers.jobs.operations.purge import end_each
 from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.queries.queues import queues
 from coord.workers.jobs.queries.search import SCANNED_MAX, find_all, search
@@ -122,7 +123,8 @@ async def cancel_started(site: Site, started: Sequence[str], reason: str) -> Sto
         state = await cancel_run(site, each, reason)
         return await cancel_dead(site, JobId.parse(each), reason) if state is State.DEAD else state
 
-    states = await with_each(started, stop)
+    states = await with_each([it for it in started if not isinstance(it, JobId)], stop)
+    states += await end_each(site, [it for it in started if isinstance(it, JobId)], stop)
     return StoppedRuns(states.count(State.CANCELLED), len(states) - states.count(State.CANCELLED))
 
 

@@ -6,6 +6,7 @@ from coord.testing.local import in_loop
 from coord.workers import App, Flow, Job, Kit, Limit, State
 from coord.workers.jobs.calls.order import first_in_line
 from coord.workers.jobs.operations import purge
+from coord.workers.schedules.starting.unended import cancel_started
 
 app = App()
 ran = list[str]()
@@ -80,3 +81,32 @@ async def test_a_purge_lets_no_job_advance_to_the_front_of_its_order_key(
     monkeypatch.setattr(purge, "CHUNK_JOBS", 3)
     assert await store.purge_waiting("q") == 11
     assert fronts == {first, None}
+
+
+@app.job(queue="q")
+def spread(flow: Flow, depth: int) -> None:
+    call = spread.call(depth - 1) if depth else leaf.options(delay=3600).call()
+    flow.fan_out([call] * 3, concurrency=1)
+
+
+def test_a_purge_ends_parents_first_and_their_ordered_children_from_the_back(monkeypatch):
+    drop, gone = purge.drop, list[str]()
+
+    async def observed(site, chunk, warn):
+        gone.extend(found.id for found in chunk)
+        return await drop(site, chunk, warn)
+
+    monkeypatch.setattr(purge, "drop", observed)
+    with Kit(app) as kit:
+        spread.enqueue(1)
+        kit.run()
+        assert app.jobs.purge_waiting("q") == 7
+    assert [sorted(gone).index(each) for each in gone] == [0, 3, 2, 1, 6, 5, 4]
+
+
+@in_loop
+async def test_stopped_runs_of_one_order_key_end_from_the_back(store):
+    ids = [await store.enqueue("q", Job("f", limits=("@order.host",))) for _ in range(3)]
+    await cancel_started(store.site, ids, "stopped")
+    first, *others = [(await store.find(each)).kv.mod_revision for each in ids]
+    assert first > max(others)
