@@ -97,10 +97,14 @@ class Collect(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class CancelChildren(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """Cancel the children that have not ended, except some; return those that need time."""
+    """Cancel the children that have not ended, except some; return those that need time.
+
+    The `shared` ones are spared only if another function waits for them.
+    """
 
     reason: str
     spared: tuple[str, ...] = ()
+    shared: tuple[str, ...] = ()
 
 
 class Limit(msgspec.Struct, frozen=True, array_like=True, tag=7):

@@ -67,10 +67,13 @@ from coord.workers.jobs.lifecycle.durable import (
     FlowKeys,
     Mark,
     decode_act,
+    decode_awaited,
+    job_under,
     marked,
     origins_under,
     to_undo,
 )
+from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.jobs.operations.purge import newest_first
 from coord.workers.jobs.queries.lookup import JobStatus, find_all
 from coord.workers.jobs.queries.restarts import Restart
@@ -89,6 +92,10 @@ CAUSE_CHARS_MAX = 2_000
 FAILED_STEP_BYTES = 64 * 1024  # the room that a job needs to name the error of a step
 CHILD_TTL_MS = 60_000  # for the ending of a child that keeps none, because its end must be seen
 LOST = "its claim was lost"
+_MAY_OVERLAP = (
+    "while a debounced function waits, the next one of its key may start; "
+    "to keep them apart, debounce a plain job that spawns it with an order key"
+)
 
 log = structlog.get_logger("workers")
 
@@ -197,6 +204,7 @@ class Recorder:
         self._ready: dict[Held, None] = {}
         """The jobs with writes, none of which is under way."""
         self._level = 0  # as last read; every run begins with that
+        self._warned: set[str] = set()
         self._under_way = 0
         self._is_scheduled = False
         self._answered = asyncio.Event()
@@ -251,6 +259,9 @@ class Recorder:
             conduct.is_mark_unstored |= job is not held.job
             held.job = job
             _note_failed_step(held, request.sleep)
+            if request.sleep and is_debounced(job) and job.name not in self._warned:
+                self._warned.add(job.name)
+                log.warning(_MAY_OVERLAP, job=str(held.id), name=job.name)
         elif isinstance(request, Limit):
             self._limit(held, question.mark, request)
         else:
@@ -610,6 +621,8 @@ class Recorder:
         async for page in Pages(self._client, keys.children, limit=PAGE_KEYS, keys_only=True):
             names = [kv.key.decode().rpartition("/") for kv in page.kvs]
             jobs.update(JobId.parse(job) for place, _, job in names if place.endswith("/open"))
+        if shared := jobs.intersection(request.shared):
+            jobs -= await self._awaited_by_others(keys.id, shared)
         # The newest go first, or each end would let the next child of a fan-out start.
         newest = newest_first(jobs - set(request.spared))
         for first in range(0, len(newest), JOBS_AT_ONCE):
@@ -617,6 +630,18 @@ class Recorder:
             for error in filter(None, await asyncio.gather(*some, return_exceptions=True)):
                 raise error
         return Answer(0, tuple(stopping))
+
+    async def _awaited_by_others(self, parent: JobId, jobs: set[JobId]) -> set[JobId]:
+        """Return the jobs that another function waits for, unless that is being undone too."""
+        prefix, needed = self._places.awaited, set[JobId]()
+        async for page in Pages(self._client, prefix, limit=JOBS_AT_ONCE):
+            for kv in page.kvs:
+                its = {job for each in decode_awaited(kv.value) for job in each} & jobs
+                if its - needed and (other := job_under(prefix, kv.key)) and other != parent:
+                    keys = FlowKeys(self._places, other)
+                    if not any(await read_keys(self._client, [keys.undo, keys.undoing])):
+                        needed |= its
+        return needed
 
 
 def _log_outage(error: CoordError) -> None:

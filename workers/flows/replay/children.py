@@ -30,7 +30,7 @@ from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import calling_line
 from coord.workers.flows.steps import BadValue, decode_value, encode_value
 from coord.workers.flows.values import type_by_fields
-from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.fields.encoded import is_marked
 from coord.workers.jobs.job import JobId, JobOutcome, decode_ending, encode_job, is_done
@@ -50,6 +50,8 @@ class Children:
         """For each child, the family that keeps its ending."""
         self._behind: set[JobId] = set()
         """The children with the order key of this job, which it must not wait for."""
+        self._shared: set[str] = set()
+        """The children that other callers may have joined by their unique keys."""
         self._endings: dict[str, str] = {}
         """For each job that has ended, the name of its record."""
         self._signatures: dict[str, tuple[Signature | None, dict[str, object]]] = {}
@@ -69,6 +71,7 @@ class Children:
             family = self._family(prefix)
             beside.append(Change(Edit.FORGET_CHILDREN, family))
             self._families = {job: its for job, its in self._families.items() if its != family}
+            self._shared.intersection_update(self._families)
         if self._endings:
             self._endings = {
                 j: its for j, its in self._endings.items() if not its.startswith(prefix)
@@ -78,7 +81,8 @@ class Children:
     def stop(self, undoing: Record) -> Effects[None]:
         """Cancel the children of a function that is about to be undone, and wait for their ends."""
         how = "was cancelled" if undoing.status is Status.CANCELLED else "has failed"
-        request = CancelChildren(f"its parent {self._run.link.id} {how}", self._spared(undoing))
+        reason = f"its parent {self._run.link.id} {how}"
+        request = CancelChildren(reason, self._spared(undoing), tuple(sorted(self._shared)))
         yield FLUSH
         while stopping := (yield request).found:
             yield Wait(jobs=(tuple(job for job, _ in stopping),))
@@ -178,6 +182,8 @@ class Children:
             raise Suspended
         if self._run.was_cancelled:
             self._after_cancel.add(call.name)
+        made = zip(found, jobs, strict=True)
+        self._shared.update(job for job, new in made if new.when_taken is WhenTaken.KEEP)
         self._families.update(dict.fromkeys(found, family))
         return [JobId(*job.split(":")) for job in found]
 
