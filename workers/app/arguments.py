@@ -76,19 +76,23 @@ def _plain(found: object) -> object:
     return number
 
 
-def _sort_sets(value: Any, plain: Any) -> None:
+def _sort_sets(value: Any, plain: Any) -> bool:
     """Sort the lists in a plain form that stand for sets, so that all processes make one key of it.
 
     A set whose order has no seed keeps it, because stored keys and journals rely on that.
+    Return whether there is such a set.
     """
     if type(plain) not in _NESTING:
-        return
-    parts = plain.values() if type(plain) is dict else plain
+        return False
+    parts, is_left = plain.values() if type(plain) is dict else plain, False
     if not _NESTING.isdisjoint(map(type, parts)):
         for given, part in zip(_parts_of(value, plain), parts, strict=False):
-            _sort_sets(given, part)
-    if type(value) in (set, frozenset) and type(plain) is list and _has_seed(value):
+            is_left |= _sort_sets(given, part)
+    if type(value) in (set, frozenset) and type(plain) is list:
+        if not _has_seed(value):
+            return is_left or len(plain) > 1
         plain.sort(key=lambda item: (str(item), type(item).__name__))
+    return is_left
 
 
 def _parts_of(value: Any, plain: Any) -> Iterable[object]:
@@ -204,6 +208,8 @@ class Signature:
         self._required = {each.name for each in parameters if each.default is _Kind.empty}
         self._extra = next((p.name for p in parameters if p.kind is _Kind.VAR_KEYWORD), "")
         self._warned: set[str] = set()
+        self.unsorted: dict[str, bool] = {}
+        """The arguments that have had a set that is not sorted, and whether that was logged."""
 
     @property
     def returns(self) -> Any:
@@ -390,7 +396,8 @@ class Signature:
             return value
         try:
             plain = to_plain(value)
-            _sort_sets(value, plain)
+            if _sort_sets(value, plain):
+                self.unsorted.setdefault(each, False)
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
             raise BadArguments(f"{self._name}: argument {each!r}: {error}") from None
         if not self._hints.is_written(self._named(each)) and each not in self._warned:

@@ -31,3 +31,21 @@ def test_other_arguments_keep_the_order_that_stored_keys_were_made_of():
     plain = deliver.call({"z": ["b", "a"], "n": numbers}).args["to"]
     assert isinstance(plain, dict)
     assert list(plain.items()) == [("z", ["b", "a"]), ("n", list(numbers))]
+
+
+@pytest.mark.parametrize(
+    ("options", "warnings"),
+    [
+        ({"unique": Unique()}, 1),
+        ({"order": "to.{to}"}, 1),
+        ({"unique": Unique(key="x")}, 0),
+        ({}, 0),
+    ],
+)
+def test_a_set_of_numbers_in_a_key_warns_once(options, warnings, caplog):
+    @App().job(**options)
+    def notify(to: object): ...
+
+    for _ in range(2):
+        notify.call(Audience({0, 8}))
+    assert caplog.text.count("pass a sorted list") == warnings
