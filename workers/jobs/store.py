@@ -246,8 +246,8 @@ class JobStore:
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.
-            Refused: nothing was done, because the job does not wait, `bind_queues` keeps its
-                function from that queue, or its id is part of other work: a group, pipeline,
+            Refused: nothing was done, because the job does not wait, `bind_queues` or its unique
+                key keeps it from that queue, or its id is part of other work: a group, pipeline,
                 schedule, durable function, order or debounced key.
         """
         return await moves.move(self.site, await resolved(self.site, job_id), queue, priority)

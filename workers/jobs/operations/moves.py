@@ -7,6 +7,7 @@ those who wait, look or cancel follow. The steward deletes that once the job is 
 Below format level 3, the function sees the new id, and a lease deletes that ending.
 """
 
+import msgspec
 from msgspec.structs import replace
 
 from coord.client import ops
@@ -17,7 +18,7 @@ from coord.recipes.mirror import read_all
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.fleet.functions import decode_functions, last_functions_key
+from coord.workers.jobs.fleet.functions import Parameters, decode_functions, last_functions_key
 from coord.workers.jobs.job import Job, JobId, JobOutcome, encode_ending, encode_job, rank
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
@@ -59,7 +60,7 @@ async def move(site: Site, job_id: JobId, queue: str | None, priority: int | Non
             return job_id
         job = await _movable(site, found)
         if new_id.queue != job_id.queue:
-            await _check_bound_queues(site, job_id, job, new_id.queue)
+            await _check_queue(site, job_id, job, new_id.queue)
         is_limited = bool((await site.client.get(site.places.queue(new_id.queue).limit)).kvs)
         if keeps_id:
             job = replace(job, first_id=job.first_id or str(job_id))
@@ -90,8 +91,8 @@ async def _movable(site: Site, found: JobStatus) -> Job:
     raise Refused(f"job {found.id} was not moved: {why}")
 
 
-async def _check_bound_queues(site: Site, job_id: JobId, job: Job, queue: str) -> None:
-    """Refuse a queue from which no application that has the function would run it."""
+async def _check_queue(site: Site, job_id: JobId, job: Job, queue: str) -> None:
+    """Refuse a queue in which no application would run a job, or its unique key would not hold."""
     try:
         records, _ = await read_all(site.client, last_functions_key(site.places), prefix=True)
     except Refused as error:
@@ -100,10 +101,22 @@ async def _check_bound_queues(site: Site, job_id: JobId, job: Job, queue: str) -
         why = "this user may not read from which queues its function runs"
         raise Refused(f"job {job_id} was not moved: {why}") from None
     releases = filter(None, (decode_functions(kv.value) for kv in records.values()))
-    bound = [each.functions[job.name].queues for each in releases if job.name in each.functions]
+    declared = [each.functions[job.name] for each in releases if job.name in each.functions]
+    home = JobId.parse(job.first_id or job_id).queue
+    is_per_queue = job.unique.startswith(f"{home}:")
+    if job.unique and queue != home and (is_per_queue or any(map(_has_queue_scope, declared))):
+        why = f"its unique key holds only in {home}; cancel it, and enqueue it in {queue}"
+        raise Refused(f"job {job_id} was not moved: {why}")
+    bound = [each.queues for each in declared]
     if bound and all(queues and best_match(queues, queue) is None for queues in bound):
         why = f"bind_queues lets {job.name} run only from {', '.join(bound[0])}"
         raise Refused(f"job {job_id} was not moved: {why}, so it would be dead in {queue}")
+
+
+def _has_queue_scope(declared: Parameters) -> bool:
+    """Tell whether a function declares that scope, which the hash of a key does not show."""
+    unique = msgspec.json.decode(declared.options or "{}").get("unique")
+    return isinstance(unique, dict) and unique.get("scope") == "queue"
 
 
 def _moving(

@@ -13,7 +13,7 @@ from coord.protocol.model import KeyValue
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import in_loop, settle
-from coord.workers import App, Context, Flow, Job, JobStore, Kit, Retry, State
+from coord.workers import App, Context, Flow, Job, JobStore, Kit, Retry, State, Unique
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fleet.functions import (
     KnownFunctions,
@@ -261,3 +261,15 @@ async def test_a_queue_in_which_the_job_would_be_dead_is_refused() -> None:
     with pytest.raises(Refused, match="bind_queues"):
         await store_of(world).move(job, queue="other")
     assert (await store_of(world).move(job, queue="bulk.a")).queue == "bulk.a"
+
+
+@pytest.mark.parametrize("unique", [Unique(per_queue=True), Unique(scope="queue")])
+def test_a_job_stays_in_the_queue_that_its_unique_key_belongs_to(unique: Unique) -> None:
+    app = App()
+    idle = app.job(name="idle", unique=unique, delay=60)(lambda: None)
+    with Kit(app) as kit:
+        handle = idle.enqueue()
+        kit.run()
+        with pytest.raises(Refused, match="unique key holds only in default"):
+            app.jobs.move(handle.id, queue="other")
+        assert app.jobs.move(handle.id, priority=9).priority == 9
