@@ -67,7 +67,7 @@ def plan(
 ) -> Plan[T]:
     """Return what a declaration changes, given the stored definition and the last declaration.
 
-    If it brings back the version `removed`, the fields that it does not state stay as they were.
+    If it brings back the version `removed`, its pause and skips stay as they were.
     """
     kind, declared = definition.kind, definition.value
     if stored is not None and declared is not None:
@@ -144,5 +144,9 @@ def _overwritten(definition: Definition[T], stored: T | None) -> T | None:
     if stored is None or declared is None:
         return declared
     ours, theirs = kind.fields(stored), kind.fields(declared)
-    kept = {name: ours[name] for name in definition.unstated & changed_fields(ours, theirs)}
+    # Only overwriting turns off a switch that somebody else may have set, such as a pause.
+    held = {name for name in kind.switches if ours.get(name) and not definition.overwrite}
+    kept = {
+        name: ours[name] for name in (definition.unstated | held) & changed_fields(ours, theirs)
+    }
     return kind.build(definition.name, {**theirs, **kept}) if kept else declared

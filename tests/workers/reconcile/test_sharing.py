@@ -255,7 +255,8 @@ def test_what_was_ended_early_is_not_forgotten_and_declared_anew(is_single):
         ("pause", {}, {}, 0),
         ("pause", {"until": "2031-03-05"}, {}, 0),
         ("skip", {}, {}, 0),
-        ("pause", {}, {"paused": False}, 1),
+        ("pause", {}, {"paused": False}, 0),
+        ("pause", {}, {"paused": False, "overwrite": True}, 1),
     ],
 )
 def test_what_returns_to_its_source_has_its_stops(when, stop, how, stated, runs):
@@ -271,3 +272,18 @@ def test_what_returns_to_its_source_has_its_stops(when, stop, how, stated, runs)
             assert [each.action for each in changes] == [action]
         kit.advance(hours=2)
         assert (shop.stored("text"), len(kit.schedules.firings("morning"))) == (("new",), runs)
+
+
+def test_a_first_declaration_ends_no_pause():
+    with Kit((shop := Shop()).app) as kit:
+        kit.schedules.set(Schedule("morning", Job("mail", {"to": "ann"}), Cron("0 9 * * *")))
+        kit.schedules.pause("morning", by="operator")
+        shop.start(paused=False)
+        assert shop.stored("text", "paused") == ("hello", True)
+
+
+def test_a_source_ends_its_own_pause():
+    with Kit((shop := Shop()).app):
+        for paused in (True, False):
+            shop.start(paused=paused)
+            assert shop.stored("paused") == (paused,)
