@@ -25,7 +25,7 @@ import msgspec.inspect
 
 from coord.durations import parse_ms
 from coord.errors import ErrorCode, Misuse
-from coord.unit_warning import warn_of_bare_ms
+from coord.unit_warning import warn_of_bare_ms, warn_of_months
 
 Duration: TypeAlias = timedelta | float
 """A `timedelta`, or a number of seconds."""
@@ -339,6 +339,7 @@ def _seconds_in(name: str, text: str) -> float:
     if (ms := parse_ms(f"{text}s" if text.isdecimal() else text)) is None:
         detail = f"{name} {text!r:.100}: write a duration such as 90s, 5m, 2h or 1d"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    warn_of_months(text)
     return ms / 1000
 
 

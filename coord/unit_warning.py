@@ -1,13 +1,17 @@
-"""Warns of a bare number that means milliseconds only because of its position.
+"""Warns of durations whose unit is not the one that it seems to be.
 
-Every other bare duration is in seconds, so `Every(3600)` reads as an hour. Programs rely on its
-meaning, which therefore stays.
+`Every(3600)` reads as an hour, but means milliseconds by its position, and "1M" may be meant as a
+month. Programs rely on these meanings, which therefore stay.
 """
 
+import logging
 import math
+import re
 import warnings
 from types import FrameType
 
+# Beside hours or seconds, as in "1H30M", it can only be minutes.
+_LIKE_MONTHS = re.compile(r"[0-9]+\s*M(?:\s*[0-9]+\s*[dD])?")
 _warned: set[tuple[str, int, str, str]] = set()
 
 
@@ -39,3 +43,11 @@ def warn_of_bare_ms(called: str, keyword: str, value: object, caller: FrameType)
     )
     warnings.warn_explicit(message, UnitWarning, file, line, module)
     _warned.add(place)  # only now, so that a filter which raises does so every time
+
+
+def warn_of_months(text: str) -> None:
+    """Log a warning if a duration is written as other programs write months."""
+    if _LIKE_MONTHS.fullmatch(text.strip()):
+        logging.getLogger("coord").warning(
+            "the M of the duration %r means minutes, not months; write m for minutes", text
+        )

@@ -11,6 +11,7 @@ import click
 from coord.durations import parse_ms
 from coord.durations import seconds_text as seconds_text
 from coord.protocol import limits
+from coord.unit_warning import warn_of_months
 
 
 class BytesType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
@@ -59,6 +60,7 @@ class SecondsType(click.ParamType):  # type: ignore[type-arg]  # generic only in
         if not 1 <= time_ms <= limits.LEASE_TTL_MS_MAX:
             highest = limits.LEASE_TTL_MS_MAX // 1000
             self.fail(f"{value!r} seconds: 0.001 to {highest} are allowed", param, ctx)
+        warn_of_months(str(value))
         return time_ms
 
 
