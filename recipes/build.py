@@ -207,7 +207,7 @@ class Build:
 
         Raises:
             SessionLost: the given session ended first.
-            Misuse: the result has another type, or is too large for a build without `blobs`; or
+            Misuse: the result has another type, was withdrawn, or is too large without `blobs`; or
                 the cluster has not reached the revision `after`. Nothing was published.
             StorageUnavailable: the blob store is not set up, or cannot be used now.
             Exception: any error of `compute`; the next in line then tries. The SystemExit of a

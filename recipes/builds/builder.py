@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import logging
+import shlex
 import socket
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
@@ -23,7 +24,7 @@ from coord.client.retrying import OnError, until_answered
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
 from coord.process import forks as process
 from coord.protocol.limits import VALUE_BYTES_MAX
-from coord.recipes.builds.status import Attempt
+from coord.recipes.builds.status import PUBLISHED, Attempt
 from coord.recipes.builds.versions import Content, Newest, Publication, Versions
 from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader, SessionLost
@@ -37,6 +38,10 @@ _NAME_BYTES_MAX = 200
 _NOT_ENDED = (
     "the end of an attempt at the build %s was not stored, "
     "so it will count as the loss of its builder: %r"
+)
+_WITHDRAWN = (
+    "compute has returned a result that was withdrawn by a roll-back, so it is not published; "
+    "mend its input, or allow all withdrawn results again with coord del %s"
 )
 Result = Text | PathLike[str]
 Compute = Callable[[Leadership], Result | Awaitable[Result]]
@@ -65,6 +70,10 @@ class NotDue(Exception):
     def __init__(self, revision: int) -> None:
         super().__init__(revision)
         self.revision = revision
+
+
+class ResultWithdrawn(Misuse):
+    """A computation has returned what a roll-back has withdrawn. The doctor shows this name."""
 
 
 class Builder:
@@ -208,11 +217,21 @@ class Builder:
             made = await self._call(candidacy.compute, leadership)
             result = _checked_result(await made if inspect.isawaitable(made) else made)
             if isinstance(result, bytes) and len(result) <= VALUE_BYTES_MAX:
-                return Content(result, b"", is_folder=False)
-            return await self._versions.store(result, leadership.token)
+                content = Content(result, b"", is_folder=False)
+            else:
+                content = await self._versions.store(result, leadership.token)
+            await self._refuse_withdrawn(content, newest.found)
         except Exception as error:
             candidacy.failure = error
             raise
+        return content
+
+    async def _refuse_withdrawn(self, content: Content, old: Publication | None) -> None:
+        # A program of 0.6.0 undoes a roll-back without updating the stamp.
+        if old and content.digest in old.stamp.withdrawn and not content.is_like(old.content):
+            await self._versions.discard(content)
+            key = shlex.quote((self._versions.prefix + PUBLISHED).decode(errors="backslashreplace"))
+            raise ResultWithdrawn(_WITHDRAWN % key, ErrorCode.INVALID_OPTION)
 
     async def _call(self, compute: Compute, leadership: Leadership) -> Result | Awaitable[Result]:
         if is_async(compute):

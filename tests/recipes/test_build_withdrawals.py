@@ -1,4 +1,4 @@
-"""A machine that has learned of a roll-back does not start with the withdrawn copy."""
+"""Withdrawn content comes back neither from a computation nor from the copy of a machine."""
 
 import asyncio
 import hashlib
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.errors import Refused
+from coord.errors import Misuse, Refused
 from coord.recipes import BlobStore, Build, Built, StorageUnavailable
 from coord.recipes.builds.turns import Turn
 from coord.testing.local import LocalClient, LocalCluster, in_loop
@@ -102,3 +102,34 @@ async def test_a_mark_that_cannot_be_written_holds_up_no_version(tmp_path, caplo
     await machine.build.roll_back(version=2)
     await machine.build.wait(into=machine.into)
     assert (machine.into.read_bytes(), "were not noted" in caplog.text) == (b"good", True)
+
+
+@pytest.mark.parametrize("kind", ["small", "large", "folder"])
+@in_loop
+async def test_a_withdrawn_result_is_refused_until_that_is_lifted(tmp_path, kind) -> None:
+    machine = Machine(tmp_path, kind)
+    await machine.publish(b"good", b"bad")
+    await machine.build.roll_back(version=2)
+    await machine.publish(b"better")
+    revision, blobs = await machine.build.revision(), set(tmp_path.glob("build-*"))
+    with pytest.raises(Misuse, match="coord del b/result/published"):
+        await machine.publish(b"bad")
+    assert (await machine.build.revision(), set(tmp_path.glob("build-*"))) == (revision, blobs)
+    await machine.cluster.client().delete("b/result/published")
+    await machine.publish(b"bad")
+    assert await machine.build.revision() > revision
+
+
+@in_loop
+async def test_a_rebuild_fails_until_the_input_is_mended(tmp_path) -> None:
+    machine, source = Machine(tmp_path), [b"bad"]
+    await machine.publish(b"good", b"bad")
+    await machine.build.roll_back(version=2)
+    async with machine.build.follow(lambda _: source[-1]) as view:
+        good = await view.change()
+        await machine.build.rebuild()
+        await view.until(lambda: view.current is not good or "withdrawn" in str(view.error))
+        assert view.current is good
+        source.append(b"mended")
+        await machine.build.rebuild()
+        assert (await view.change()).value == b"mended"
