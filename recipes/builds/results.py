@@ -89,7 +89,7 @@ class BuildResults:
 
         Nothing is fetched if it has the result already. A file replaces a folder only if that is
         one of the results in `ours`: any other may have been named as the place for the file.
-        With `keeps_old`, a replaced copy of the same kind stays as the draft, for `conclude`.
+        With `keeps_old`, a replaced copy of the same kind stays beside it, for `conclude`.
         """
         path, draft = turn.path, _draft(turn.path)
         with turn.kept():
@@ -99,7 +99,7 @@ class BuildResults:
                 return
             keeps_old = keeps_old and path.is_dir() == is_folder and has_content(path)
             if keeps_old and _has(draft, result, is_folder):  # its last `load` has failed
-                folders.replace(draft, path)
+                _replace_on_trial(path)
                 return
             folders.remove(draft)
             found = self._store.chunks(result) if isinstance(result, Blob) else iter((result,))
@@ -118,9 +118,10 @@ class BuildResults:
                     mode = path.stat().st_mode & 0o777 if keeps_old else None
                     with replacing(draft, mode, folders.old_name(draft)) as file:
                         file.writelines(chunks)
-                folders.replace(draft, path)
                 if keeps_old:
-                    cleanup.pop_all()
+                    _replace_on_trial(path)
+                else:
+                    folders.replace(draft, path)
 
     def verify(self, blob: Blob, given_up: threading.Event) -> None:
         """Check a large result without keeping it; errors as for `BlobStore.read`."""
@@ -157,12 +158,36 @@ class BuildResults:
 
 def conclude(turn: Turn, goes_back: Callable[[Path], bool]) -> None:
     """Delete the copy that `save` has kept, or put it back and keep the new one for another try."""
-    draft = _draft(turn.path)
+    draft, earlier = _draft(turn.path), _earlier(turn.path)
     with turn.kept():
-        if draft.exists() and goes_back(draft):
+        if not is_on_trial(turn.path):
+            return
+        is_needed = earlier.exists() and goes_back(earlier)
+        folders.remove(draft)
+        earlier.rename(draft)  # first, so that a half-deleted copy is never put back
+        if is_needed:
             folders.replace(draft, turn.path)
         else:
             folders.remove(draft)
+
+
+def is_on_trial(path: Path) -> bool:
+    """Tell whether `save` has kept a copy, and `conclude` has not followed."""
+    return os.path.lexists(_earlier(path))
+
+
+def _replace_on_trial(path: Path) -> None:
+    """Keep the replaced copy under a name that no unfinished or refused draft ever has."""
+    draft = _draft(path)
+    folders.replace(draft, path)
+    if os.path.lexists(draft):
+        folders.remove(_earlier(path))
+        draft.rename(_earlier(path))
+        folders.sync_folder(path.parent)
+
+
+def _earlier(path: Path) -> Path:
+    return path.with_name(f".{path.name}.earlier")
 
 
 def _draft(path: Path) -> Path:

@@ -28,7 +28,13 @@ from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, RangeReply, Reply, TxnOp
 from coord.recipes.blobs import Blob, BlobStore
 from coord.recipes.builds import withdrawals
-from coord.recipes.builds.results import BuildResults, conclude, decode_blob, encode_blob
+from coord.recipes.builds.results import (
+    BuildResults,
+    conclude,
+    decode_blob,
+    encode_blob,
+    is_on_trial,
+)
 from coord.recipes.builds.status import (
     ATTEMPT,
     BESIDE_RESULT,
@@ -459,6 +465,7 @@ class Versions:
     async def _value(self, content: Content, turn: Turn | None, keeps_old: bool) -> bytes:
         blob = content.blob
         if turn is not None:
+            await undo_killed_load(turn)
             result = blob or content.value
             ours: list[bytes | Blob] = []
             if not content.is_folder and turn.path.is_dir():
@@ -504,13 +511,7 @@ async def _loaded_or_undone(
     rolled_back: asyncio.Event | None = None,
 ) -> Built:
     """Like `loaded`. A failure puts the earlier copy back, because a restart may have no other."""
-
-    def end(is_loaded: bool) -> None:
-        try:
-            conclude(turn, lambda copy: not (is_loaded or withdrawals.is_withdrawn(path, (), copy)))
-        except (OSError, Misuse) as error:  # the caller needs the outcome of `load`
-            log.warning("the earlier copy of %s is left beside it: %s", path, error)
-
+    end = partial(_end_load, turn)
     try:
         built = await loaded(built, path, load)
     except asyncio.CancelledError:
@@ -524,6 +525,20 @@ async def _loaded_or_undone(
     if not is_wanted:
         raise RolledBack
     return built
+
+
+async def undo_killed_load(turn: Turn) -> None:
+    """Put the earlier copy back if a follower has died during `load`, as if that had failed."""
+    if is_on_trial(turn.path):
+        await asyncio.to_thread(_end_load, turn, is_loaded=False)
+
+
+def _end_load(turn: Turn, is_loaded: bool) -> None:
+    path = turn.path
+    try:
+        conclude(turn, lambda copy: not (is_loaded or withdrawals.is_withdrawn(path, (), copy)))
+    except (OSError, Misuse) as error:  # the caller needs the outcome of `load`
+        log.warning("the earlier copy of %s is left beside it: %s", path, error)
 
 
 async def _transfer(copy: Callable[[threading.Event], T]) -> T:

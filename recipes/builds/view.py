@@ -37,6 +37,7 @@ from coord.recipes.builds.versions import (
     VersionLost,
     Versions,
     loaded,
+    undo_killed_load,
 )
 from coord.recipes.errors import StorageUnavailable
 from coord.recipes.view import View
@@ -298,7 +299,9 @@ class BuildView(View):
         for failures in itertools.count():
             await self.until(is_out_of_reach)
             try:
-                async with Turn(self._path):  # a version is received in a turn too, so it is later
+                # A version is received in a turn too, so it is later.
+                async with Turn(self._path) as turn:
+                    await undo_killed_load(turn)
                     if self._current is None and has_content(self._path):
                         await self._begin_with_copy(self._path)
                 break

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import shutil
 import threading
 import weakref
 from typing import Any
@@ -200,3 +201,23 @@ async def test_a_version_that_is_withdrawn_on_its_way_is_never_used(tmp_path, mo
             let.set()
         built = await view.change()
     assert (built.version, built.loaded, fetched) == (3, b"good", [])
+
+
+@pytest.mark.parametrize("then", ["outage", "same version", "next version"])
+@pytest.mark.parametrize("kind", ["small", "large", "folder"])
+@in_loop
+async def test_a_kill_during_load_leaves_the_earlier_copy(tmp_path, kind, then):
+    machine, live, killed = Machine(tmp_path, kind), tmp_path / "live", tmp_path / "killed"
+    live.mkdir()
+    await machine.publish(b"good")
+    await machine.build.wait(into=live / "index")
+    await machine.publish(b"bad 1", b"bad 2")
+    dying = machine.build.follow(into=live / "index", load=lambda _: shutil.copytree(live, killed))
+    async with dying:
+        await dying.wait()
+    assert os.listdir(live) == ["index"]
+    if then == "next version":
+        await machine.publish(b"bad 3")
+    build = Build(Away(machine.cluster), "b/") if then == "outage" else machine.build
+    async with build.follow(into=killed / "index", load=load) as view:
+        assert (await view.wait()).loaded == b"good"
