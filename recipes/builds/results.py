@@ -92,7 +92,7 @@ class BuildResults:
         With `keeps_old`, a replaced copy of the same kind stays beside it, for `conclude`.
         """
         path, draft = turn.path, _draft(turn.path)
-        with turn.kept():
+        with turn.kept(), ExitStack() as cleanup:
             folders.remove(folders.old_name(draft))  # of a follower that was killed
             if _has(path, result, is_folder):
                 folders.remove(draft)
@@ -102,7 +102,11 @@ class BuildResults:
                 _replace_on_trial(path)
                 return
             folders.remove(draft)
-            found = self._store.chunks(result) if isinstance(result, Blob) else iter((result,))
+            if isinstance(result, Blob):
+                cleanup.callback(turn.recall, given_up)
+                found = self._lending(result, turn, given_up)
+            else:
+                found = iter((result,))
             chunks = _until(given_up, found)
             if not (
                 is_folder or keeps_old or any(_has(path, each, is_folder=True) for each in ours)
@@ -110,18 +114,23 @@ class BuildResults:
                 with replacing(path, draft=draft) as file:
                     file.writelines(chunks)
                 return
-            with ExitStack() as cleanup:
-                cleanup.callback(folders.remove, draft)
-                if is_folder:
-                    folders.unpack(chunks, draft, path.stat().st_mode if path.is_dir() else None)
-                else:
-                    mode = path.stat().st_mode & 0o777 if keeps_old else None
-                    with replacing(draft, mode, folders.old_name(draft)) as file:
-                        file.writelines(chunks)
-                if keeps_old:
-                    _replace_on_trial(path)
-                else:
-                    folders.replace(draft, path)
+            cleanup.callback(folders.remove, draft)
+            if is_folder:
+                folders.unpack(chunks, draft, path.stat().st_mode if path.is_dir() else None)
+            else:
+                mode = path.stat().st_mode & 0o777 if keeps_old else None
+                with replacing(draft, mode, folders.old_name(draft)) as file:
+                    file.writelines(chunks)
+            if keeps_old:
+                _replace_on_trial(path)
+            else:
+                folders.replace(draft, path)
+
+    def _lending(self, blob: Blob, turn: Turn, given_up: threading.Event) -> Iterator[bytes]:
+        """Yield a blob. That may hang, so starting views may load the old copy until its end."""
+        turn.lend()
+        yield from self._store.chunks(blob)
+        turn.recall(given_up)
 
     def verify(self, blob: Blob, given_up: threading.Event) -> None:
         """Check a large result without keeping it; errors as for `BlobStore.read`."""

@@ -529,7 +529,7 @@ async def _loaded_or_undone(
 
 async def undo_killed_load(turn: Turn) -> None:
     """Put the earlier copy back if a follower has died during `load`, as if that had failed."""
-    if is_on_trial(turn.path):
+    if is_on_trial(turn.path) and not turn.is_borrowed:
         await asyncio.to_thread(_end_load, turn, is_loaded=False)
 
 

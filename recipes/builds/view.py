@@ -145,13 +145,23 @@ class BuildView(View):
         now_ms = self._versions.timer.now_unix_ms()
         if trouble := self._status.trouble(now_ms):
             return Unavailable(f"computing a new version {trouble}")
-        if self._current and self._fetching_since_ms is not None:
-            waited_ms = now_ms - self._fetching_since_ms
-            if waited_ms > max(SLOW_MS_MIN, SLOW_FACTOR * self._fetch_took_ms):
-                return Unavailable(_FETCH_HANGS % span_text(waited_ms))
+        if hung_ms := self._hung_ms():
+            return Unavailable(_FETCH_HANGS % span_text(hung_ms))
         if self._current and not self._published:
             return Unavailable("the store has no version any more")
         return None
+
+    def _hung_ms(self) -> int:
+        """Return for how long a version has been on its way, if that is too long; else 0."""
+        if (since_ms := self._fetching_since_ms) is None:
+            return 0
+        waited_ms = self._versions.timer.now_unix_ms() - since_ms
+        return waited_ms if waited_ms > max(SLOW_MS_MIN, SLOW_FACTOR * self._fetch_took_ms) else 0
+
+    def _watch_clock(self) -> None:
+        super()._watch_clock()
+        if self._hung_ms():  # also if it has another error already
+            self._wake()
 
     def _take(self, events: tuple[Event, ...]) -> None:
         if self._path is not None:  # at once: receiving may hang, or the cluster go away
@@ -292,7 +302,7 @@ class BuildView(View):
         def is_out_of_reach() -> bool:
             # Trouble with the next version does not keep the published one from arriving.
             why = View._why_stale(self) if self._published else self._why_stale()
-            return self._current is None and why is not None
+            return self._current is None and (why is not None or self._hung_ms() > 0)
 
         assert self._path is not None
         await self._first_read()
@@ -300,7 +310,7 @@ class BuildView(View):
             await self.until(is_out_of_reach)
             try:
                 # A version is received in a turn too, so it is later.
-                async with Turn(self._path) as turn:
+                async with Turn(self._path, borrows=True) as turn:
                     await undo_killed_load(turn)
                     if self._current is None and has_content(self._path):
                         await self._begin_with_copy(self._path)

@@ -12,7 +12,8 @@ import pytest
 from coord.recipes import BlobStore, Build
 from coord.recipes.builds import folders, status
 from coord.recipes.builds.turns import Turn
-from coord.testing.local import in_loop
+from coord.testing.local import in_loop, settle
+from coord.workers.testing.hand_timer import HandTimer
 from tests.recipes.test_build_withdrawals import Away, Machine
 
 pytestmark = pytest.mark.timeout(60)
@@ -221,3 +222,53 @@ async def test_a_kill_during_load_leaves_the_earlier_copy(tmp_path, kind, then):
     build = Build(Away(machine.cluster), "b/") if then == "outage" else machine.build
     async with build.follow(into=killed / "index", load=load) as view:
         assert (await view.wait()).loaded == b"good"
+
+
+@in_loop
+async def test_views_start_with_their_copy_while_a_transfer_hangs(tmp_path, monkeypatch):
+    def chunks(store, blob):
+        begun.set()
+        let.wait()
+        yield from original(store, blob)
+
+    machine, begun, let = Machine(tmp_path, "large"), threading.Event(), threading.Event()
+    original, timer = BlobStore.chunks, HandTimer()
+    machine.build._versions.timer = timer
+    await machine.publish(b"new")
+    machine.into.write_bytes(b"good")
+    monkeypatch.setattr(BlobStore, "chunks", chunks)
+    one, two = views = [machine.build.follow(into=machine.into, load=load) for _ in range(2)]
+    async with one, two:
+        try:
+            await asyncio.to_thread(begun.wait)
+            await settle(300)
+            assert [view.current for view in views] == [None, None]
+            timer.advance(61_000)
+            for view in views:
+                assert "seems to hang" in str(view.error)
+                view._watch_clock()
+                copy = await view.change()
+                assert (copy.version, copy.loaded, view.error is None) == (0, b"good", False)
+        finally:
+            let.set()
+        for view in views:
+            assert ((await view.change()).loaded, view.error) == (b"new", None)
+    assert not list(tmp_path.glob(".index.*"))
+
+
+@in_loop
+async def test_nobody_gets_a_target_back_while_it_is_borrowed(tmp_path):
+    path, given_up = tmp_path / "index", threading.Event()
+    given_up.set()
+    borrower = Turn(path, borrows=True)
+    async with Turn(path) as lender:
+        assert not borrower._take()
+        lender.lend()
+        await borrower.__aenter__()
+        with pytest.raises(InterruptedError):
+            lender.recall(given_up)
+    assert not Turn(path)._take()
+    await borrower.__aexit__()
+    async with Turn(path):
+        assert not borrower._take()
+    assert not os.listdir(tmp_path)
