@@ -157,7 +157,7 @@ class Builder:
             detail = f"after {after} is in the future: the cluster is at revision {newest.revision}"
             raise Misuse(f"{detail}; pass that of `Build.revision()`", ErrorCode.INVALID_OPTION)
         candidacy.token = leadership.token
-        attempt = newest.status.next_attempt(_shown(candidacy.name), versions.timer.now_unix_ms())
+        attempt = newest.status.next_attempt(shown(candidacy.name), versions.timer.now_unix_ms())
         try:
             if candidacy.is_of_view or newest.found:  # builds that run once would fill the list
                 await _answered(session, versions.enlist)
@@ -270,7 +270,8 @@ async def _while_leading(leadership: Leadership, awaited: Coroutine[Any, Any, T]
     return await first_result(awaited, refuse())
 
 
-def _shown(name: Text) -> str:
+def shown(name: Text) -> str:
+    """Return the name of a participant as others see it."""
     given = ops.text_bytes(name)[:_NAME_BYTES_MAX].decode(errors="replace")
     return given or f"{socket.gethostname()}-{process.pid}"
 

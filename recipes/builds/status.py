@@ -31,6 +31,8 @@ RESULT, WANTED = b"result", b"result/wanted"
 ATTEMPT, RUNNING, PUBLISHED = b"result/attempt", b"result/running", b"result/published"
 UNENDED = b"result/unended"
 BESIDE_RESULT = (WANTED, ATTEMPT, RUNNING, UNENDED, PUBLISHED)
+BEHIND = b"behind/"
+"""Begins a leased key for each view that fails to receive a version. It has its name and why."""
 
 CRASHES_MAX = 3  # for one wish
 PAUSE_S = 1.0  # after a failure; it doubles with each further one

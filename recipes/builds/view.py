@@ -14,19 +14,21 @@ import asyncio
 import itertools
 import logging
 import math
+import secrets
+import shlex
 import traceback
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from coord.client.ops import Text
 from coord.durations import span_text
 from coord.errors import CoordError, MaybeDone, Misuse, NotDone, Refused, Unavailable
 from coord.protocol.model import Event
 from coord.recipes.builds import withdrawals
-from coord.recipes.builds.builder import Builder, Candidacy, Compute, NotDue
-from coord.recipes.builds.status import SLOW_FACTOR, SLOW_MS_MIN, Status, pause_after
+from coord.recipes.builds.builder import Builder, Candidacy, Compute, NotDue, shown
+from coord.recipes.builds.status import BEHIND, SLOW_FACTOR, SLOW_MS_MIN, Status, pause_after
 from coord.recipes.builds.targets import has_content
 from coord.recipes.builds.turns import Turn
 from coord.recipes.builds.versions import (
@@ -40,6 +42,8 @@ from coord.recipes.builds.versions import (
     undo_killed_load,
 )
 from coord.recipes.errors import StorageUnavailable
+from coord.recipes.parts.interfaces import SessionStore
+from coord.recipes.presence import Presence
 from coord.recipes.view import View
 
 # Followers with different blob stores find each other's versions lost, and would never rest.
@@ -47,6 +51,10 @@ REPORT_LOST_S = 300.0
 _FETCH_HANGS = (
     "receiving the newest version seems to hang: it has waited %s for the blob store, for load, "
     "or for another follower with the same into"
+)
+_NOT_TOLD = (
+    "%s cannot tell coord doctor that it is behind: %s; "
+    "as root, run coord role grant ROLE readwrite --prefix %s"
 )
 
 log = logging.getLogger("coord")
@@ -97,7 +105,9 @@ class BuildView(View):
         self._fetching_since_ms: int | None = None
         self._fetch_took_ms = 0
         self._on_its_way: tuple[Publication, asyncio.Event] | None = None
+        self._failure = ""  # the kind of the last error in receiving; its text may be data of users
         self._receiving = self._add_duty(self._receive)
+        self._telling = self._add_duty(self._tell)
         if compute is not None:
             self._building = self._add_duty(self._build)
         if path is not None:
@@ -179,6 +189,7 @@ class BuildView(View):
                 rolled_back.set()
 
     def _forked(self) -> None:
+        self._failure = ""
         self._received = 0  # connections and threads of `loaded` do not work in a child
         self._fetching_since_ms = self._on_its_way = None
 
@@ -218,6 +229,7 @@ class BuildView(View):
             return self._published not in (0, self._received)
 
         if not is_behind():
+            self._failure = ""
             self._receiving.works()
             await self.until(is_behind)
         tried = self._published
@@ -230,14 +242,16 @@ class BuildView(View):
                 raise  # of the cluster, and repeated soon
             await self._rest_after(error, tried)
         else:
+            self._failure = ""
             self._receiving.works()
             self._wake()
             await self.until(lambda: self._mirror.revision >= revision)
 
     async def _rest_after(self, error: Exception, tried: int) -> None:
         """Note a failure to receive, and wait for some time or for another version than `tried`."""
+        cause = error.__cause__ if isinstance(error, _LoadFailed) else error
+        self._failure = type(cause).__name__
         if not isinstance(error, CoordError):
-            cause = error.__cause__ if isinstance(error, _LoadFailed) else error
             text = "%s failed loading the newest version, and tries again"
             log.error(text, self._label, exc_info=cause)
             error = Unavailable(f"loading the newest version has failed with {cause!r}")
@@ -247,6 +261,25 @@ class BuildView(View):
         with suppress(TimeoutError):
             async with asyncio.timeout(pause_s):
                 await self.until(lambda: self._published != tried)
+
+    async def _tell(self) -> None:
+        """Keep a key for the doctor while receiving fails or hangs. A sound view writes nothing."""
+
+        def trouble() -> str:
+            return self._failure or ("seems to hang" if self._hung_ms() else "")
+
+        self._telling.works()
+        await self.until(lambda: bool(trouble()))
+        told, prefix = trouble(), self._versions.prefix + BEHIND
+        key, value = prefix + secrets.token_hex(8).encode(), f"{shown(self._name)} ({told})"
+        try:
+            await self._versions.enlist()
+            async with Presence(cast("SessionStore", self._store), key, value):
+                await self.until(lambda: trouble() != told)
+        except Refused as error:
+            place = shlex.quote(prefix.decode(errors="backslashreplace"))
+            log.warning(_NOT_TOLD, self._label, error, place)
+            await self.until(lambda: not trouble())
 
     async def _fetch(self) -> int:
         versions = self._versions

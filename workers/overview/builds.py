@@ -14,7 +14,7 @@ from coord.client import ops
 from coord.diagnostics.finding import Finding, error, note, warning
 from coord.durations import span_text
 from coord.protocol.requests import RangeReply
-from coord.recipes.builds.status import BESIDE_RESULT, LISTED, RESULT, WANTED, Status
+from coord.recipes.builds.status import BEHIND, BESIDE_RESULT, LISTED, RESULT, WANTED, Status
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
@@ -23,6 +23,7 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.role_fallback import if_permitted
 
 TASKS_MAX = 100  # reports of progress that are read of each build
+VIEWS_MAX = 3  # that are named as behind
 
 
 @frozen
@@ -34,12 +35,16 @@ class BuildReport:
         status: its version, and the attempts at the next.
         candidates: how many compute or wait in line, also those that record no attempt.
         progress: the first reports under `progress/` of its prefix, by task.
+        behind: how many views fail to receive or load the newest version.
+        first_behind: the names of some of them, each with its cause.
     """
 
     prefix: bytes
     status: Status
     candidates: int = 0
     progress: Mapping[str, Progress] = field(factory=dict)
+    behind: int = 0
+    first_behind: tuple[str, ...] = ()
 
     @property
     def name(self) -> str:
@@ -108,11 +113,13 @@ async def _read_build(client: KeyStore, prefix: bytes) -> BuildReport | None:
     reads = [
         ops.get(prefix + b"line/", prefix=True, count_only=True),
         ops.get(tasks, prefix=True, limit=TASKS_MAX),
+        ops.get(prefix + BEHIND, prefix=True, count_only=True),
+        ops.get(prefix + BEHIND, prefix=True, limit=VIEWS_MAX),
         ops.get(prefix + RESULT, keys_only=True),
         *(ops.get(prefix + name) for name in BESIDE_RESULT),
     ]
     replies = (await client.txn(success=reads)).replies
-    line, reports, *keys = (each for each in replies if isinstance(each, RangeReply))
+    line, reports, behind, views, *keys = (each for each in replies if isinstance(each, RangeReply))
     status = Status.of(prefix, {kv.key: kv for each in keys for kv in each.kvs})
     if status == Status():
         return None
@@ -123,7 +130,8 @@ async def _read_build(client: KeyStore, prefix: bytes) -> BuildReport | None:
         except UNREADABLE:
             continue  # not a report
         progress[kv.key.removeprefix(tasks).decode(errors="replace")] = report
-    return BuildReport(prefix, status, line.count, progress)
+    named = sorted(kv.value.decode(errors="replace") for kv in views.kvs)
+    return BuildReport(prefix, status, line.count, progress, behind.count, tuple(named))
 
 
 def build_findings(builds: Builds, now_unix_ms: int) -> Iterator[Finding]:
@@ -135,11 +143,20 @@ def build_findings(builds: Builds, now_unix_ms: int) -> Iterator[Finding]:
         yield note(about, f"{was} not checked: this user may not read {name}; as root, run {grant}")
     for build in builds.reports:
         status, problem = build.status, build.state(now_unix_ms)
+        if build.behind:
+            text = f"{_behind(build)}; {_in_use(status, now_unix_ms)}"
+            yield warning(f"build {build.name}", text).named("behind", status.revision)
         if problem in ("current", "building"):
             continue
         text = f"{_trouble(build, problem, now_unix_ms)}; {_in_use(status, now_unix_ms)}"
         say = error if status.is_given_up or not status.version else warning
         yield say(f"build {build.name}", text, status.error).named(problem, status.revision)
+
+
+def _behind(build: BuildReport) -> str:
+    views = "1 view" if build.behind == 1 else f"{build.behind} views"
+    more = " and others" if build.behind > len(build.first_behind) else ""
+    return f"{views} cannot use the newest version: {', '.join(build.first_behind)}{more}"
 
 
 def _trouble(build: BuildReport, problem: str, now_unix_ms: int) -> str:

@@ -156,3 +156,40 @@ async def test_workers_that_may_not_read_a_build_are_named_until_they_may() -> N
     assert advice() == [grant + "coord.builds/", grant + "b/"]
     assert advice("coord.builds/") == [grant + "b/"]
     assert advice("coord.builds/", "b/") == []
+
+
+@pytest.mark.parametrize("end", ["mended", "closed"])
+@in_loop
+async def test_a_view_is_named_for_as_long_as_its_load_fails(tmp_path, end) -> None:
+    def load(path) -> None:
+        if path.read_text() == "old":
+            raise LookupError("customer 7")
+
+    site = await Site().start()
+    async with site.build.follow(name="n1", into=tmp_path / "index", load=load) as view:
+        await view.until(lambda: "customer 7" in str(view.error))
+        await settle(300)
+        text = "1 view cannot use the newest version: n1 (LookupError); version 1 is 1 h old"
+        assert await site.said() == [("warning", "behind", text)]
+        if end == "mended":
+            await site.build.take_part(None, lambda _: "new", after=await site.build.revision())
+            await view.wait()
+            await settle(300)
+            assert await site.said() == []
+    assert await site.said() == []
+
+
+@in_loop
+async def test_a_view_that_may_not_report_says_so_and_goes_on(tmp_path, monkeypatch, caplog):
+    async def deny(*_, **__) -> None:
+        raise Refused("permission denied", ErrorCode.PERMISSION_DENIED)
+
+    site = await Site().start()
+    monkeypatch.setattr(client := site.cluster.client(), "put", deny)
+    view = Build(client, "b/").follow(into=tmp_path / "index", load=lambda at: int(at.read_text()))
+    async with view:
+        await view.until(lambda: "ValueError" in str(view.error))
+        await settle(300)
+        assert caplog.text.count("readwrite --prefix b/behind/") == 1
+        await site.build.take_part(None, lambda _: "7", after=await site.build.revision())
+        assert ((await view.wait()).loaded, view.error) == (7, None)
