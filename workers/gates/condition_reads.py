@@ -61,8 +61,8 @@ class Observation:
         guards: the conditions that the drained queues among them are still drained.
         arrived: the jobs that make an `Arrived` among them hold.
         blocking: for a `RunDone`, the key of an outcome without which it cannot hold.
-        turns: in or behind a backfill, for a `RunDone` of the own schedule, when what it awaits has
-            ended in any way; None while that is under way.
+        turns: in or behind a backfill, for a `RunDone`, when what it awaits has ended in any way;
+            None while that is under way.
     """
 
     states: Mapping[Leaf, LeafState]
@@ -321,15 +321,16 @@ class _Reader:
     async def _run_done(self, leaf: RunDone) -> LeafState:
         if self._run is None:
             return LeafState(0, 1, by="this pipeline has no due time")
-        awaited = await self._history(leaf.schedule).awaited(
-            self._run, leaf.stage, same_day=leaf.same_day
-        )
+        awaited = await self._history(leaf.schedule).awaited_at_gate(self._run, leaf)
         state, is_lost = run_state(leaf, self._run, awaited)
         if is_lost:
             self._impossible.add(leaf)
         before = awaited[0] if awaited and leaf.schedule == self._run.schedule else None
         if before and (self._run.cause == "backfill" or before.is_backfilled):
             self._turns[leaf] = before.ended_unix_ms
+        elif self._run.cause in ("run", "backfill"):
+            ends = [each.ended_unix_ms for each in awaited or () if each.is_backfilled]
+            self._turns[leaf] = None if None in ends else max(filter(None, ends), default=0)
         running = [each.run for each in awaited or () if each.state == "running" and each.run]
         if running and not leaf.stage and leaf.if_failed == "wait":
             self._blocking[leaf] = self._places.run_outcome(leaf.schedule, running[-1].number)

@@ -17,6 +17,7 @@ from coord.protocol.requests import SortOrder, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages, ask, read_keys
 from coord.workers.gates.awaited_dues import DAY_MS_MAX, DUES_MAX, awaited_dues
+from coord.workers.gates.conditions import Condition, RunDone, leaves
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.keys import Places
@@ -26,6 +27,7 @@ from coord.workers.timetable.intervals import (
     PAGE_RUNS,
     Cause,
     Fired,
+    Interval,
     decode_fired,
     last_runs,
     read_fired,
@@ -61,6 +63,37 @@ class _Edit(msgspec.Struct, frozen=True):
     at_unix_ms: int = 0
 
 
+class _Gated(msgspec.Struct, frozen=True):
+    gate: Condition | None = None
+
+
+class _Gates(msgspec.Struct, frozen=True):
+    stages: tuple[_Gated, ...] = ()
+
+
+class _Waiter(msgspec.Struct, frozen=True):
+    pipeline: _Gates
+
+
+class _Backfill(msgspec.Struct, frozen=True):
+    """What a backfill has yet to start; `newer` or `repairs` has it if it is in a wrapper."""
+
+    after_unix_ms: int = 0
+    until_unix_ms: int = 0
+    only: tuple[int, ...] | None = None
+    intervals: tuple[Interval, ...] = ()
+    newer: "_Backfill | None" = None
+    repairs: "_Backfill | None" = None
+
+    def owed(self, dues: Sequence[int], stage: str) -> set[int]:
+        """Return those of some due times for which it will run a stage; any stage for ""."""
+        if wrapped := self.newer or self.repairs:
+            return wrapped.owed(dues, stage)
+        in_period = (it for it in dues if self.after_unix_ms < it <= self.until_unix_ms)
+        others = {it.due_unix_ms for it in self.intervals if not _runs_stage(it, stage)}
+        return set(dues).intersection(in_period if self.only is None else self.only) - others
+
+
 @frozen
 class AwaitedRun:
     """A due time that a run waits for.
@@ -69,7 +102,8 @@ class AwaitedRun:
         due_unix_ms: the due time.
         state: that of its last run, or of the awaited stage. Without a run, "coming" if the
             schedule may yet start one, "missing" if it has gone on, "early" if it did not exist,
-            and "unknown" if its history no longer tells.
+            and "unknown" if its history no longer tells. "owed" if a backfill is awaited that
+            has yet to start it.
         run: that run.
         error: why it did not succeed.
         revision: when its outcome was stored; 0 if it has none.
@@ -95,8 +129,8 @@ class AwaitedRun:
 
     @property
     def is_backfilled(self) -> bool:
-        """Whether a backfill has started its run."""
-        return self.run is not None and self.run.firing.cause is Cause.BACKFILL
+        """Whether a backfill has started its run, or is about to."""
+        return self.run.firing.cause is Cause.BACKFILL if self.run else self.state == "owed"
 
 
 class RuleVersions:
@@ -183,6 +217,39 @@ class RunHistory:
         since_creation = [each for each in found if each.state != "early"]
         is_backfill = own.due_unix_ms < created_unix_ms
         return since_creation if is_own or (since_creation and not is_backfill) else found
+
+    async def awaited_at_gate(self, own: RunInfo, leaf: RunDone) -> list[AwaitedRun] | None:
+        """Like `awaited`, but a run on request also waits for what is about to be made anew."""
+        if own.schedule == self._schedule or own.cause not in ("run", "backfill"):
+            return await self.awaited(own, leaf.stage, same_day=leaf.same_day)
+        # Before the history, or a due time that starts in between would be in neither.
+        kv = only(await self._client.get(backfill_key(self._places, self._schedule)))
+        if not (found := await self.awaited(own, leaf.stage, same_day=leaf.same_day)):
+            return found
+        backfill = decode_as(kv.value, _Backfill) if kv else None
+        owed = backfill.owed([it.due_unix_ms for it in found], leaf.stage) if backfill else set()
+        if owed and await self._waits_for(own.schedule):
+            owed.clear()  # that backfill may stand behind a run which waits for the own schedule
+        last = {
+            it.firing.due_unix_ms: [it]
+            for it in reversed(self._newest_first)
+            if _runs_stage(it.firing, leaf.stage)
+        }
+        return [
+            AwaitedRun(it.due_unix_ms, "owed", ended_unix_ms=None)
+            if it.due_unix_ms in owed
+            else await self._with_lone_stage(it, last.get(it.due_unix_ms, ()))
+            for it in found
+        ]
+
+    async def _waits_for(self, other: str) -> bool:
+        """Tell whether the schedule waits for runs of another, also by way of third ones."""
+        names = [self._schedule]
+        for name in names:
+            if waiter := await read_schedule_as(self._client, self._places, name, _Waiter):
+                found = (leaf for stage in waiter.pipeline.stages for leaf in leaves(stage.gate))
+                names += sorted({it.schedule for it in found if isinstance(it, RunDone)} - {*names})
+        return other in names
 
     async def _with_lone_stage(self, found: AwaitedRun, firings: Sequence[Fired]) -> AwaitedRun:
         """Let a due time also be under way while a stage of it runs in a pipeline of its own."""
@@ -289,6 +356,15 @@ def noting_stages(places: Places, run: RunInfo, progress: bytes) -> TxnOp:
     is_forgotten = ops.missing(places.firing(run.schedule, run.number), prefix=True)
     noted = ops.put(_stages_key(places, run.schedule, run.number), value)
     return ops.txn([is_forgotten], (), [noted])
+
+
+def backfill_key(places: Places, schedule: str) -> bytes:
+    """Return the key of a schedule's backfill."""
+    return places.schedules + b"backfill/" + schedule.encode()
+
+
+def _runs_stage(interval: Interval, stage: str) -> bool:
+    return not stage or interval.stage in ("", stage)
 
 
 def _stages_key(places: Places, schedule: str, number: int) -> bytes:

@@ -47,6 +47,8 @@ def _is_lost(leaf: RunDone, own: RunInfo, run: AwaitedRun) -> bool:
 
 def _text(leaf: RunDone, own: RunInfo, run: AwaitedRun) -> str:
     due = due_of(own, run.due_unix_ms)
+    if run.state == "owed":
+        return f"a backfill has yet to run {due}"
     if run.run is None:
         way_out = "backfill it, or mark it as done"
         why = {
