@@ -57,6 +57,7 @@ from coord.workers.jobs.lifecycle.durable import (
 )
 from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.operations.ids import resolved
+from coord.workers.jobs.operations.old_children import cancel_replaced, unfinished_children
 from coord.workers.jobs.operations.wakeup import act, author, resuming
 from coord.workers.jobs.queries.business_keys import replaying
 from coord.workers.jobs.queries.lookup import JobStatus, find_surely, range_replies
@@ -285,7 +286,11 @@ class FlowStore:
                 changes.append(ops.delete(FlowKeys(self._places, view.found.id).suspended))
             is_last = len(some) == len(names)
             what = f"redo from {short_name(names[0])}" if is_last else ""
+            old = set(_children_of(view, some))
+            if old:
+                old.intersection_update(await unfinished_children(self._jobs.site, view.found.id))
             if await self._change(view, changes, what, by):
+                await cancel_replaced(self._jobs.site, old)
                 forgotten += len(some)
                 if is_last:
                     return forgotten
@@ -509,14 +514,18 @@ def is_like(one: Record, other: Record) -> bool:
     return (one.function, one.cause, one.hint) == (other.function, other.cause, other.hint)
 
 
-async def _replacing_children(site: Site, view: FlowView, gone: Sequence[str]) -> list[TxnOp]:
-    """Return the operations that note that the children of some records are enqueued anew."""
-    revisions = [
-        enqueued_revision(JobId.parse(child).item.encode())
-        for record in (view.records[name] for name in gone)
+def _children_of(view: FlowView, names: Sequence[str]) -> list[JobId]:
+    return [
+        JobId.parse(child)
+        for record in (view.records[name] for name in names)
         if record.kind is Kind.ENQUEUE and record.status is Status.DONE
         for child in decode_value(record.value)
     ]
+
+
+async def _replacing_children(site: Site, view: FlowView, gone: Sequence[str]) -> list[TxnOp]:
+    """Return the operations that note that the children of some records are enqueued anew."""
+    revisions = [enqueued_revision(child.item.encode()) for child in _children_of(view, gone)]
     if not revisions or not await site.levels.is_reached(Restart.since):
         return []
     first = min(revisions)

@@ -25,6 +25,7 @@ from coord.workers.jobs.job import DAY_MS, JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.durable import DEAD_ENDING
 from coord.workers.jobs.lifecycle.transitions import Move, purge_dead
+from coord.workers.jobs.operations.old_children import cancel_replaced, unfinished_children
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.run_info import RunInfo
@@ -190,14 +191,14 @@ async def clear(
 
 
 async def clear_stage(
-    client: KeyStore, places: PipelinePlaces, pipeline: str, stage: Stage, guards: Sequence[Compare]
+    site: Site, places: PipelinePlaces, pipeline: str, stage: Stage, guards: Sequence[Compare]
 ) -> bool:
     """Delete a slice of a stage's results, failed jobs, and the jobs it added to other stages.
 
     Returns:
         Whether to call again; False if nothing is left, or one of `guards` failed.
     """
-    space, group = places.space, group_of(pipeline, stage.name)
+    client, space, group = site.client, places.space, group_of(pipeline, stage.name)
     added = (
         places.pages(pipeline, fed) + kind for fed in stage.feeds for kind in (b"s", KEYED_PAGES)
     )
@@ -207,6 +208,8 @@ async def clear_stage(
         some = ops.get(prefix, prefix=True, limit=SLICE_JOBS, keys_only=True)
         if kvs := range_replies(await client.txn(success=[some]))[0].kvs:
             jobs = _jobs_of(kvs) if prefix in (kept, ended) else []
+            if not await _cancel_children(site, jobs, guards):
+                return False
             if not await _purge_children(client, space, jobs, guards):
                 return False
             if not await forget_stopped(client, space, [kv.key for kv in kvs], guards):
@@ -218,6 +221,17 @@ async def clear_stage(
             step = ops.txn(unchanged, [gone, *(ops.txn((), move.ops) for move in purges)])
             return (await send(client, space, guards, [step])).succeeded
     return False
+
+
+async def _cancel_children(site: Site, jobs: list[JobId], guards: Sequence[Compare]) -> bool:
+    """Cancel what failed durable functions have left under way; False if a guard failed."""
+    for parent in await awaiting_retry(site.client, site.places, jobs):
+        if children := await unfinished_children(site, parent.id):
+            # If the guards hold after the read, these are old ones, whatever happens later.
+            if not (await site.client.txn(guards)).succeeded:
+                return False
+            await cancel_replaced(site, children)
+    return True
 
 
 async def _purges(client: KeyStore, space: Places, jobs: list[JobId]) -> list[Move]:

@@ -257,7 +257,7 @@ class Stepper:
     async def _clear(self, at: _At, spec: Pipeline, facts: Facts, name: str) -> None:
         """Delete a slice of what a stage has left; once nothing is left, let it wait."""
         guards = [*self._guards(at), open_jobs(self._places, at.id, name)]
-        if await clear_stage(self._site.client, self._places, at.id, spec.stage(name), guards):
+        if await clear_stage(self._site, self._places, at.id, spec.stage(name), guards):
             self._view.mark_changed(at.id)
         elif not facts.tally(name).total:
             waiting = msgspec.structs.replace(at.run.stages[name], state=StageState.WAITING)

@@ -1,4 +1,4 @@
-"""A dead child is not retried once the work that enqueued it has started anew."""
+"""A child is cancelled, or not retried, once the work that enqueued it has started anew."""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -34,6 +34,11 @@ def deliver() -> None:
     if broken:
         raise NoRetry("the mail is down")
     sent.append("invoice")
+
+
+def check() -> None:
+    if broken:
+        raise NoRetry("the books are closed")
 
 
 def is_broken() -> bool:
@@ -90,6 +95,17 @@ def bill(flow: Flow, how: str) -> None:
             send.options(unique=Unique(key="invoice", window_ms=DAY_MS, policy="keep")).enqueue()
         case "in order":
             send.options(order=Order("ann")).enqueue().result()
+        case "left" | "left below" | "left with a key":
+            if how == "left below":
+                bill.enqueue("awaited")
+            else:
+                unique = Unique(key="invoice", policy="keep") if "key" in how else None
+                send_late.options(unique=unique).enqueue(90)
+            flow.step(check)
+        case "awaited":
+            send_late.enqueue(90).result()
+        case "left by a dead child":
+            bill.enqueue("left").result()
         case "twice":
             send.enqueue()
             flow.step(nothing)
@@ -239,3 +255,17 @@ def test_nothing_new_is_stored_beside_older_workers(kit: Kit, monkeypatch: Any) 
         kit.run()
     stored = kit.client.get("coord/", prefix=True).kvs
     assert [kv.key for kv in stored if b"@restart" in kv.key or b"origins" in kv.value] == []
+
+
+@pytest.mark.parametrize("how", ["left", "left below", "left by a dead child", "left with a key"])
+@pytest.mark.parametrize("way", ["again", "retry", "nothing", "last step"])
+def test_unfinished_children_do_not_run_beside_new_ones(kit: Kit, how: str, way: str) -> None:
+    if way in ("again", "retry"):
+        kit.pipelines.retry(bad_night(kit, how), "bill", again=way == "again")
+    else:
+        job = bill.enqueue(how)
+        kit.advance(hours=1)
+        broken.clear()
+        app.flows.redo(job.id, way if way == "nothing" else app.flows.history(job.id)[-1].name)
+    kit.advance(hours=3)
+    assert sent == ["invoice"]
