@@ -27,7 +27,6 @@ from coord.workers.pipelines.spec import JobTemplate, Pipeline, StageWhen
 Calls = tuple[JobTemplate, ...]
 WAITED = "it has waited"  # begins the cause of a stage whose gate has timed out
 LEFT_BEHIND = "it is skipped now, but what it made before the repair may still be there"
-# Stored outcomes are recognised by these words, so they must not change.
 STALE = "it has taken results of a stage that has run again since"
 
 
@@ -215,10 +214,9 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
         """Its state, as the history of its schedule shows it."""
         if self.state is RunState.STOPPING:
             return RunOutcome("running")
-        # Stale stages come first: this text is cut, and alone tells later that the run is outdated.
-        lacks = sorted(self.lacks, key=lambda it: not it.endswith(STALE))
-        text = "; ".join(lacks) if self.state is RunState.DONE else self.cause
-        return RunOutcome(self.state.value, self.ended_unix_ms, text[:ERROR_CHARS_MAX])
+        stale = next((name for name, at in self.stages.items() if at.is_stale), "")
+        text = "; ".join(self.lacks) if self.state is RunState.DONE else self.cause
+        return RunOutcome(self.state.value, self.ended_unix_ms, text[:ERROR_CHARS_MAX], stale)
 
     @property
     def lacks(self) -> tuple[str, ...]:

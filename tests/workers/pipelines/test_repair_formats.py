@@ -13,6 +13,7 @@ from coord.workers.gates.windows import Mark, Opening
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job import Job, JobOutcome
 from coord.workers.jobs.queries.restarts import Restart
+from coord.workers.jobs.run_info import RunOutcome
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import (
     OptionChange,
@@ -75,6 +76,7 @@ def test_a_repaired_run_keeps_the_fields_of_a_newer_release() -> None:
         Run("night", {}, 5, has_own_definition=True),
         Job("f", origins=("pipeline.00000000000000360001.load", "", "q:500000000000000020000")),
         Restart(("load",), 7),
+        RunOutcome("done", stale_stage="sum"),
         RunDone("load", same_day=False),
         _Stages({"load": _Stage("done", 5)}),
     ],

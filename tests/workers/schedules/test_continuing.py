@@ -651,6 +651,14 @@ def test_a_stage_that_runs_alone_leaves_its_mark_on_those_that_took_its_data(kit
     assert app.schedules.runs("s")[-1].error == ""
 
 
+def test_no_text_makes_a_run_outdated(kit: Kit) -> None:
+    release(stage("scan", gate=Signal("data")), last_day=DAY)
+    kit.advance(hours=2)
+    app.pipelines.mark_done(str(app.schedules.runs("s")[0].id), "scan", STALE)
+    kit.run()
+    assert days(outdated=True) == []
+
+
 def with_late_input(kit, *more, age=0):
     release(stage("scan", gate=AnyOf((Signal("data"), RunTime("1m")))), *more, last_day=DAY)
     kit.advance(days=age, hours=2)

@@ -22,7 +22,7 @@ from coord.workers.pipelines.run import STALE
 from coord.workers.pipelines.run_gates import signal_prefixes
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.starting.intervals import IntervalRecord
-from coord.workers.timetable.intervals import NO_PIPELINE, Fired, read_fired
+from coord.workers.timetable.intervals import NO_PIPELINE, Fired, last_runs, read_fired
 
 
 async def with_outdated(
@@ -50,6 +50,7 @@ class _Inputs:
         self._site = site
         self._schedule = schedule.name
         self._pipeline = schedule.pipeline
+        self._decisive = last_runs(firings)
         self._last: dict[int, dict[str, Fired]] = {}
         """By due time, the last run of each stage alone, and under "" that of all."""
         for each in (it for it in firings if not it.firing.is_for_now):
@@ -64,8 +65,8 @@ class _Inputs:
 
     async def change_since(self, record: IntervalRecord) -> str:
         """Return what has come after a stage of a due time had opened; "" for nothing."""
-        if stale := [it for it in record.error.split("; ") if it.endswith(STALE)]:
-            return stale[0]
+        if stale := await self._stale_stage(record):
+            return f"stage {stale}: {STALE}"
         if why := await self._left_by_lone_stages(record.due_unix_ms):
             return why
         if not any(self._gates.values()):
@@ -84,6 +85,12 @@ class _Inputs:
                     if what := await self._change_of(leaf, own, kv):
                         return f"{what} after stage {stage} began"
         return await self._signal_after_mark(own) if record.id == NO_PIPELINE else ""
+
+    async def _stale_stage(self, record: IntervalRecord) -> str:
+        run = self._decisive.get(record.due_unix_ms)
+        kv = await self._end_of(run) if run and record.error else None  # else it lacks nothing
+        outcome = decode_as(kv.value, RunOutcome) if kv else None
+        return outcome.stale_stage if outcome else ""
 
     async def _signal_after_mark(self, own: RunInfo) -> str:
         """Return which signal has come for a due time since it was marked as done, if any."""
