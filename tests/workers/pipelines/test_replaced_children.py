@@ -95,21 +95,27 @@ def bill(flow: Flow, how: str) -> None:
             send.options(unique=Unique(key="invoice", window_ms=DAY_MS, policy="keep")).enqueue()
         case "in order":
             send.options(order=Order("ann")).enqueue().result()
-        case "left" | "left below" | "left with a key":
-            if how == "left below":
-                bill.enqueue("awaited")
-            else:
-                unique = Unique(key="invoice", policy="keep") if "key" in how else None
-                send_late.options(unique=unique).enqueue(90)
-            flow.step(check)
-        case "awaited":
-            send_late.enqueue(90).result()
-        case "left by a dead child":
-            bill.enqueue("left").result()
         case "twice":
             send.enqueue()
             flow.step(nothing)
             send_durably.enqueue()
+
+
+@app.job
+def leave(flow: Flow, how: str) -> None:
+    flow.step(nothing)
+    match how:
+        case "left":
+            send_late.enqueue(90)
+        case "left with a key":
+            send_late.options(unique=Unique(key="invoice", policy="keep")).enqueue(90)
+        case "left below":
+            leave.enqueue("awaited")
+        case "awaited":
+            send_late.enqueue(90).result()
+        case "left by a dead child":
+            leave.enqueue("left").result()
+    flow.step(check)
 
 
 @pytest.fixture
@@ -120,8 +126,8 @@ def kit() -> Iterator[Kit]:
         yield kit
 
 
-def bad_night(kit: Kit, how: str) -> str:
-    stages = (Stage("bill", listed(bill.call(how))), Stage("other", listed(bill.call(""))))
+def bad_night(kit: Kit, how: str, job: Any = bill) -> str:
+    stages = (Stage("bill", listed(job.call(how))), Stage("other", listed(bill.call(""))))
     made = kit.pipelines.start(Pipeline("night", stages, fail_fast=False))
     kit.advance(hours=1)
     broken.clear()
@@ -261,9 +267,9 @@ def test_nothing_new_is_stored_beside_older_workers(kit: Kit, monkeypatch: Any) 
 @pytest.mark.parametrize("way", ["again", "retry", "nothing", "last step"])
 def test_unfinished_children_do_not_run_beside_new_ones(kit: Kit, how: str, way: str) -> None:
     if way in ("again", "retry"):
-        kit.pipelines.retry(bad_night(kit, how), "bill", again=way == "again")
+        kit.pipelines.retry(bad_night(kit, how, leave), "bill", again=way == "again")
     else:
-        job = bill.enqueue(how)
+        job = leave.enqueue(how)
         kit.advance(hours=1)
         broken.clear()
         app.flows.redo(job.id, way if way == "nothing" else app.flows.history(job.id)[-1].name)
