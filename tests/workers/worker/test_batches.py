@@ -11,6 +11,7 @@ from coord.protocol.model import EventKind
 from coord.recipes.parts.interfaces import next_batch
 from coord.testing.local import in_loop
 from coord.workers import Backoff, Job, JobId, JobOutcome, Limit, LimitStore, NewJob, State
+from coord.workers.gates import Gate, GateStore, QueueSize
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, shows, working
 from coord.workers.worker.held_job import INTERRUPTED
@@ -56,8 +57,13 @@ async def test_waiting_jobs_stay_and_leave_the_only_slot_to_others(store: JobSto
     assert max(each.token for each in found[:2]) < later.token  # they were claimed only once
 
 
+@pytest.mark.parametrize(("count", "is_gated"), [(300, False), (100, True), (200, True)])
 @in_loop
-async def test_jobs_that_come_at_once_are_one_call_among_many_workers(store: JobStore) -> None:
+async def test_jobs_that_come_at_once_are_one_call_among_many_workers(
+    store: JobStore, count: int, is_gated: bool
+) -> None:
+    if is_gated:
+        await GateStore(store.client).set(Gate("full", QueueSize("rows", 100), "rows", "empty"))
     async with AsyncExitStack() as stack:
         for name in "abc":
             queues = ("rows", name)
@@ -65,7 +71,7 @@ async def test_jobs_that_come_at_once_are_one_call_among_many_workers(store: Job
                 working(store.client, APP, name=name, slots=2, queues=queues)
             )
             await ended(store, Job("plain"), name)
-        found = await endings(store, await put(store, "hundred", [""] * 300, "rows"))
+        found = await endings(store, await put(store, "hundred", [""] * count, "rows"))
     assert {result(each) for each in found} == {100}
 
 

@@ -352,11 +352,17 @@ class JobClaimer:
             free = self._owner.room_for_left()
             return min(free, self._owner.room_by_queue().get(queue, free))
 
+        def room_in_call() -> int:
+            fitting = self._owner.room_in_calls().get(queue, 0)
+            if not fitting or self._owner.room_to_claim(has_backlog=False) <= 0:
+                return 0
+            return min(fitting, self._owner.room_by_queue().get(queue, fitting))
+
         return LeftJobs(
             self._client, self._session, self._places, queue, self._settings.name,
             known=lambda: self._owner.known, room=room, expected=self._expected,
             is_outranked=lambda: self._is_outranked(queue), on_drained=self.update_soon,
-            wants=partial(self._owner.wants_left, queue),
+            wants=partial(self._owner.wants_left, queue), room_in_call=room_in_call,
         )  # fmt: skip
 
     def _taken(self, kv: KeyValue, wanted: Wanted, entry: bytes) -> None:

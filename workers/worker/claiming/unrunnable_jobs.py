@@ -33,7 +33,7 @@ from coord.recipes.parts.idle import IdleLine, Listen
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
-from coord.workers.gates.released import EVERY_REVISION, Access, read_access
+from coord.workers.gates.released import EVERY_REVISION, PAGE_JOBS, Access, read_access
 from coord.workers.jobs.fleet.functions import (
     RELEASED,
     KnownFunctions,
@@ -56,7 +56,7 @@ from coord.workers.worker_registry import WorkerFunctions, knowing_workers
 
 FRESH_S = 1.0  # maximum age of what is known about other workers, unless a job may be given up
 QUIET_S = 60.0  # after so long without a job of a kind, its announcement is deleted
-TAKEN_MAX = 64  # at once
+TAKEN_MAX = 64  # at once, unless they fill one call
 T = TypeVar("T")
 Take = Callable[[KeyValue, Wanted, bytes], None]
 """Receives a claimed job, what it needs, and the key to delete when its claim ends."""
@@ -132,6 +132,7 @@ class LeftJobs:
         is_outranked: Callable[[], bool] = bool,
         on_drained: Callable[[], object] = int,
         wants: Callable[[str], bool] = lambda _: True,
+        room_in_call: Callable[[], int] = int,
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -149,6 +150,7 @@ class LeftJobs:
             is_outranked: tells whether released jobs must wait for those of an earlier queue.
             on_drained: called when `has_released` has become false.
             wants: tells whether to claim the jobs of a function now, although it can run them.
+            room_in_call: returns how many jobs would fill a call of a batch function; 0 for none.
         """
         self._client = client
         self._session = session
@@ -168,6 +170,7 @@ class LeftJobs:
         """Whether the last claim of released jobs has found some, so that there may be more."""
         self._known = known
         self._room = room
+        self._room_in_call = room_in_call
         self._expected = expected
         self._wanted = Mirror(client, at.wanted)
         self._lines: dict[bytes, asyncio.Task[None] | None] = {}
@@ -236,7 +239,10 @@ class LeftJobs:
 
         def room() -> int:
             waits = self._is_outranked() if wanted is RELEASED else not self._wants(wanted.name)
-            return 0 if waits else self._room()
+            free = 0 if waits else min(self._room(), TAKEN_MAX)
+            # Whole calls, or idle workers would each get a part of a gate's batch.
+            call = self._room_in_call() if free > 0 and wanted is RELEASED else 0
+            return max(call, free - free % call) if call > 0 else free
 
         def entering() -> list[TxnOp]:
             self._drained(wanted)
@@ -257,7 +263,7 @@ class LeftJobs:
                 await self.has_room.wait()
             try:
                 async with asyncio.timeout(QUIET_S):
-                    entries = await line.claim(TAKEN_MAX)
+                    entries = await line.claim(PAGE_JOBS)
             except TimeoutError:
                 await self._forget(kind)
             except (Unavailable, MaybeDone) as error:
