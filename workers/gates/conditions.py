@@ -143,11 +143,11 @@ class PipelineDone(
 
     Attributes:
         pipeline: its id, or a name. A name means the pipeline of that name that was started last,
-            once none of that name is running.
+            once none of that name is running; earlier ones do not count, even if they have failed.
         well: whether it must have succeeded.
         within: it counts only for so long after its end; 0 for as long as it is stored. If both
-            pipelines have schedules, it counts back from the due time of the waiting one, and no
-            run of another due time stands in for one that has failed.
+            pipelines have schedules, it counts back from the due time of the waiting one, and
+            means one run, for which no other stands in. `RunDone` awaits all that a run covers.
     """
 
     pipeline: str
