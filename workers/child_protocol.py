@@ -302,6 +302,12 @@ class Stopped(msgspec.Struct, frozen=True, array_like=True, tag=19):
     """See `Failed`."""
 
 
+class Lingering(msgspec.Struct, frozen=True, array_like=True, tag=52):
+    """An attempt whose threads still run. Its outcome is sent again when they have ended."""
+
+    outcome: Failed | Stopped
+
+
 class Checkpoint(msgspec.Struct, frozen=True, array_like=True, tag=20):
     """The position from which the next run of a job continues, as JSON."""
 
@@ -382,7 +388,9 @@ ToChild = (
 )
 Outcome = Finished | Failed | Snoozed | Stopped
 JobEvent = Started | ProgressReport | Checkpoint | LogChunk | FromFlow | Stack
-FromChild = Loaded | NotLoaded | JobEvent | Outcome | Recalled | Probed | Forked | Exited
+FromChild = (
+    Loaded | NotLoaded | JobEvent | Outcome | Lingering | Recalled | Probed | Forked | Exited
+)
 
 _encoder = msgspec.msgpack.Encoder()
 to_child: msgspec.msgpack.Decoder[ToChild] = msgspec.msgpack.Decoder(ToChild)

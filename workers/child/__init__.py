@@ -9,5 +9,6 @@ stacks                  where a job stands, before it is killed
 channel                 the pipes to the worker
 capture, log_lines      what jobs print and log
 process, programs       the state of the process, and the programs that jobs start
-loggers                 the settings of its loggers, which are part of that state
+threads                 what jobs leave running in threads
+loggers                 the settings of its loggers, which are part of its state
 """

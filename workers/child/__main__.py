@@ -50,6 +50,7 @@ from coord.workers.child.program_output import capture_programs
 from coord.workers.child.programs import last_term, lead_group, terminate_programs
 from coord.workers.child.sequential import ReusedLoop, SequentialRunner
 from coord.workers.child.template import serve_as_template
+from coord.workers.child.threads import track_threads
 from coord.workers.child_protocol import PROGRAM_INDEX, Configure, NotLoaded, sendable
 from coord.workers.facade.app import App
 from coord.workers.facade.load import load_app
@@ -100,6 +101,7 @@ def main(arguments: list[str]) -> None:
             state = ProcessState(logs, streams)
             state.keep_what_imports_do()
             capture_programs(logs)
+            track_threads(app.partition(":")[0])
             if wanted.concurrent:
                 serve_concurrently(functions, channel, wanted, state, loop.get())
             else:

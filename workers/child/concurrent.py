@@ -16,6 +16,7 @@ import traceback
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 from operator import attrgetter
 from types import FrameType
 from typing import Any, NoReturn
@@ -24,6 +25,7 @@ import msgspec
 
 from coord.client.concurrency.loop_caller import LoopCaller
 from coord.old_names.renamed import add_old_names
+from coord.recipes.parts.threads import in_thread
 from coord.workers.child import stacks
 from coord.workers.child.attempt import (
     CancelFlag,
@@ -39,10 +41,13 @@ from coord.workers.child.channel import Channel
 from coord.workers.child.losses import await_loss_hooks, report_loss, report_outcome
 from coord.workers.child.process import ProcessState
 from coord.workers.child.programs import ending_programs
+from coord.workers.child.threads import join_threads, left_in_threads
 from coord.workers.child_protocol import (
     Cancel,
     Configure,
+    Failed,
     Interrupt,
+    Lingering,
     Lost,
     Outcome,
     OutcomeStored,
@@ -54,6 +59,7 @@ from coord.workers.child_protocol import (
     RequestStack,
     RunJob,
     Stack,
+    Stopped,
     Stopping,
     Tail,
     ToChild,
@@ -271,7 +277,13 @@ class ConcurrentRunner:
         if soft_limit_ms := attempt.job.soft_limit_ms:
             loop = asyncio.get_running_loop()
             alarm = loop.call_later(soft_limit_ms / 1000, self._reach_soft_limit, run)
-        self._answer(attempt, await self._outcome(attempt))
+        outcome = await self._outcome(attempt)
+        if isinstance(outcome, (Failed, Stopped)) and left_in_threads(attempt.tail):
+            attempt.is_awaited = False  # nothing is left that a cancellation could end
+            self._channel.send(Lingering(outcome))
+            current.set(None)  # or the wait could count as work of the job
+            await in_thread(partial(join_threads, attempt.tail))
+        self._answer(attempt, outcome)
         if (task := asyncio.current_task()) is not None:
             task.remove_done_callback(self._answer_for)
         if alarm is not None:

@@ -35,10 +35,13 @@ from coord.workers.child.channel import Channel, Listener
 from coord.workers.child.losses import await_loss_hooks, report_loss, report_outcome
 from coord.workers.child.process import INTERRUPT, ProcessState
 from coord.workers.child.programs import ending_programs, terminate_programs
+from coord.workers.child.threads import join_threads, left_in_threads
 from coord.workers.child_protocol import (
     Cancel,
     Configure,
+    Failed,
     Interrupt,
+    Lingering,
     Lost,
     Outcome,
     OutcomeStored,
@@ -48,6 +51,7 @@ from coord.workers.child_protocol import (
     RequestStack,
     RunJob,
     Stack,
+    Stopped,
     Stopping,
     ToChild,
     ToFlow,
@@ -259,14 +263,20 @@ class SequentialRunner:
         attempt.variables.run(current.set, attempt.tail)
         try:
             call = self._call_with_alarm if attempt.job.soft_limit_ms else self._call
-            return attempt.finished(call(attempt))
+            return self._after_threads(attempt, attempt.finished(call(attempt)))
         except BaseException as error:  # noqa: BLE001 - user code may raise anything
             outcome = attempt.raised(error)
             if (checked := ending_programs(outcome)) is not outcome:
                 terminate_programs()  # before the next attempt can start
-            return checked
+            return self._after_threads(attempt, checked)
         finally:
             self._state.logs.end(attempt.tail)
+
+    def _after_threads(self, attempt: Execution, outcome: Outcome) -> Outcome:
+        if isinstance(outcome, (Failed, Stopped)) and left_in_threads(attempt.tail):
+            self._channel.send(Lingering(outcome))
+            join_threads(attempt.tail)
+        return outcome
 
     def _apply_requests(self, attempt: Execution) -> None:
         """Pass on what the worker has asked of a job before it started."""

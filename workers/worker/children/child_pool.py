@@ -725,6 +725,9 @@ class ChildPool:
             return
         guilty = next((held.id for held in child.doomed), "the programs of another job")
         cause = next(iter(child.doomed.values()), "a job has left programs running")
+        for run, held in child.assigned.items():
+            if run in child.lingering:  # it has its outcome, and must not simply run again
+                child.doomed.setdefault(held, cause)
         others = [other for other in child.assigned.values() if other not in child.doomed]
         child.assigned = {run: each for run, each in child.assigned.items() if each in child.doomed}
         (end or type(child).terminate)(child, cause)
@@ -779,7 +782,7 @@ class ChildPool:
         now_unix_ms = self._timer.now_unix_ms()
         if not child.concurrent and (head := child.head) is not None:
             self._start_clock(head, now_unix_ms)
-        if child.doomed:
+        if child.doomed or child.lingering:
             answers = [(held, _as_if_killed(child, held, outcome)) for held, outcome in answers]
         outdated: list[HeldJob] = []
         for held, outcome in answers:
@@ -838,6 +841,15 @@ class ChildPool:
             for each in jobs_of(held):
                 self.owner.on_progress(each, report)
 
+    def on_lingering(self, held: HeldJob) -> None:
+        """See ChildOwner."""
+
+        def kill(child: ChildProcess) -> None:
+            log.warning("the threads of an attempt go on, and its child is killed", job=held.id)
+            self._kill_for(child, held, "its threads did not end")
+
+        self._later(self._settings.cancel_grace_ms / 1000, held, kill)
+
     def on_advanced(self, held: HeldJob) -> None:
         """See ChildOwner."""
         for each in jobs_of(held):
@@ -888,7 +900,7 @@ class ChildPool:
                 has_crashed=has_crashed,
                 is_shared=is_shared,
             )
-            self._notify_ended([(held, lost)])
+            self._notify_ended([(held, child.lingering.pop(held.run, lost))])
         if not child.concurrent:
             self._return(jobs[1:])
         if not self._stopping:
@@ -993,6 +1005,8 @@ class ChildPool:
 
 def _as_if_killed(child: ChildProcess, held: HeldJob, outcome: Outcome) -> Outcome:
     """Return the outcome that counts for a job which may have outlived the time of its kill."""
+    if held.run in child.lingering:
+        return child.lingering.pop(held.run)
     if held not in child.doomed or (held.cancel_reason is not None and type(outcome) is Finished):
         return outcome
     text = _with_stack(outcome.log, child, held)

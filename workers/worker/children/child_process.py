@@ -33,6 +33,7 @@ from coord.workers.child_protocol import (
     FromChild,
     FromFlow,
     JobEvent,
+    Lingering,
     Loaded,
     LogChunk,
     NotLoaded,
@@ -102,6 +103,10 @@ class ChildOwner(Protocol):
         """Attempts have ended, in this order."""
         ...
 
+    def on_lingering(self, held: HeldJob) -> None:
+        """A function has ended unfinished, and its threads still run."""
+        ...
+
     def on_started(self, held: HeldJob) -> None:
         """A job under a rate has started."""
         ...
@@ -163,6 +168,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
         """Whether it was killed for its memory, which any of its jobs may have taken."""
         self.doomed: dict[HeldJob, str] = {}
         """The jobs for which it is killed once the others have ended, with the causes."""
+        self.lingering: dict[int, Outcome] = {}
+        """The outcomes that count once the threads of their runs have ended or are killed."""
         self.output = Tail()
         """The last output since its last answer."""
         self.loop_watch = LoopWatch()
@@ -454,6 +461,10 @@ class ChildProcess(asyncio.SubprocessProtocol):
                 self._on_job_event(self.assigned[message.run], message)
             elif (call := self.call_of(message.run)) and (member := call.member(message.run)):
                 self._on_job_event(member, message)
+        elif isinstance(message, Lingering):
+            if (held := self.assigned.get(message.outcome.run)) and held not in self.doomed:
+                self.lingering[held.run] = message.outcome
+                self._owner.on_lingering(held)
         elif isinstance(message, Probed):
             self.loop_watch.answered(self.assigned.get(message.run), message.line)
         elif isinstance(message, Recalled):
