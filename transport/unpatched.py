@@ -1,7 +1,7 @@
 """What gevent has replaced in the standard library, or taken away from it.
 
-Its replacements work only in a thread that runs its hub. The transport never blocks, and runs in
-the thread of an event loop, so it needs the originals.
+Its replacements work only in a thread that runs its hub. The transport and the client run in
+the thread of an event loop, so they need the originals.
 """
 
 import _thread

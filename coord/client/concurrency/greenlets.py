@@ -17,6 +17,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Protocol
 
 from coord.errors import ErrorCode, Misuse
+from coord.transport.unpatched import start_daemon, unpatched
 
 SLICE_S = 0.5
 
@@ -121,18 +122,12 @@ def start_thread(serve: Callable[[], None]) -> Callable[[], None]:
 
 def compute_aside(run: Callable[[], None]) -> None:
     """Run `run` on a new real daemon thread, without waiting for it."""
-    if under_gevent():
-        start: Any = sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")
-        start(run, ())
-    else:
-        threading.Thread(target=run, name="coord-client", daemon=True).start()
+    start_daemon(run, "coord-client")
 
 
 def thread_id() -> int:
     """Return the id of the real thread that runs the caller."""
-    if under_gevent():
-        return int(sys.modules["gevent.monkey"].get_original("_thread", "get_ident")())
-    return _thread.get_ident()
+    return int(unpatched(_thread, "get_ident")())
 
 
 def new_caller() -> Callable[[Callable[[], None]], None]:
