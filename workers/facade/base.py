@@ -19,6 +19,7 @@ from contextlib import (
     contextmanager,
     nullcontext,
 )
+from contextvars import copy_context
 from types import TracebackType
 from typing import (
     TYPE_CHECKING,
@@ -156,6 +157,8 @@ class AppBase(HidesPlumbing):
         self._runnables: dict[str, Runnable] = {}
         self._subscriptions: dict[str, Subscription] = {}
         self._origins: dict[str, Origin] = {}
+        self._variables = copy_context()
+        """The context variables at the last declaration; a kit takes them for the import's."""
         self._outboxes: list[Any] = []
         """Each `Outbox` that names its database, and that workers therefore relay."""
         self._relays: dict[object, tuple[Any, Any]] = {}

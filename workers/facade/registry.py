@@ -6,6 +6,7 @@ from collections.abc import (
     Coroutine,
     Iterable,
 )
+from contextvars import copy_context
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -392,6 +393,7 @@ class Registry(Producer):
             runnable, options=options, queues=queues, unprotected=self._unprotected, module=module
         )
         self._origins[name] = Origin.of(function)
+        self._variables = copy_context()
         return job
 
 

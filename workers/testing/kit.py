@@ -19,6 +19,7 @@ import logging
 import warnings
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 from coord.aliases import Duration, milliseconds, to_seconds
@@ -173,7 +174,9 @@ class Kit(_Common):
             stack.callback(self._world.close)
             stack.callback(self._driver.close)
             stack.enter_context(_entered(self._app, self._world, self._portal))
-            stack.enter_context(enter_process(self._app.hooks, self._driver.drive))
+            as_worker = self._world.variables.run
+            hooks = as_worker(enter_process, self._app.hooks, self._driver.drive)
+            stack.push(partial(as_worker, hooks.__exit__))
             self._driver.drive(self._store_declarations())
             self._leaving = stack.pop_all()
         return self
@@ -276,9 +279,11 @@ class AsyncKit(_Common):
         async with AsyncExitStack() as stack:
             stack.callback(self._world.close)
             stack.enter_context(_entered(self._app, self._world, portal))
-            for around in (each.around_process() for each in self._app.hooks):
+            as_worker = self._world.variables.run
+            for around in (as_worker(each.around_process) for each in self._app.hooks):
                 if isinstance(around, AbstractContextManager):
-                    stack.enter_context(around)
+                    as_worker(around.__enter__)
+                    stack.push(partial(as_worker, around.__exit__))
                 else:
                     await stack.enter_async_context(around)
             await self._store_declarations()

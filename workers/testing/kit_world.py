@@ -82,6 +82,8 @@ class KitWorld:
         self.is_eager = is_eager
         self.failures = Failures()
         self.app = app
+        self.variables = app._variables.copy()
+        """The context variables that jobs begin with: those of the import and of hooks."""
         self.cluster = LocalCluster()
         for each in app.subscriptions:  # a test can cancel a job before any worker has started
             self.cluster.write(ops.txn((), subscribe_ops(app.places, each)))
@@ -264,7 +266,9 @@ class KitWorld:
         self._crew = InlineChildPool(crew, self.timer, self.functions, self._place)
         self._worker = Worker(self.client, settings, self.timer, crew=self._crew, draw=lambda: 0.0)
         self._worker.tally = self.failures
-        self._working = asyncio.create_task(self._worker.run(), name="the kit's worker")
+        self._working = asyncio.create_task(
+            self._worker.run(), name="the kit's worker", context=self.variables.copy()
+        )
 
     async def _end(self) -> None:
         assert self._worker is not None
