@@ -476,6 +476,8 @@ class Tail:
     _listen: LogListener | None = None
     _asked: int | None = None
     programs: ProgramPipe | None = None
+    terminated: tuple[tuple[float, float], ...] = ()
+    """From when to when the last programs of its job or step ran that have died of TERM."""
     fields: Callable[[], dict[str, object]] = dict
     """Returns what names the job whose output this is."""
 

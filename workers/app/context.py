@@ -29,6 +29,7 @@ from coord.workers.jobs.job import WAITS_FOR, Job, JobId
 from coord.workers.jobs.run_info import RunInfo, is_shared_by_runs, run_of
 
 if TYPE_CHECKING:
+    from coord.workers.child_protocol import Tail
     from coord.workers.jobs.queries.waits import Told
 
 
@@ -162,6 +163,10 @@ class Link(Protocol):
 
         In the first second after a TERM, it may block to hear from the worker.
         """
+        ...
+
+    def has_lost_program(self, log: "Tail") -> bool:
+        """Tell whether such a TERM has ended a program of the job or step with this log."""
         ...
 
     def send(self, body: bytes) -> None:

@@ -47,7 +47,12 @@ from coord.workers.child.process import (
     rss_bytes,
 )
 from coord.workers.child.program_output import capture_programs
-from coord.workers.child.programs import last_term, lead_group, terminate_programs
+from coord.workers.child.programs import (
+    last_term,
+    lead_group,
+    note_terminated_programs,
+    terminate_programs,
+)
 from coord.workers.child.sequential import ReusedLoop, SequentialRunner
 from coord.workers.child.template import serve_as_template
 from coord.workers.child.threads import track_threads
@@ -101,6 +106,7 @@ def main(arguments: list[str]) -> None:
             state = ProcessState(logs, streams)
             state.keep_what_imports_do()
             capture_programs(logs)
+            note_terminated_programs(logs)
             track_threads(app.partition(":")[0])
             if wanted.concurrent:
                 serve_concurrently(functions, channel, wanted, state, loop.get())

@@ -160,6 +160,10 @@ class FlowLink:
         spread_s = max(0.0, last_term.at_s + TERM_SPREAD_S - time.monotonic())
         return last_term.came_within(seconds) and self._context.stopping.wait(spread_s)
 
+    def has_lost_program(self, log: Tail) -> bool:
+        """See Link."""
+        return last_term.has_ended_program(log) and self.was_terminated_within(math.inf)
+
     def send(self, body: bytes) -> None:
         """See Link."""
         if (pipe := self._context.pipe) is None:
@@ -594,6 +598,8 @@ class Execution:
 
     def _may_be_cut_short(self) -> bool:
         """Tell whether it may have ended early, although its work or its result is still wanted."""
+        if self.tail.terminated and self.context.link.has_lost_program(self.tail):
+            return True
         is_wanted = self.interruption is WorkerStopping or (
             self.context.is_called_off and self.job.is_staged
         )

@@ -4,14 +4,29 @@ import fcntl
 import math
 import os
 import signal
+import subprocess
 import sys
 import time
 from types import FrameType
+from typing import Any
 
 import msgspec
 
 from coord.process.groups import has_followers, is_cleaning_up
-from coord.workers.child_protocol import TERM_CHECK_S, TERM_GRACE_S, Failed, Outcome, Stopped
+from coord.workers.child.capture import JobLogs
+from coord.workers.child_protocol import (
+    TERM_CHECK_S,
+    TERM_GRACE_S,
+    TERM_SPREAD_S,
+    Failed,
+    Outcome,
+    Stopped,
+    Tail,
+    step_log,
+)
+
+_TERM_CODES = (-signal.SIGTERM, 128 + signal.SIGTERM)  # the second is that of shells
+_TERMINATED_MAX = 64
 
 
 class LastTerm:
@@ -28,8 +43,35 @@ class LastTerm:
         """Tell whether it may be why something fails now that has run for so long."""
         return time.monotonic() - self.at_s <= seconds + TERM_GRACE_S  # for its programs to end
 
+    def has_ended_program(self, log: Tail) -> bool:
+        """Tell whether a program of a job or step was running then, and has died of TERM."""
+        return any(
+            start_s <= self.at_s <= end_s + TERM_SPREAD_S for start_s, end_s in log.terminated
+        )
+
 
 last_term = LastTerm()
+
+
+class _ExitCode:
+    """Stands for `Popen.returncode`, which is set at the start and by each way to wait."""
+
+    def __init__(self, logs: JobLogs) -> None:
+        self._logs = logs
+
+    def __set__(self, program: object, code: int | None) -> None:
+        fields, now_s = vars(program), time.monotonic()
+        caller = step_log.get() or self._logs.of_caller()
+        log, start_s = fields.setdefault("_coord_start", (caller, now_s))
+        if code in _TERM_CODES and log is not None:
+            log.terminated = (*log.terminated, (start_s, now_s))[-_TERMINATED_MAX:]
+        fields["returncode"] = code
+
+
+def note_terminated_programs(logs: JobLogs) -> None:
+    """From now on, note those of `subprocess`, `asyncio` and `os.system` that die of TERM."""
+    popen: Any = subprocess.Popen
+    popen.returncode = _ExitCode(logs)
 
 
 def lead_group() -> None:

@@ -184,6 +184,10 @@ class MemoryWorker:
         """Return False, as there are no signals."""
         return False
 
+    def has_lost_program(self, log: object) -> bool:
+        """Return False, as there are no programs."""
+        return False
+
     def forget_output(self) -> None:
         """Do nothing, as no log is kept."""
 

@@ -1,0 +1,40 @@
+"""Jobs that return the exit codes of their programs."""
+
+import asyncio
+import subprocess
+
+from coord.workers import App, Context, Flow
+
+app = App()
+SLEEP = ("sleep", "120")
+
+
+def convert(ctx: Context) -> int:
+    with subprocess.Popen(SLEEP) as program:
+        ctx.progress(0, message="running")
+        return program.wait()
+
+
+app.job(convert)
+
+
+@app.job
+async def convert_async(ctx: Context) -> int:
+    program = await asyncio.create_subprocess_exec(*SLEEP)
+    ctx.progress(0, message="running")
+    return await program.wait()
+
+
+@app.job
+def convert_in_step(flow: Flow) -> int:
+    return flow.step(convert, flow)
+
+
+@app.job
+def finish(ctx: Context) -> int:
+    subprocess.run(["true"], check=True)
+    ctx.progress(0, message="running")
+    ctx.stopping.wait(120)
+    with subprocess.Popen(SLEEP) as program:
+        program.terminate()
+        return program.wait()
