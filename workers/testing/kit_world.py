@@ -7,7 +7,7 @@ when all tasks are waiting, the store gets no requests, and no job is claimed.
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Sized
 from contextlib import asynccontextmanager
-from contextvars import ContextVar, copy_context
+from contextvars import Context, ContextVar, copy_context
 from typing import Any, TypeVar
 
 from coord.client import ops
@@ -82,8 +82,11 @@ class KitWorld:
         self.is_eager = is_eager
         self.failures = Failures()
         self.app = app
-        self.variables = app._variables.copy()
+        self.variables = Context()
         """The context variables that jobs begin with: those of the import and of hooks."""
+        # One that is no longer set was that of an earlier test or job, which has imported a module.
+        for variable in filter(copy_context().__contains__, app._variables):
+            self.variables.run(variable.set, app._variables[variable])
         self.cluster = LocalCluster()
         for each in app.subscriptions:  # a test can cancel a job before any worker has started
             self.cluster.write(ops.txn((), subscribe_ops(app.places, each)))

@@ -36,8 +36,8 @@ async def look_async() -> list[str]:
 
 
 app = App(hooks=[Setting()])
-with holding(imported, "import"):
-    each_job = pytest.mark.parametrize("job", [app.job(look), app.job(look_async)], ids=["a", "b"])
+imported.set("import")
+each_job = pytest.mark.parametrize("job", [app.job(look), app.job(look_async)], ids=["a", "b"])
 
 
 @each_job
@@ -45,6 +45,14 @@ with holding(imported, "import"):
 def test_a_job_does_not_see_the_variables_of_its_test(job, eager):
     with holding(tenant, "ann"), Kit(app, eager=eager):
         assert job.enqueue().result() == ["import", "hook", ""]
+
+
+def test_nor_those_of_an_earlier_test_that_has_declared_it():
+    late = App()
+    with holding(tenant, "ann"):
+        job = late.job(look)
+    with Kit(late):
+        assert job.enqueue().result() == ["import", "", ""]
 
 
 @each_job
