@@ -94,7 +94,8 @@ class BuildResults:
         path, draft = turn.path, _draft(turn.path)
         with turn.kept(), ExitStack() as cleanup:
             folders.remove(folders.old_name(draft))  # of a follower that was killed
-            if _has(path, result, is_folder):
+            turn.had_result = _has(path, result, is_folder)
+            if turn.had_result:
                 folders.remove(draft)
                 return
             keeps_old = keeps_old and path.is_dir() == is_folder and has_content(path)

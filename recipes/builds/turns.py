@@ -28,6 +28,8 @@ class Turn:
     def __init__(self, path: Path, *, borrows: bool = False) -> None:
         self.path = Path(os.path.abspath(path))  # a link at the end is itself replaced
         self.is_borrowed = False
+        self.had_result = False
+        """The result last saved in this turn was there already, so others may be using it."""
         self._borrows = borrows
         self._lent = self.path.parent / f".{self.path.name}.lent"
         self._release = ExitStack()

@@ -23,7 +23,7 @@ from attrs import evolve, field, frozen
 from coord.client import ops
 from coord.client.concurrency.shield import outlasting
 from coord.client.concurrency.tasks import unless
-from coord.errors import ErrorCode, MaybeDone, Misuse, Refused, Unavailable
+from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, RangeReply, Reply, TxnOp
 from coord.recipes.blobs import Blob, BlobStore
@@ -414,10 +414,12 @@ class Versions:
         *,
         keeps_old: bool = False,
         rolled_back: asyncio.Event | None = None,
+        on_failure: Callable[[Turn], Awaitable[None]] | None = None,
     ) -> Built:
         """Return a version or a later one, which `read` finds; see `Build.wait`.
 
-        With `keeps_old`, `path` gets its earlier content back if `load` fails.
+        With `keeps_old`, `path` gets its earlier content back if `load` fails. `on_failure` is
+        awaited after an error of `load` or of the disk, before another follower has its turn.
 
         Raises:
             RolledBack: `rolled_back` was set first. That ends a transfer, but waits for `load`.
@@ -428,20 +430,29 @@ class Versions:
         async with Turn(path) as turn:
             # Another follower may have put a later version there, which must not be undone.
             found = (await read()).found or found
-            built = await _unless(rolled_back, self._fetch(found, turn, read, keeps_old))
-            if keeps_old:
-                return await _loaded_or_undone(built, path, load, turn, rolled_back)
-            return await loaded(built, path, load)
+            try:
+                built = await _unless(rolled_back, self._fetch(found, turn, read, keeps_old))
+                if keeps_old:
+                    return await _loaded_or_undone(built, path, load, turn, rolled_back)
+                return await loaded(built, path, load)
+            except Exception as error:
+                if on_failure is not None and not isinstance(error, CoordError | RolledBack):
+                    await on_failure(turn)
+                raise
 
-    async def receive_previous(self, path: Path, load: Load) -> Built | None:
-        """Put the previous version into `path` and load it; None if it is gone or withdrawn."""
-        async with Turn(path) as turn:
-            _, previous = await self._kept()
-            if previous is None or previous.is_withdrawn:
-                return None
-            await self._value(previous.content, turn, keeps_old=True)
-            built = Built(b"", previous.revision, previous.version)
-            return await _loaded_or_undone(built, path, load, turn)
+    async def receive_previous(self, path: Path, load: Load, turn: Turn) -> Built | None:
+        """Put the previous version into `path` and load it; None if it is gone or withdrawn.
+
+        If the turn has found the newest version there, that returns afterwards: the followers that
+        use it would not notice its loss.
+        """
+        stays = not turn.had_result
+        _, previous = await self._kept()
+        if previous is None or previous.is_withdrawn:
+            return None
+        await self._value(previous.content, turn, keeps_old=True)
+        built = Built(b"", previous.revision, previous.version)
+        return await _loaded_or_undone(built, path, load, turn, stays=stays)
 
     async def _fetch(
         self, found: Publication, turn: Turn | None, read: Read, keeps_old: bool = False
@@ -509,6 +520,8 @@ async def _loaded_or_undone(
     load: Load | None,
     turn: Turn,
     rolled_back: asyncio.Event | None = None,
+    *,
+    stays: bool = True,
 ) -> Built:
     """Like `loaded`. A failure puts the earlier copy back, because a restart may have no other."""
     end = partial(_end_load, turn)
@@ -521,7 +534,7 @@ async def _loaded_or_undone(
         await asyncio.to_thread(end, is_loaded=False)
         raise
     is_wanted = rolled_back is None or not rolled_back.is_set()
-    await asyncio.to_thread(end, is_loaded=is_wanted)
+    await asyncio.to_thread(end, is_loaded=is_wanted and stays)
     if not is_wanted:
         raise RolledBack
     return built

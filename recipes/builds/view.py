@@ -298,13 +298,10 @@ class BuildView(View):
                 versions.newest,
                 keeps_old=self._load is not None,
                 rolled_back=rolled_back,
+                on_failure=self._begin_with_previous,
             )
         except VersionLost as lost:
             await self._report_lost(lost.revision)
-            raise
-        except Exception as error:
-            if self._current is None and not isinstance(error, CoordError | RolledBack):
-                await self._begin_with_previous()
             raise
         finally:
             self._fetching_since_ms = self._on_its_way = None
@@ -312,11 +309,11 @@ class BuildView(View):
         self._current, self._received = built, built.revision
         return built.revision
 
-    async def _begin_with_previous(self) -> None:
+    async def _begin_with_previous(self, turn: Turn) -> None:
         """Use what the running views have kept, or a restart would end the service."""
-        if self._path is not None and self._load is not None:
+        if self._current is None and self._path is not None and self._load is not None:
             try:
-                built = await self._versions.receive_previous(self._path, self._load)
+                built = await self._versions.receive_previous(self._path, self._load, turn)
             except Exception:
                 log.exception("%s cannot use the previous version", self._label)
             else:

@@ -272,3 +272,20 @@ async def test_nobody_gets_a_target_back_while_it_is_borrowed(tmp_path):
     async with Turn(path):
         assert not borrower._take()
     assert not os.listdir(tmp_path)
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+@pytest.mark.parametrize("kind", ["small", "large", "folder"])
+@in_loop
+async def test_a_start_with_the_previous_version_leaves_others_the_newest(
+    tmp_path, monkeypatch, kind, is_shared
+):
+    monkeypatch.setattr(status, "PAUSE_S", 60.0)
+    machine = Machine(tmp_path, kind)
+    await machine.publish(b"good", b"bad for one")
+    if is_shared:
+        await machine.build.wait(into=machine.into)
+    async with machine.build.follow(into=machine.into, load=load) as view:
+        built = await view.wait()
+        assert (built.version, built.loaded) == (1, b"good")
+        assert content(machine.into) == (b"bad for one" if is_shared else b"good")
