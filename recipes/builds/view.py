@@ -21,6 +21,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, cast
+from weakref import WeakValueDictionary
 
 from coord.client.ops import Text
 from coord.durations import span_text
@@ -58,6 +59,8 @@ _NOT_TOLD = (
 )
 
 log = logging.getLogger("coord")
+# By the id of a client, its last view that has waited in vain for the first read.
+_unanswered: "WeakValueDictionary[int, BuildView]" = WeakValueDictionary()
 
 
 class _LoadFailed(Exception):
@@ -148,6 +151,14 @@ class BuildView(View):
     @property
     def _status(self) -> Status:
         return Status.of(self._versions.prefix, self._mirror.keys)
+
+    async def _first_read(self) -> None:
+        """Wait once for each outage, or a server with many builds would take minutes to start."""
+        other = _unanswered.get(id(self._store))
+        if other is None or other._task is None or other._following.error is None:
+            await super()._first_read()
+            if not self._tried.is_set():
+                _unanswered[id(self._store)] = self
 
     def _why_stale(self) -> CoordError | None:
         if (error := super()._why_stale()) is not None:
@@ -335,7 +346,7 @@ class BuildView(View):
             return self._current is None and (why is not None or self._hung_ms() > 0)
 
         assert self._path is not None
-        await self._first_read()
+        await super()._first_read()  # in full, since it delays no other view
         for failures in itertools.count():
             await self.until(is_out_of_reach)
             try:

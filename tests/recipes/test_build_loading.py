@@ -5,6 +5,7 @@ import os
 import shutil
 import threading
 import weakref
+from contextlib import AsyncExitStack
 from typing import Any
 
 import pytest
@@ -12,7 +13,7 @@ import pytest
 from coord.recipes import BlobStore, Build
 from coord.recipes.builds import folders, status
 from coord.recipes.builds.turns import Turn
-from coord.testing.local import in_loop, settle
+from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.testing.hand_timer import HandTimer
 from tests.recipes.test_build_withdrawals import Away, Machine
 
@@ -289,3 +290,29 @@ async def test_a_start_with_the_previous_version_leaves_others_the_newest(
         built = await view.wait()
         assert (built.version, built.loaded) == (1, b"good")
         assert content(machine.into) == (b"bad for one" if is_shared else b"good")
+
+
+@in_loop
+async def test_the_builds_of_a_client_wait_for_a_silent_cluster_only_once(tmp_path, monkeypatch):
+    class Silent(LocalClient):
+        async def get(self, key, **options):
+            await is_back.wait()
+            return await super().get(key, **options)
+
+    async def enter(name):
+        (tmp_path / name).write_bytes(b"copy")
+        view = Build(client, f"{name}/").follow(into=tmp_path / name, load=load)
+        return await opened.enter_async_context(view)
+
+    client, is_back = Silent(LocalCluster()), asyncio.Event()
+    revision = (await client.put("other")).revision
+    async with AsyncExitStack() as opened:
+        monkeypatch.setattr("coord.recipes.view.FIRST_READ_S", 0.01)
+        views = [await enter("de"), await enter("fr")]
+        assert [(await view.wait()).loaded for view in views] == [b"copy"] * 2
+        monkeypatch.setattr("coord.recipes.view.FIRST_READ_S", 600)
+        late = await asyncio.wait_for(enter("pt"), 10)
+        assert late.error is not None
+        is_back.set()
+        await settle()
+        assert (await enter("sv")).revision == revision
