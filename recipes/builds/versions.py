@@ -378,7 +378,12 @@ class Versions:
                 newest = await self.replace(found, previous.content, took_ms)
             except Unavailable:
                 raise doubt from None
-        if newest is None or newest.content != previous.content:
+        # A builder may have published the same content, which withdraws nothing.
+        if (
+            newest is None
+            or newest.content != previous.content
+            or found.content.digest not in (newest.content.digest, *newest.stamp.withdrawn)
+        ):
             raise Contended("another version was published meanwhile, and stays")
         return newest
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from coord.errors import Misuse, Refused
-from coord.recipes import BlobStore, Build, Built, StorageUnavailable
+from coord.recipes import BlobStore, Build, Built, Contended, StorageUnavailable
 from coord.recipes.builds.turns import Turn
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 
@@ -133,3 +133,17 @@ async def test_a_rebuild_fails_until_the_input_is_mended(tmp_path) -> None:
         source.append(b"mended")
         await machine.build.rebuild()
         assert (await view.change()).value == b"mended"
+
+
+@in_loop
+async def test_a_roll_back_that_a_reverted_input_overtakes_says_so(tmp_path, monkeypatch) -> None:
+    async def overtaken(*arguments):
+        monkeypatch.undo()
+        await machine.publish(b"good")
+        return await machine.build._versions.replace(*arguments)
+
+    machine = Machine(tmp_path)
+    await machine.publish(b"good", b"bad")
+    monkeypatch.setattr(machine.build._versions, "replace", overtaken)
+    with pytest.raises(Contended):
+        await machine.build.roll_back(version=2)
