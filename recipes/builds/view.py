@@ -42,7 +42,7 @@ from coord.recipes.builds.versions import (
     loaded,
     undo_killed_load,
 )
-from coord.recipes.errors import StorageUnavailable
+from coord.recipes.errors import StorageUnavailable, Undecodable
 from coord.recipes.parts.interfaces import SessionStore
 from coord.recipes.presence import Presence
 from coord.recipes.view import View
@@ -53,6 +53,7 @@ _FETCH_HANGS = (
     "receiving the newest version seems to hang: it has waited %s for the blob store, for load, "
     "or for another follower with the same into"
 )
+_NOT_ASKED = "%s; this view may not ask for another (%s), so run coord put %s ''"
 _NOT_TOLD = (
     "%s cannot tell coord doctor that it is behind: %s; "
     "as root, run coord role grant ROLE readwrite --prefix %s"
@@ -312,7 +313,7 @@ class BuildView(View):
                 on_failure=self._begin_with_previous,
             )
         except VersionLost as lost:
-            await self._report_lost(lost.revision)
+            await self._report_lost(lost)
             raise
         finally:
             self._fetching_since_ms = self._on_its_way = None
@@ -330,12 +331,16 @@ class BuildView(View):
             else:
                 self._current = built or self._current
 
-    async def _report_lost(self, revision: int) -> None:
+    async def _report_lost(self, lost: VersionLost) -> None:
+        revision = lost.revision
         now_s, (last, last_s) = asyncio.get_running_loop().time(), self._lost
         if revision <= last or now_s >= last_s + REPORT_LOST_S:  # earlier: after a restore
-            with suppress(Refused):  # a follower may lack the permission; its `error` tells
+            try:
                 await self._versions.report_lost(revision)
-                self._lost = (max(revision, last), now_s)
+            except Refused as error:  # builders that have a copy notice nothing
+                key = shlex.quote(self._versions.wanted_key.decode(errors="backslashreplace"))
+                raise Undecodable(_NOT_ASKED % (lost, error, key)) from lost
+            self._lost = (max(revision, last), now_s)
 
     async def _fall_back(self) -> None:
         """Use the copy that an earlier run has left, if the first version cannot be had."""

@@ -10,7 +10,8 @@ from typing import Any
 
 import pytest
 
-from coord.recipes import BlobStore, Build
+from coord.errors import Refused
+from coord.recipes import BlobStore, Build, Undecodable
 from coord.recipes.builds import folders, status
 from coord.recipes.builds.turns import Turn
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
@@ -316,3 +317,18 @@ async def test_the_builds_of_a_client_wait_for_a_silent_cluster_only_once(tmp_pa
         is_back.set()
         await settle()
         assert (await enter("sv")).revision == revision
+
+
+@in_loop
+async def test_a_view_that_may_not_ask_for_lost_data_says_what_helps(tmp_path, monkeypatch):
+    async def refuse(_):
+        raise Refused("permission denied")
+
+    machine = Machine(tmp_path, "large")
+    await machine.publish(b"good")
+    next(tmp_path.glob("build-*")).unlink()
+    monkeypatch.setattr(machine.build._versions, "report_lost", refuse)
+    async with machine.build.follow() as view:
+        await view.until(lambda: "is lost" in str(view.error))
+        assert isinstance(view.error, Undecodable)
+        assert str(view.error).endswith("coord put b/result/wanted ''")
