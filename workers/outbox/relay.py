@@ -5,7 +5,7 @@ import logging
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future, InvalidStateError
 from contextlib import closing, suppress
 from functools import partial
@@ -32,6 +32,7 @@ BATCH_BYTES = 8 * MIB
 ASIDE_S = 60.0  # then a row is tried again: a new release may know its job
 STUCK_S = 2.0  # rows wait so long behind one that another relay does not let go
 OTHER_SPACE = "it is for another space, whose relay has not taken it"
+_OTHER_RELEASE = "; if an earlier release allows it, run `coord outbox relay --once` of that one"
 _OUTDATED = (
     "the trigger of %s is outdated: it can make commits fail. As the table's owner, "
     "run `coord outbox create`, or `manage.py migrate` in Django; the application can go on "
@@ -254,12 +255,22 @@ class Relay:
         stopping = Future[None]() if self._is_stopping and not self._thread else self._stopping
         return TimedConnection(self._connect, self._timeout_s, stopping, in_place=self._in_place)
 
-    def _relay_some(self) -> bool:
+    def _retry_postponed(self) -> None:
+        """Try each row that is set aside, or waits behind one, ahead of its time.
+
+        A running relay that refuses a row postpones it whenever it is due, so a single run, as of
+        another release, would never get it.
+        """
+        found = self._alone(lambda each: execute(each, self._table.postponed, [self._space]))
+        for start in range(0, len(found), BATCH_ROWS):
+            self._relay_some([row for (row,) in found[start : start + BATCH_ROWS]])
+
+    def _relay_some(self, early: Sequence[str] = ()) -> bool:
         """Relay a batch in one transaction, and return whether to go on at once."""
         try:
             if self._connection is None:
                 self._connection = self._new_connection()
-            jobs = self._batch(self._connection)
+            jobs = self._batch(self._connection, early)
             self._connection.commit()
         except BaseException:
             self._disconnect()  # which rolls back
@@ -272,19 +283,23 @@ class Relay:
                 log.warning("%d receipts are kept longer than needed: %s", len(jobs), error)
         return jobs is not None and not self._left
 
-    def _batch(self, connection: TimedConnection) -> list[tuple[Row, JobId]] | None:
+    def _batch(
+        self, connection: TimedConnection, early: Sequence[str]
+    ) -> list[tuple[Row, JobId]] | None:
         """Enqueue the oldest rows and delete them; return their jobs, None without any row."""
-        if (rows := self._take(connection)) is None:
+        if (rows := self._take(connection, early)) is None:
             return None
         return self._settle(connection, rows, self._in_cluster(enqueue_rows, rows))
 
-    def _take(self, connection: TimedConnection) -> list[Row] | None:
+    def _take(self, connection: TimedConnection, early: Sequence[str] = ()) -> list[Row] | None:
         """Lock the oldest rows, and return those that may be enqueued; None without any row."""
         table, dialect, now_us = self._table, connection.begin(), self._now_us()
         if dialect == "postgresql" and not self._has_checked_table:
             if connection.execute(table.outdated_trigger):
                 log.warning(_OUTDATED, table.name)
             self._has_checked_table = True
+        if early:  # in this transaction, or another relay would postpone them again
+            connection.execute(table.postpone(len(early)), [0, *early])
         sizes = self._oldest(connection, dialect, now_us)
         before = accumulate((size for _, size in sizes), initial=0)
         ids = [row for (row, _), sum_ in zip(sizes, before, strict=False) if sum_ < BATCH_BYTES]
@@ -367,7 +382,7 @@ class Relay:
         if new is None:
             return "it is not a job"
         if why := refusal(self._app, row, new):
-            return why
+            return why + _OTHER_RELEASE
         return new if self._app.find(new.job.name) else f"no job function named {new.job.name!r}"
 
     def _in_cluster(self, work: Callable[..., Awaitable[R]], *given: object) -> R:

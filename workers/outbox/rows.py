@@ -175,6 +175,11 @@ class Table:
         """Return the statement that lets rows wait; it takes the time and their ids."""
         return f"UPDATE {self.name} SET retry_us = ? WHERE id IN ({_marks(count)})"
 
+    @property
+    def postponed(self) -> str:
+        """Takes the space; selects the ids of the rows that were told to wait, oldest first."""
+        return f"SELECT id FROM {self.name} WHERE retry_us > 0 AND {_IN_SPACE} ORDER BY created_us"
+
     def delete(self, count: int) -> str:
         """Return the statement that deletes rows; it takes their ids."""
         return f"DELETE FROM {self.name} WHERE id IN ({_marks(count)})"

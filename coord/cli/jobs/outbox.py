@@ -110,7 +110,7 @@ def create(relays: list[Relay]) -> int:
 
 
 @outbox.command(name="relay")
-@click.option("--once", is_flag=True, help="Enqueue the rows that are there now, and end.")
+@click.option("--once", is_flag=True, help="Try all present rows, also those set aside, and end.")
 @click.option(
     "--every",
     "every_s",
@@ -135,6 +135,7 @@ def relay_(relays: list[Relay], once: bool, parent_pid: int | None) -> int:
     logging.basicConfig(handlers=[_log_handler()])
     if once:
         for each in relays:
+            each._retry_postponed()
             each.run_once()
             each._report(is_single=True)
     else:

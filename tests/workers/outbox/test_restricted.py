@@ -1,13 +1,18 @@
 """`outbox_queues` holds for whatever is written to the table."""
 
 import sqlite3
-from contextlib import closing
+import sys
+from contextlib import closing, nullcontext
 from dataclasses import dataclass
+from types import SimpleNamespace
 
 import pytest
+from click.testing import CliRunner
 
+from coord.cli.jobs import outbox as commands
 from coord.errors import Misuse
 from coord.workers import App, Encryption, Kit, Outbox, Relay, Unique
+from coord.workers.outbox import relay as relay_module
 
 app = App(outbox_queues=["mail", "tenant.*"])
 outbox, unrestricted = Outbox(app), Outbox(App())
@@ -78,6 +83,38 @@ def test_a_strict_outbox_takes_only_the_keys_of_the_function(tmp_path, codecs, d
         db.commit()
         assert Relay(own, f"sqlite:///{tmp_path}/db").run_once() == 1
         assert (own.find(good.id).queue, own.find(bad.id)) == ("default", None)
+
+
+def test_a_single_run_of_the_old_release_takes_what_the_new_one_sets_aside(tmp_path, monkeypatch):
+    old, new, url = App(strict=True), App(strict=True), f"sqlite:///{tmp_path}/db"
+    seen: list[int] = []
+
+    def note(number: int) -> None:
+        seen.append(number)
+
+    before = old.job(order="notes")(note)
+    new.job(order="all-notes")(note)
+    monkeypatch.setattr(relay_module, "BATCH_ROWS", 2)
+    monkeypatch.setitem(sys.modules, "old", SimpleNamespace(app=old))
+    monkeypatch.setattr(commands, "load_app", lambda *_: nullcontext(old))
+    monkeypatch.setattr("logging.basicConfig", lambda **_: None)
+    monkeypatch.setattr(old, "configure", lambda *_, **__: None)
+    with closing(sqlite3.connect(tmp_path / "db")) as db:
+        unrestricted.create_table(db)
+        unrestricted.add(db, send.call())  # which neither release takes
+        for number in range(5):
+            unrestricted.add(db, before.call(number))
+        db.commit()
+    with Kit(new):
+        running = Relay(Outbox(new), url)
+        assert running.run_once() == 0
+        assert any("coord outbox relay --once" in each.reason for each in running.waiting())
+    with Kit(old) as kit:
+        result = CliRunner().invoke(commands.relay_, ["--once", "-A", "old:app", url])
+        assert result.stdout == "5 rows enqueued\n", result.exception
+        kit.run()
+    assert seen == [0, 1, 2, 3, 4]
+    assert [each.rows for each in Relay(Outbox(old), url).waiting()] == [1]
 
 
 def test_the_id_of_a_row_cannot_name_another_key(db, relay):
