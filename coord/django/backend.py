@@ -6,6 +6,7 @@ import threading
 import uuid
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
+from enum import Enum
 from functools import cached_property
 from typing import Any, ClassVar
 
@@ -52,6 +53,7 @@ from coord.django.shortcut import take_shortcut
 from coord.django.signals import send, send_async
 from coord.django.signatures import is_decorated, misfit
 from coord.errors import Misuse
+from coord.workers.app.arguments import to_plain
 from coord.workers.app.call import Call
 from coord.workers.app.context import body_here
 from coord.workers.app.function import Origin
@@ -212,7 +214,10 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         at = options.at and _exact_unix_ms(options.at)
         using = {"priority": task.priority, "run_after_unix_ms": at}
         using = {name: value for name, value in using.items() if value}
-        stored = {"args": normalize_json(list(args)), "kwargs": normalize_json(kwargs)}
+        stored = {
+            "args": _storable(normalize_json(list(args))),
+            "kwargs": _storable(normalize_json(kwargs)),
+        }
         stored |= {"using": using} if using else {}
         fits = not misfit(task, args, kwargs)  # or it would wait for a release that takes it
         return Call(task.module_path, stored, options, Any, fits, self.app.codecs)
@@ -469,6 +474,16 @@ async def _job_id(app: App, result_id: str) -> JobId | None:
         )
     except UnknownJob:
         return None
+
+
+def _storable(value: Any) -> Any:
+    """Replace the subclasses that Django lets pass as JSON, such as a rendered template."""
+    if type(value) is list:
+        return [_storable(each) for each in value]
+    if type(value) is dict:
+        return {key: _storable(each) for key, each in value.items()}
+    # An enum can be stored, and its value could give another unique key or order key.
+    return value if type(value) in (str, int) or isinstance(value, Enum) else to_plain(value)
 
 
 def _exact_unix_ms(at: datetime) -> float:

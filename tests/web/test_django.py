@@ -29,6 +29,23 @@ def test_declaring_a_task_opens_no_socket_even_before_django_is_set_up(start, tm
     assert process.wait() == 0, (tmp_path / "log").read_text()
 
 
+def test_a_task_takes_a_rendered_template_and_other_subclasses_of_plain_types(manage):
+    script = """
+        from django.template import Context, Engine
+        from coord.django import get_app
+        from coord.workers import Kit
+        from shop.tasks import fail
+        html = Engine().from_string("<b>{{ name }}</b>").render(Context({"name": "Ann"}))
+        class Cents(int): ...
+        class Share(float): ...
+        with Kit(get_app()):
+            made = fail.enqueue({"body": html, "sums": (Cents(5), Share(0.5), True, None)})
+            (stored,) = fail.get_result(made.id).args
+        assert repr(stored) == repr({"body": "<b>Ann</b>", "sums": [5, 0.5, True, None]})
+    """
+    manage("shell", "-c", textwrap.dedent(script))
+
+
 def test_a_worker_runs_what_is_there_and_another_process_reads_the_results(manage, tmp_path):
     enqueue = """
         from shop.tasks import *
