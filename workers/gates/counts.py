@@ -6,12 +6,14 @@ entry. The steward folds old entries into one number, so the count takes little 
 
 from collections.abc import Iterable
 
+from attrs import frozen
+
 from coord.client import ops
 from coord.protocol.requests import SortOrder, TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
 from coord.recipes.parts.paging import Pages, ask
-from coord.workers.jobs.job import JobId, decode_ending
+from coord.workers.jobs.job import JobId, decode_ending, enqueued_revision
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.states import State
@@ -19,6 +21,15 @@ from coord.workers.steward.chore import Tenure
 
 ENTRIES_KEPT = 1_000  # of each queue; they tell which jobs have succeeded, and when
 PAGE_KEYS = 2_000
+
+
+@frozen
+class Success:
+    """When a counted job was enqueued, and when it has succeeded."""
+
+    enqueued_revision: int
+    revision: int
+    unix_ms: int
 
 
 def counting(places: Places, queues: Iterable[str]) -> list[TxnOp]:
@@ -76,9 +87,19 @@ async def successes_after(
     client: KeyStore, places: Places, queue: str, revision: int
 ) -> list[tuple[int, int]]:
     """Return the revisions and times of the recent successes of a queue after a revision."""
-    pages = Pages(client, places.successes(queue), limit=PAGE_KEYS)
-    kvs = [kv async for page in pages for kv in page.kvs if kv.mod_revision > revision]
-    return [(kv.mod_revision, int(kv.value.split()[1])) for kv in kvs]
+    found = await recent_successes(client, places, queue)
+    return [(each.revision, each.unix_ms) for each in found if each.revision > revision]
+
+
+async def recent_successes(
+    client: KeyStore, places: Places, queue: str, revision: int = 0
+) -> list[Success]:
+    """Return the recent successes of a queue, oldest first."""
+    pages = Pages(client, places.successes(queue), limit=PAGE_KEYS, revision=revision)
+    entries = [(kv.mod_revision, kv.value.split()) async for page in pages for kv in page.kvs]
+    return [
+        Success(enqueued_revision(item), ended, int(unix_ms)) for ended, (item, unix_ms) in entries
+    ]
 
 
 async def last_success_unix_ms(client: KeyStore, places: Places, queue: str) -> int:

@@ -31,7 +31,7 @@ from coord.workers.gates.conditions import (
     store_leaves,
     timeout_ms,
 )
-from coord.workers.gates.counts import counting, last_success_unix_ms
+from coord.workers.gates.counts import counting, last_success_unix_ms, recent_successes
 from coord.workers.gates.run_reads import RuleVersions, RunHistory
 from coord.workers.gates.stragglers import find_stragglers, without_guess
 from coord.workers.gates.windows import (
@@ -308,7 +308,7 @@ class RunGates:
             return _CountEnd()
         since = _waits_since(run, stage)
         interval_ms = info.due_unix_ms - info.previous_unix_ms
-        halfway = info.due_unix_ms + interval_ms // 2
+        halfway = _halfway(info)
         if stage.gate_timeout:
             return _CountEnd(min(since + timeout_ms(stage.gate_timeout), halfway))
         if not (queues := success_queues(counted_leaves(stage.gate))):
@@ -339,6 +339,34 @@ class RunGates:
         gone = (kv for kv in kvs if kv.key.removeprefix(prefix).decode() not in run.stages)
         found = next(filter(None, (decode_as(kv.value, Opening) for kv in gone)), None)
         return found and _ended(found)
+
+    async def _own_share(
+        self,
+        info: RunInfo,
+        counted: Sequence[CountedLeaf],
+        had: Opening,
+        found: Mapping[str, int],
+        revision: int,
+    ) -> tuple[dict[str, int], int]:
+        """Return how many of the uncounted successes a belated run takes, and up to which revision.
+
+        Its own jobs were enqueued before its earlier wait ended, or before the last success in the
+        first half of the interval. Of the others it takes what it lacks; or all if it has none,
+        because its whole batch may have been late.
+        """
+        recent = {
+            queue: (await recent_successes(self._client, self._places, queue, revision))[-number:]
+            for queue, number in found.items()
+            if number > 0
+        }
+        in_time = (it for each in recent.values() for it in each if it.unix_ms <= _halfway(info))
+        until, taken = max([had.revisions[1], *(it.revision for it in in_time)]), dict(found)
+        for queue, successes in recent.items():
+            later = sum(it.enqueued_revision > until for it in successes)
+            if had.done.get(queue) or later < len(successes):
+                wanted = max(found[queue] - later, _lacking(counted, had, queue))
+                taken[queue] = min(found[queue], wanted)
+        return taken, revision if taken == found else until
 
     async def _in_run(
         self,
@@ -387,14 +415,18 @@ class RunGates:
         # A run on request may take the jobs of later holes too, which must not wait for them then.
         has_surplus = any(taken[it] > _lacking(counted, had, it) for it in taken)
         is_late = info.cause in _ASKED and not is_past and end.unix_ms <= now_unix_ms
+        revision = mark.revision if is_past else found.revision
         if is_past:  # the rest is for the due times that are to come
             taken = {it: min(taken[it], _lacking(counted, had, it)) for it in taken}
+        elif earlier or (info.cause not in _ASKED and run.started_unix_ms > _halfway(info)):
+            own = earlier or Opening(0)
+            taken, revision = await self._own_share(info, counted, own, taken, revision)
         done = {queue: had.done.get(queue, 0) + taken[queue] for queue in taken}
         revisions = had.revisions if is_past else (had.revisions[0], found.revision)
-        counted_until = now_unix_ms if is_late and has_surplus else 0
+        counted_until = now_unix_ms if is_late and has_surplus and revision == found.revision else 0
         moved = replace(
             mark,
-            revision=mark.revision if is_past else found.revision,
+            revision=max(mark.revision, revision),
             done={queue: mark.done[queue] + taken[queue] for queue in taken},
             number=max(mark.number, info.due_unix_ms, counted_until),
             lasted_ms=max(mark.lasted_ms, end.lasted_ms),
@@ -412,6 +444,10 @@ class RunGates:
             closing=closing,
             counted=frozenset(counted),
         )
+
+
+def _halfway(info: RunInfo) -> int:
+    return info.due_unix_ms + (info.due_unix_ms - info.previous_unix_ms) // 2
 
 
 def _waits_since(run: Run, stage: Stage) -> int:

@@ -355,3 +355,58 @@ def test_a_run_that_goes_on_beside_its_failed_job_is_repaired(kit, queue, by_bac
     kit.run()
     assert of("load") == ["02 03", "01 03"]
     assert [each.id for each in app.schedules.runs("night")] == [failed.id, healthy.id]
+
+
+def two_a_night() -> None:
+    schedule("load", "0 3 * * *", gate=all_done("uploads", 2), gate_timeout="1h")
+
+
+@pytest.mark.parametrize("again", [False, True])
+def test_the_repair_of_last_night_leaves_the_next_one_its_jobs(kit, again) -> None:
+    two_a_night()
+    uploading(kit, 1)
+    kit.advance(days=1)
+    uploading(kit, 3)
+    app.schedules.run("load", due="2026-01-01", again=again)
+    kit.advance(days=2)
+    assert of("load") == ["01 03", "02 03"]
+
+
+@pytest.mark.parametrize("how", ["all late", "stuck", "soon"])
+def test_a_repair_leaves_no_surplus_of_its_own_night(kit, how) -> None:
+    two_a_night()
+    uploading(kit, how != "all late")
+    app.enqueue_many([upload.options(delay=23 * 3600).call("upload")] * 5 * (how == "stuck"))
+    kit.advance(hours=6)
+    uploading(kit, 5 * (how == "soon"))
+    kit.advance(hours=18)
+    uploading(kit, 5 * (how == "all late"))
+    app.schedules.run("load", due="2026-01-01")
+    kit.advance(days=1)
+    assert of("load") == ["01 03"]
+
+
+@pytest.mark.parametrize("count", [2, 5])
+def test_the_nights_of_a_pause_each_count_their_own_jobs(kit, count) -> None:
+    two_a_night()
+    app.schedules.pause("load")
+    for _ in range(3):
+        uploading(kit, count)
+        kit.advance(days=1)
+    uploading(kit, count)
+    app.schedules.resume("load")
+    kit.advance(days=2)
+    assert of("load") == ["01 03", "02 03", "03 03", "04 03"]
+
+
+def test_a_night_that_is_left_its_jobs_is_also_left_its_dead_one(kit) -> None:
+    two_a_night()
+    broken.add("bad")
+    app.schedules.pause("load")
+    uploading(kit, 2)
+    kit.advance(days=1)
+    uploading(kit, 1, "bad")
+    uploading(kit, 2)
+    app.schedules.resume("load")
+    kit.advance(days=1)
+    assert "02 03" not in of("load")
