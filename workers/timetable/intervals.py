@@ -116,6 +116,15 @@ def decode_fired(prefix: bytes, kv: KeyValue) -> Fired | None:
     return Fired(int(number, 16), started_id(job_id), interval)
 
 
+async def read_fired_for(
+    client: KeyStore, places: Places, schedule: str, due_unix_ms: int
+) -> list[Fired]:
+    """Return the stored firings for one due time, which the store picks out."""
+    prefix, wanted = places.firings(schedule), b'{"due_unix_ms":%d,' % due_unix_ms
+    pages = Pages(client, prefix, limit=PAGE_RUNS, value_prefix=wanted)
+    return [fired async for page in pages for kv in page.kvs if (fired := decode_fired(prefix, kv))]
+
+
 async def read_fired(
     client: KeyStore, places: Places, schedule: str, after: int = 0
 ) -> list[Fired]:

@@ -78,7 +78,9 @@ from coord.workers.schedules.starting.repairs import (
     UNDER_WAY,
     Repairs,
     Rerun,
+    cancel_left,
     continuing,
+    left_children,
     superseding,
     under_way_text,
 )
@@ -265,6 +267,7 @@ async def _start(context: EditContext, decided: _Decided, fire: Interval) -> Sta
     known, overlap, site = decided.known, decided.overlap, site_of(context)
     name, now = known.schedule.name, context.timer.now_unix_ms()
     now, reply = fire.due_unix_ms if fire.is_for_now else now, None
+    left = await left_children(site, name, fire)
     needs_own_rights = fire.stage or (fire.continues and not fire.without_steps)
     with nullcontext() if needs_own_rights else if_permitted():
         if decided.retry or not fire.continues:
@@ -282,6 +285,7 @@ async def _start(context: EditContext, decided: _Decided, fire: Interval) -> Sta
         return await request_run(site, known, fire, overlap=overlap)
     answer = reply.replies[0]
     if isinstance(answer, PutReply):
+        await cancel_left(site, left)
         if fire.is_for_now:
             await _warn_if_no_repair(context, known, now)
         made = fire.continues or answer.key.rpartition(b"/")[2].decode()

@@ -57,7 +57,13 @@ from coord.workers.schedules.starting.firing import (
 )
 from coord.workers.schedules.starting.half_done import abandoned, undecided, without_half_done
 from coord.workers.schedules.starting.plan import Plan, plan, wake_unix_ms
-from coord.workers.schedules.starting.repairs import check_alone, continuing, superseding
+from coord.workers.schedules.starting.repairs import (
+    cancel_left,
+    check_alone,
+    continuing,
+    left_children,
+    superseding,
+)
 from coord.workers.schedules.starting.stored_form import encode_state
 from coord.workers.steward.chore import Tenure, make_moves
 from coord.workers.timetable.intervals import Cause, Interval
@@ -253,7 +259,16 @@ class _Scheduler:
                 move,
                 hard=known.schedule.hard_cancel,
             )
+        await self._cancel_left(known.schedule, made, move)
         return evolve(known, state=state), move
+
+    async def _cancel_left(self, schedule: Schedule, made: Plan, move: Move) -> None:
+        """Cancel the old children of the due times that a backfill is about to start anew."""
+        for fire in (it for it in made.fires if it.is_requested):
+            site = Site(self._tenure.client, self._tenure.places, self._timer, self._leases)
+            left = await left_children(site, schedule.name, fire)
+            if left and (await site.client.txn([self._tenure.guard(), *move.compare])).succeeded:
+                await cancel_left(site, left)
 
     async def _with_retries(
         self, schedule: Schedule, made: Plan, now_unix_ms: int

@@ -15,7 +15,8 @@ from attrs import evolve, field, frozen
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.errors import ErrorCode, Refused
+from coord.errors import CoordError, ErrorCode, Refused
+from coord.process.lazy_log import LazyLog
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.workers.app.catalog import Catalog, read_catalog
@@ -25,13 +26,16 @@ from coord.workers.errors import NothingToRetry, PipelineRuns, Repetition, Unkno
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.jobs.lifecycle.transitions import purge_dead
+from coord.workers.jobs.operations.old_children import cancel_replaced, unfinished_children
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.corrections import only_stage
 from coord.workers.pipelines.dependents import outdating
+from coord.workers.pipelines.journals import awaiting_retry
 from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.results import endings
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
 from coord.workers.pipelines.run import RunState, decode_run
@@ -48,12 +52,15 @@ from coord.workers.timetable.intervals import (
     Fired,
     Interval,
     last_runs,
+    read_fired_for,
     started_id,
 )
 from coord.workers.timetable.times import iso
 
 _NAMED_MAX = 10  # further due times in a refusal
 UNDER_WAY = frozenset({"waiting", "running", "owed"})
+
+log = LazyLog("schedules")
 
 
 @frozen
@@ -420,6 +427,42 @@ async def superseding(site: Site, failed: str) -> list[TxnOp]:
     if await found_steps(site, failed):
         raise Refused("it was retried meanwhile, and has recorded steps since")
     return []
+
+
+async def left_children(site: Site, schedule: str, fire: Interval) -> list[JobId]:
+    """Return the children of failed or stopped functions that a new run will enqueue anew.
+
+    Read them before it starts, which deletes a dead job, and cancel them only if it does start.
+    """
+    children: list[JobId] = []
+    if fire.is_for_the_past and not (fire.continues or fire.stage):
+        with if_permitted():
+            fired = await read_fired_for(site.client, site.places, schedule, fire.due_unix_ms)
+            for started in dict.fromkeys(it.job_id for it in fired if it.firing.is_decisive):
+                jobs = [started] if isinstance(started, JobId) else await _failed(site, started)
+                for parent in await awaiting_retry(site.client, site.places, jobs):
+                    children += await unfinished_children(site, parent.id)
+    return children
+
+
+async def _failed(site: Site, pipeline: str) -> list[JobId]:
+    """Return the jobs of an ended pipeline that did not succeed."""
+    kv = only(await site.client.get(PipelinePlaces(site.places).end(pipeline)))
+    run = decode_run(kv.value) if kv else None
+    return [
+        JobId.parse(job)
+        for stage in (run.stages if run and run.state is not RunState.DONE else ())
+        for state in (State.DEAD, State.CANCELLED, State.EXPIRED)
+        async for job, _ in endings(site.client, site.places, pipeline, stage, state=state)
+    ]
+
+
+async def cancel_left(site: Site, children: Sequence[JobId]) -> None:
+    """Cancel what `left_children` has found; a failure is logged, as the new run stands."""
+    try:
+        await cancel_replaced(site, children)
+    except CoordError as error:
+        log.warning("children of the old run may go on", first=children[0], error=str(error))
 
 
 def under_way_text(last: IntervalRecord) -> str:

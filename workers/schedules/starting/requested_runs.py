@@ -38,7 +38,12 @@ from coord.workers.schedules.starting.firing import (
     run_now,
     unchanged,
 )
-from coord.workers.schedules.starting.repairs import continuing, superseding
+from coord.workers.schedules.starting.repairs import (
+    cancel_left,
+    continuing,
+    left_children,
+    superseding,
+)
 from coord.workers.schedules.starting.stored_form import encode_state
 from coord.workers.schedules.starting.unended import StoppedRuns, cancel_started, find_started
 from coord.workers.steward.chore import Tenure
@@ -232,10 +237,14 @@ async def _start(tenure: Tenure, site: Site, name: str, kv: KeyValue) -> None:
     proof = [ops.modified(key, "==", kv.mod_revision) for key in (kv.key, at.state(name))]
     proof.append(ops.modified(at.backfill(name), "<", kv.mod_revision))
     scope, prefix = (at.receipts_of(name) + it.encode() for it in (request.scope, request.prefix))
-    await Receipts(site, scope, prefix).once(
+    left = await left_children(site, name, interval)
+    receipt = await Receipts(site, scope, prefix).once(
         at.firings(name),
         lambda client: client.txn([tenure.guard(), *proof, *move.compare], [*move.ops, *purge]),
     )
+    # A request that comes twice finds the first one's receipt, and has started nothing.
+    if receipt is not None and receipt.mod_revision > kv.mod_revision:
+        await cancel_left(site, left)
 
 
 async def _continued(site: Site, known: ScheduleSnapshot, interval: Interval) -> PreparedRetry:

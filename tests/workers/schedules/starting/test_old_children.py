@@ -1,0 +1,97 @@
+"""A new run of a due time cancels what the failed functions of the old one have left under way."""
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from coord.errors import ErrorCode, Refused
+from coord.workers import App, Flow, Kit, NoRetry, Pipeline, Stage, listed
+from coord.workers.errors import NotEnded
+from coord.workers.schedules.changes import manual_runs
+
+app = App()
+broken: set[int] = set()
+sent: list[int] = []
+DAY = "2026-01-01"
+
+
+def check(day: int) -> None:
+    if day in broken:
+        raise NoRetry("the books are closed")
+
+
+@app.job(queue="mail")
+def send(day: int) -> None:
+    sent.append(day)
+
+
+@app.job
+def bill(flow: Flow) -> None:
+    child = send.enqueue(flow.run.day.day)
+    flow.step(check, flow.run.day.day)
+    child.result()
+
+
+NIGHT = Pipeline("night", (Stage("bill", listed(bill.call())),))
+
+
+@pytest.fixture
+def kit() -> Iterator[Kit]:
+    broken.clear()
+    sent.clear()
+    with Kit(app) as kit:
+        app.jobs.pause("mail")
+        yield kit
+
+
+def two_nights(kit: Kit, work: Any, *failing: int) -> None:
+    broken.update(failing)
+    app.schedule("s", "0 1 * * *", work)
+    kit.advance(days=2)
+    broken.clear()
+
+
+def delivered(kit: Kit) -> list[int]:
+    kit.run()
+    app.jobs.resume("mail")
+    kit.run()
+    return sorted(sent)
+
+
+def denied(*_: object, **__: object) -> None:
+    raise Refused("not for this role", ErrorCode.PERMISSION_DENIED)
+
+
+@pytest.mark.parametrize("work", [NIGHT, bill.call()], ids=["pipeline", "job"])
+@pytest.mark.parametrize("way", ["run", "backfill", "request"])
+def test_only_those_of_its_day_are_cancelled(
+    kit: Kit, work: Any, way: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    two_nights(kit, work, 1, 2)
+    if way == "request":
+        monkeypatch.setattr(manual_runs, "run_now", denied)
+    if way == "backfill":
+        app.schedules.start_backfill("s", DAY, DAY, again=True)
+    else:
+        app.schedules.run("s", due=DAY, again=True)
+    assert delivered(kit) == [1, 2]
+
+
+@pytest.mark.parametrize("again", [False, True])
+@pytest.mark.parametrize("is_marked", [False, True])
+def test_a_cancelled_run_sends_once(kit: Kit, again: bool, is_marked: bool) -> None:
+    two_nights(kit, NIGHT)
+    app.pipelines.cancel(app.schedules.runs("s")[0].id)
+    kit.run()
+    if is_marked:
+        app.schedules.mark_done("s", DAY, reason="not needed")
+    app.schedules.run("s", due=DAY, again=again)
+    assert delivered(kit) == [1]
+
+
+def test_a_refused_request_cancels_nothing(kit: Kit) -> None:
+    two_nights(kit, NIGHT, 1)
+    with pytest.raises(NotEnded):
+        app.schedules.run("s", due=DAY, again=True)
+    assert delivered(kit) == [1, 2]
