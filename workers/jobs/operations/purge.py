@@ -92,20 +92,32 @@ def newest_first(job_ids: Iterable[JobId]) -> list[JobId]:
     return sorted(job_ids, key=lambda job_id: job_id.item[1:], reverse=True)
 
 
+async def find_readable(site: Site, job_ids: Iterable[JobId]) -> AsyncIterator[JobStatus]:
+    """Yield those of some jobs that exist and that the user may read, in any order."""
+    for _, group in groupby(sorted(job_ids), lambda job_id: job_id.queue):
+        with if_permitted():  # whoever ends the job meets the refusal too
+            while some := list(islice(group, CHUNK_JOBS)):
+                for found in filter(None, await find_all(site, some)):
+                    yield found
+
+
+async def order_limits(site: Site, job_ids: Iterable[JobId]) -> dict[JobId, str]:
+    """Return those of some jobs that are in the line of an order key, each with its limit."""
+    return {
+        found.id: order_limit(found.job)
+        async for found in find_readable(site, job_ids)
+        if found.job and order_limit(found.job) and not (found.ending and found.job.skip_if_dead)
+    }
+
+
 async def end_each(
     site: Site, job_ids: Sequence[JobId], end: Callable[[JobId], Awaitable[R]]
 ) -> list[R]:
     """Do what `with_each` does, but end the first jobs of an order key after those behind them."""
-    limits: dict[JobId, str] = {}
-    for _, group in groupby(sorted(job_ids), lambda job_id: job_id.queue):
-        with if_permitted():  # `end` meets the refusal too
-            while some := list(islice(group, CHUNK_JOBS)):
-                for found in filter(None, await find_all(site, some)):
-                    if found.job and not (found.ending and found.job.skip_if_dead):
-                        limits[found.id] = order_limit(found.job)
+    limits = await order_limits(site, job_ids)
     left, behind = Counter(limits.values()), list[JobId]()
     for job_id in newest_first(limits):
-        if (limit := limits[job_id]) and left[limit] > width_of(limit):
+        if left[limit := limits[job_id]] > width_of(limit):
             left[limit] -= 1
             behind.append(job_id)
     results = dict(zip(behind, await with_each(behind, end), strict=True))

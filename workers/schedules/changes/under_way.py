@@ -1,6 +1,6 @@
 """After a pause or a removal, stops what a schedule has under way, or tells of it."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from coord.errors import CoordError, MaybeDone
@@ -9,6 +9,8 @@ from coord.workers.errors import NoBackfill, UnknownSchedule
 from coord.workers.jobs.activity import is_person
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.operations.purge import newest_first, order_limits
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.schedules.changes.edits import EditAuthor, EditContext
 from coord.workers.schedules.changes.manual_runs import set_backfill_paused, site_of
@@ -18,10 +20,11 @@ from coord.workers.schedules.starting.unended import (
     ALL_RUNS,
     StoppedRuns,
     Wanted,
-    cancel_started,
+    end_started,
     find_started,
     runs_up_to,
     some_started,
+    stop_one,
     unended_runs,
 )
 
@@ -39,25 +42,48 @@ async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, 
             with suppress(NoBackfill, UnknownSchedule):
                 await set_backfill_paused(context, name, paused=True)
 
-    async def stop(part: tuple[str, list[str]]) -> None:
-        name, started = part
-        with if_permitted():
-            done = await cancel_started(site, started, reason)
-            stopped[name] = stopped.get(name, StoppedRuns()) + done
-            return
-        if name not in requested:  # the steward stops both parts
-            requested.add(name)
-            is_known = await FormatLevel(site.client, site.places).is_reached(_UP_TO_LEVEL)
-            which = wanted[name] if is_known else max(wanted[name], ALL_RUNS)
-            stopped[name] = await request_stop(site, name, which, reason)
+    async def stop(started: str) -> None:
+        if (name := owners[started]) not in denied:
+            with if_permitted():
+                done = await stop_one(site, started, reason)
+                stopped[name] = stopped.get(name, StoppedRuns()) + done
+                return
+            denied.add(name)
+
+    async def request(name: str) -> None:
+        is_known = await FormatLevel(site.client, site.places).is_reached(_UP_TO_LEVEL)
+        which = wanted[name] if is_known else max(wanted[name], ALL_RUNS)
+        done = await request_stop(site, name, which, reason)
+        stopped[name] = stopped.get(name, StoppedRuns()) + done
 
     stopped: dict[str, StoppedRuns] = {}
-    requested: set[str] = set()
+    denied: set[str] = set()  # the steward stops both parts of these
     if wanted:
         await with_each([*wanted], pause_backfill)
         async for found in find_started(site, wanted):
-            await with_each([*found.items()], stop)
+            # All together, since schedules may share an order key.
+            owners = {it: name for name in found if name not in denied for it in found[name]}
+            await end_started(site, [*owners], stop)
+            left = {it: name for it, name in owners.items() if name in denied}
+            limits = await order_limits(site, [it for it in left if isinstance(it, JobId)])
+            for names in _in_turns(left, limits):
+                await with_each(names, request)
     return stopped
+
+
+def _in_turns(owners: Mapping[str, str], limits: Mapping[JobId, str]) -> Iterator[list[str]]:
+    """Yield the schedules of some jobs in groups, each after those that wait for its jobs.
+
+    The steward stops one schedule at a time. Those that wait for each other come together.
+    """
+    fronts = {limits[it]: owners[it] for it in newest_first(limits)}
+    waits = {(owners[it], fronts[limit]) for it, limit in limits.items()}
+    left = {*owners.values()}
+    while left:
+        awaited = {front for name, front in waits if name in left and name != front}
+        turn = left - awaited or left
+        yield sorted(turn)
+        left = left - turn
 
 
 async def after_stopping(

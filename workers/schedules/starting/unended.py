@@ -4,22 +4,26 @@ The history tells of the runs. A search of the queues also finds the jobs that t
 and runs that are older than the history.
 """
 
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import ClassVar, TypeAlias
+from typing import ClassVar, TypeAlias, TypeVar
 
 import msgspec
 
+from coord.client import ops
+from coord.recipes.parts.paging import read_page
 from coord.workers.errors import PipelineEnded, UnknownJob, UnknownPipeline
+from coord.workers.jobs.calls.order import job_in_line
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING, cancel, cancel_dead
-from coord.workers.jobs.operations.purge import end_each
+from coord.workers.jobs.operations.purge import end_each, find_readable, order_limits
 from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.queries.queues import queues
 from coord.workers.jobs.queries.search import SCANNED_MAX, find_all, search
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import is_shared_by_runs, run_of
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
@@ -28,6 +32,8 @@ from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.starting.runs import RunRecord, read_runs_of
 from coord.workers.timetable.intervals import read_fired
 
+R = TypeVar("R")
+LINE_JOBS = 64  # read at once from the line of an order key
 _UNENDED = frozenset({State.HELD, *WAITING})
 ALL_RUNS = 0
 Wanted: TypeAlias = Mapping[str, int]
@@ -74,16 +80,35 @@ async def find_started(site: Site, wanted: Wanted) -> AsyncIterator[dict[str, li
     """Yield the ids of some schedules' pipelines and jobs, also dead ones, in two parts.
 
     The runs in the histories come first, so that they can be cancelled before the long search, and
-    so that this finds what a run has spawned meanwhile.
+    so that this finds what a run has spawned meanwhile. With them come the jobs that their end
+    would let start.
     """
     runs = zip(wanted, await with_each([*wanted], partial(unended_runs, site)), strict=True)
     first = [(name, run.number, run.id) for name, own in runs for run in own]
+    limits = await order_limits(site, [it for _, _, it in first if isinstance(it, JobId)])
+    for line in await with_each(sorted({*limits.values()}), partial(_in_line, site, wanted)):
+        first += line
     yield _by_name(wanted, first)
     jobs = await find_all(
         site, await queues(site), {*_UNENDED, State.DEAD}, partial(_is_of, wanted)
     )
     seen = {started for _, _, started in first}
     yield _by_name(wanted, (it for job in jobs if (it := _part_of_run(job)) and it[2] not in seen))
+
+
+async def _in_line(site: Site, wanted: Wanted, limit: str) -> list[tuple[str, int, str]]:
+    """Return the schedules' jobs at the front of an order key, up to a page that has none."""
+    line, found = ops.get(site.places.line(limit), prefix=True), list[tuple[str, int, str]]()
+    start = line.key
+    with if_permitted():  # the search finds them too
+        while kvs := (await read_page(site.client, start, line.range_end, LINE_JOBS))[0].kvs:
+            jobs = find_readable(site, map(job_in_line, kvs))
+            own = [it async for job in jobs if (it := _part_of_run(job)) and it[0] in wanted]
+            if not own:
+                break
+            found += own
+            start = kvs[-1].key + b"\0"
+    return found
 
 
 async def some_started(site: Site, wanted: Wanted) -> dict[str, list[str]]:
@@ -118,14 +143,23 @@ def _by_name(wanted: Wanted, parts: Iterable[tuple[str, int, str]]) -> dict[str,
 
 async def cancel_started(site: Site, started: Sequence[str], reason: str) -> StoppedRuns:
     """Cancel some jobs and pipelines."""
+    done = await end_started(site, started, lambda each: stop_one(site, each, reason))
+    return sum(done, StoppedRuns())
 
-    async def stop(each: str) -> State | None:
-        state = await cancel_run(site, each, reason)
-        return await cancel_dead(site, JobId.parse(each), reason) if state is State.DEAD else state
 
-    states = await with_each([it for it in started if not isinstance(it, JobId)], stop)
-    states += await end_each(site, [it for it in started if isinstance(it, JobId)], stop)
-    return StoppedRuns(states.count(State.CANCELLED), len(states) - states.count(State.CANCELLED))
+async def end_started(
+    site: Site, started: Sequence[str], end: Callable[[str], Awaitable[R]]
+) -> list[R]:
+    """Call `end` for some pipelines and jobs, last for the first job of an order key."""
+    done = await with_each([it for it in started if not isinstance(it, JobId)], end)
+    return done + await end_each(site, [it for it in started if isinstance(it, JobId)], end)
+
+
+async def stop_one(site: Site, started: str, reason: str) -> StoppedRuns:
+    """Cancel a pipeline or a job, also a dead one."""
+    if (state := await cancel_run(site, started, reason)) is State.DEAD:
+        state = await cancel_dead(site, JobId.parse(started), reason)
+    return StoppedRuns(cancelled=1) if state is State.CANCELLED else StoppedRuns(ending=1)
 
 
 async def cancel_run(site: Site, started: str, reason: str) -> State | None:

@@ -19,6 +19,8 @@ from coord.testing.local_cluster import started_cluster
 from coord.workers import Cron, Job, Pipeline, QueueSize, Schedule, Stage, roles
 from coord.workers.console.overview_cache import OverviewCache
 from coord.workers.errors import NotEnded
+from coord.workers.jobs import concurrently
+from coord.workers.jobs.calls.order import first_in_line
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.facts import quick_facts
@@ -29,7 +31,7 @@ from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.changes.manual_runs import site_of
 from coord.workers.schedules.many.abandoned_actions import settle_abandoned
-from coord.workers.schedules.starting import requested_runs
+from coord.workers.schedules.starting import requested_runs, unended
 from coord.workers.schedules.starting.firing import read_schedule
 from coord.workers.schedules.starting.requested_runs import RunRequest, RunRequestChore, StopRequest
 from coord.workers.schedules.starting.unended import ALL_RUNS
@@ -297,5 +299,42 @@ def test_a_killed_import_waits_for_an_editor_if_the_steward_is_none(
             assert [it.is_new for it in (await store.plan_import(file)).changes] == [True]
             assert (await anext(store.actions())).state == "rolled back"
             assert (await store.get(name), (await store.removed()).count) == (None, removed)
+
+    asyncio.run(work())
+
+
+@pytest.mark.parametrize("user", ["mia", "operator"])
+@pytest.mark.parametrize("has_spawned", [False, True])
+def test_stopping_schedules_that_share_an_order_key_lets_no_job_advance(
+    endpoints: str, user: str, has_spawned: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    limit = f"@order.{user}.{has_spawned}"
+    names = [f"push-{user}-{has_spawned}-{n}" for n in range(5)]
+    monkeypatch.setattr(concurrently, "AT_ONCE", 2)
+    monkeypatch.setattr(unended, "LINE_JOBS", 3)
+
+    async def work() -> None:
+        async with (
+            steward(endpoints),
+            acting(endpoints, "operator") as owner,
+            acting(endpoints, user) as store,
+        ):
+            jobs = JobStore(owner.client)  # type: ignore[arg-type]
+            for name in names:
+                await owner.set(Schedule(name, Job("push", limits=(limit,)), Cron("0 9 1 1 *")))
+            ids = [await owner.run(name, overlap=True) for name in names * 2]
+            if has_spawned:  # a job of a run that is in no history
+                parent = await jobs.find(ids[-1])
+                assert parent
+                assert parent.job
+                ids.append(await jobs.enqueue("other", parent.job))
+            foreign = await jobs.enqueue("other", Job("push", limits=(limit,)))
+            done = await store.act_on_many("pause", names, stop_runs=True)
+            assert not done.failed
+            assert not done.warnings
+            first, *others = [it.kv.mod_revision for each in ids if (it := await jobs.find(each))]
+            assert first > max(others)
+            assert await first_in_line(owner.client, Places(), limit) == foreign
+            await jobs.cancel(foreign)
 
     asyncio.run(work())
