@@ -25,7 +25,8 @@ _by_log = weakref.WeakKeyDictionary[Tail, set[weakref.ref[Work]]]()
 
 def track_threads(module: str) -> None:
     """From now on, note what jobs start; `module` is that of the application."""
-    start, submit = Thread.start, ThreadPoolExecutor.submit
+    start = Thread.start
+    submit: Any = ThreadPoolExecutor.submit
 
     @functools.wraps(start)
     def start_and_note(thread: Thread, *args: Any, **kwargs: Any) -> None:

@@ -19,7 +19,6 @@ import logging
 import warnings
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
-from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 from coord.aliases import Duration, milliseconds, to_seconds
@@ -102,6 +101,9 @@ class _Common:
             is_eager=self._is_eager,
         )
 
+    def _exit_as_worker(self, entered: AbstractContextManager[Any]) -> Callable[..., bool | None]:
+        return lambda *error: self._world.variables.run(entered.__exit__, *error)
+
     async def _store_declarations(self) -> None:
         """Store the periodic jobs, gates and limits that the application declares."""
         app = self._app
@@ -176,7 +178,7 @@ class Kit(_Common):
             stack.enter_context(_entered(self._app, self._world, self._portal))
             as_worker = self._world.variables.run
             hooks = as_worker(enter_process, self._app.hooks, self._driver.drive)
-            stack.push(partial(as_worker, hooks.__exit__))
+            stack.push(self._exit_as_worker(hooks))
             self._driver.drive(self._store_declarations())
             self._leaving = stack.pop_all()
         return self
@@ -283,7 +285,7 @@ class AsyncKit(_Common):
             for around in (as_worker(each.around_process) for each in self._app.hooks):
                 if isinstance(around, AbstractContextManager):
                     as_worker(around.__enter__)
-                    stack.push(partial(as_worker, around.__exit__))
+                    stack.push(self._exit_as_worker(around))
                 else:
                     await stack.enter_async_context(around)
             await self._store_declarations()
