@@ -4,6 +4,7 @@ Both are gaps in the calendar of a rule, so nothing in them starts by itself. Wh
 due time, and the next run's interval includes it. What is paused is a hole; see `times.unpaused`.
 """
 
+import math
 from collections.abc import Collection, Iterable
 from itertools import islice
 
@@ -85,9 +86,26 @@ def with_moved_skips(old: Schedule | None, new: Schedule) -> Schedule:
     if old is None or not (isinstance(old.rule, Cron) and isinstance(new.rule, Cron)):
         return new
     was, rule = old.rule, new.rule
-    if was.zone == rule.zone or (was.line, gaps_of(was)) != (rule.line, gaps_of(rule)):
+    if was.zone == rule.zone or gaps_of(was) != gaps_of(rule):
         return new
-    return replace(new, rule=with_gaps(rule, (moved(it, was, rule.zone) for it in gaps_of(was))))
+    return replace(new, rule=with_gaps(rule, (_following(it, was, rule) for it in gaps_of(was))))
+
+
+def _following(gap: Gap, was: Cron, rule: Cron) -> Gap:
+    """Return a gap for another zone; a changed line may name the same moments there, or days."""
+    there, skipped = moved(gap, was, rule.zone), _first_due(was, gap)
+    if was.line == rule.line:
+        return there
+
+    def distance_ms(each: Gap) -> float:
+        due = _first_due(rule, each)
+        return math.inf if due is None or skipped is None else abs(due - skipped)
+
+    return min(gap, there, key=distance_ms)
+
+
+def _first_due(rule: Rule, gap: Gap) -> int | None:
+    return next(dues(with_gaps(rule, ()), gap.first_unix_ms - 1, gap.last_unix_ms), None)
 
 
 def moved(gap: Gap, rule: Rule, zone: str) -> Gap:

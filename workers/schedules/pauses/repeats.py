@@ -6,7 +6,13 @@ from itertools import islice
 from attrs import frozen
 from msgspec.structs import replace
 
-from coord.workers.schedules.pauses.gaps import gaps_of, paused_until, skipped_dues, with_gaps
+from coord.workers.schedules.pauses.gaps import (
+    gaps_of,
+    moved,
+    paused_until,
+    skipped_dues,
+    with_gaps,
+)
 from coord.workers.schedules.pauses.periods import Period, period_of
 from coord.workers.schedules.schedule import Cron, Rule
 from coord.workers.timetable.calendar import Gap
@@ -80,7 +86,8 @@ def shifted_stops(old: Rule, new: Rule, now_unix_ms: int) -> list[str]:
     """Return warnings if a change of the rule lets its skips or its pause hit other days."""
     if not gaps_of(old) or replace(old, calendar=new.calendar) == new:
         return []
-    kept = with_gaps(new, (each for each in gaps_of(new) if each in gaps_of(old)))
+    earlier = {*gaps_of(old), *(moved(each, old, new.zone) for each in gaps_of(old))}
+    kept = with_gaps(new, (each for each in gaps_of(new) if each in earlier))
     before, after = (
         {iso(due, rule.zone)[:10] for due in skipped_dues(rule, now_unix_ms)}
         for rule in (old, kept)

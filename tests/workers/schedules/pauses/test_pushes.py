@@ -300,6 +300,18 @@ def test_a_skip_of_many_is_undone_in_another_zone(kit, line, due):
     assert kit.schedules.find("s").skips_unix_ms == ()
 
 
+@pytest.mark.parametrize(
+    ("hour", "zone", "due"),
+    [(20, "America/New_York", "03T20:00-05:00"), (4, "Asia/Tokyo", "04T04:00+09:00")],
+)
+def test_a_skip_takes_the_nearer_due_time_if_zone_and_hour_change(kit, hour, zone, due):
+    kit.schedules.skip("s", due="2027-03-03")
+    kit.schedules.edit("s", cron=f"0 {hour} * * *", zone=zone)
+    assert kit.schedules.find("s").skips_unix_ms == (parse_time(f"2027-03-{due}"),)
+    kit.schedules.undo("s")
+    assert kit.schedules.find("s").skips_unix_ms == (parse_time("2027-03-03T19:00"),)
+
+
 def test_a_move_to_a_time_that_has_passed_warns_of_the_lost_run(kit):
     kit.advance(days=1, hours=13)
     (warning,) = warnings_of(kit, time="16:00")
@@ -321,9 +333,9 @@ def test_a_skip_that_spreads_to_other_days_warns(kit):
 def test_stops_that_cannot_follow_into_another_zone_warn(kit):
     kit.schedules.skip("s", due="2027-03-10")
     kit.schedules.pause("s", until="2027-03-03")
-    skip, pause = warnings_of(kit, zone="America/New_York", time="20:00")
-    assert "leaves out 2027-03-09" in skip
-    assert "ends at 2027-03-02T19:00:00-05:00" in pause
+    skip, pause = warnings_of(kit, zone="Asia/Tokyo", time="04:00")
+    assert "leaves out 2027-03-11" in skip
+    assert "ends at 2027-03-03T09:00:00+09:00" in pause
 
 
 def test_the_summary_has_whole_lists_and_no_nested_namesakes():
