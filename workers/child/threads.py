@@ -3,18 +3,22 @@
 That is each call that it has given to a `ThreadPoolExecutor`, and each thread that code of the
 application has started for it. Daemons and the threads of libraries usually serve the whole
 process and never end, so they do not count.
+
+A call in a pool works for the job and step that submitted it, so its output, its programs and its
+own calls are theirs too.
 """
 
 import functools
 import sys
 import weakref
+from collections.abc import Callable
 from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from contextlib import suppress
 from threading import Thread
 from typing import Any
 
 from coord.workers.child.capture import current
-from coord.workers.child_protocol import Tail
+from coord.workers.child_protocol import Tail, step_log
 from coord.workers.flows.source import is_library
 
 Work = Thread | Future[Any]
@@ -35,8 +39,12 @@ def track_threads(module: str) -> None:
         start(thread, *args, **kwargs)
 
     @functools.wraps(submit)
-    def submit_and_note(*args: Any, **kwargs: Any) -> Future[Any]:
-        future: Future[Any] = submit(*args, **kwargs)
+    def submit_and_note(
+        pool: ThreadPoolExecutor, call: Callable[..., Any], /, *args: Any, **kwargs: Any
+    ) -> Future[Any]:
+        if (log := current.get()) is not None and not _pickles_calls(pool):
+            call = functools.partial(_call_for, log, step_log.get(), call)
+        future: Future[Any] = submit(pool, call, *args, **kwargs)
         _note(future)
         return future
 
@@ -45,6 +53,23 @@ def track_threads(module: str) -> None:
         (ThreadPoolExecutor, "submit", submit_and_note),
     ):
         setattr(owner, name, noting)
+
+
+def _pickles_calls(pool: ThreadPoolExecutor) -> bool:
+    module = sys.modules.get("concurrent.futures.interpreter")  # since Python 3.14
+    return isinstance(pool, getattr(module, "InterpreterPoolExecutor", ()))
+
+
+def _call_for(
+    log: Tail, step: Tail | None, call: Callable[..., Any], /, *args: Any, **kwargs: Any
+) -> Any:
+    # Not in a copy of the job's context, which would hide what the pool's initializer has set.
+    of_job, of_step = current.set(log), step_log.set(step)
+    try:
+        return call(*args, **kwargs)
+    finally:
+        step_log.reset(of_step)
+        current.reset(of_job)
 
 
 def _note(work: Work) -> None:

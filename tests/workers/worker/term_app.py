@@ -2,6 +2,7 @@
 
 import asyncio
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 from coord.workers import App, Context, Flow
 
@@ -28,6 +29,30 @@ async def convert_async(ctx: Context) -> int:
 @app.job
 def convert_in_step(flow: Flow) -> int:
     return flow.step(convert, flow)
+
+
+def convert_in_pool(ctx: Context) -> int:
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(convert, ctx).result()
+
+
+app.job(run_in="thread")(convert_in_pool)
+
+
+@app.job
+async def convert_in_executor(ctx: Context) -> int:
+    return await asyncio.get_running_loop().run_in_executor(None, convert, ctx)
+
+
+@app.job
+def convert_in_pool_of_step(flow: Flow) -> int:
+    return flow.step(convert_in_pool, flow)
+
+
+@app.job(run_in="thread")
+def accompany(ctx: Context) -> None:
+    ctx.progress(0, message="beside")
+    ctx.stopping.wait(120)
 
 
 @app.job

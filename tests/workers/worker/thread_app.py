@@ -36,6 +36,14 @@ def submit(ctx: Context, seconds: float) -> object:
     return state()
 
 
+@app.job
+def nest(ctx: Context, seconds: float) -> object:
+    if ctx.attempt == 1:
+        pool.submit(pool.submit, work, seconds)
+        fail()
+    return state()
+
+
 @app.job(run_in="thread")
 def start(ctx: Context, seconds: float) -> object:
     if ctx.attempt == 1:

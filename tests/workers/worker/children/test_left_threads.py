@@ -15,7 +15,7 @@ AT_ONCE = Backoff(base_ms=0)
 
 
 @pytest.mark.parametrize("hangs", [False, True])
-@pytest.mark.parametrize("name", ["submit", "start", "wait", "step"])
+@pytest.mark.parametrize("name", ["submit", "nest", "start", "wait", "step"])
 @in_loop
 async def test_a_retry_waits_until_the_thread_has_ended_or_is_killed(
     store: JobStore, name: str, hangs: bool

@@ -20,6 +20,9 @@ from coord.workers.worker.shutdown import Urgency
         ("convert", True, State.READY),
         ("convert_async", True, State.READY),
         ("convert_in_step", True, State.READY),
+        ("convert_in_pool", True, State.READY),
+        ("convert_in_executor", True, State.READY),
+        ("convert_in_pool_of_step", True, State.READY),
         ("convert", False, State.DONE),
         ("finish", True, State.DONE),
     ],
@@ -28,8 +31,12 @@ from coord.workers.worker.shutdown import Urgency
 async def test_a_job_that_returns_after_the_term_runs_again_if_that_has_ended_its_program(
     store: JobStore, name: str, stops: bool, state: State
 ) -> None:
-    job = await store.enqueue("default", Job(name))
-    async with working(store.client, "term_app:app", urgency=Urgency.STOP, grace=60) as worker:
+    await store.enqueue("default", Job("accompany"))  # so that a shared child has several jobs
+    async with working(
+        store.client, "term_app:app", slots=2, urgency=Urgency.STOP, grace=60
+    ) as worker:
+        await shows(store, "beside")
+        job = await store.enqueue("default", Job(name))
         await shows(store, "running")
         for pid in worker.pids:  # the children of this test, each with its programs
             if os.getpgid(pid) == pid:  # one may still be starting
@@ -39,3 +46,6 @@ async def test_a_job_that_returns_after_the_term_runs_again_if_that_has_ended_it
     found = await store.find(job)
     assert found
     assert found.state is state
+    if state is State.READY and name.endswith("step"):  # the step has recorded no result
+        async with working(store.client, "term_app:app", urgency=Urgency.STOP, grace=0):
+            await shows(store, "running")
