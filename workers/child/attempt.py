@@ -162,7 +162,8 @@ class FlowLink:
 
     def has_lost_program(self, log: Tail) -> bool:
         """See Link."""
-        return last_term.has_ended_program(log) and self.was_terminated_within(math.inf)
+        logs = (log, current.get() or log)  # the job's has those from plain threads of its steps
+        return any(map(last_term.has_ended_program, logs)) and self.was_terminated_within(math.inf)
 
     def send(self, body: bytes) -> None:
         """See Link."""

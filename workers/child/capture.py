@@ -48,6 +48,10 @@ class JobLogs:
         if self._lines and (lines := self._lines.pop(log, None)) is not None:
             self._pass_on(lines.rest())
 
+    def running(self) -> tuple[Tail, ...]:
+        """Return the logs of all running jobs."""
+        return tuple(self._open.copy())  # threads may change it
+
     def is_open(self, log: Tail | None) -> bool:
         """Tell whether the job of a log is still running."""
         return log in self._open

@@ -62,9 +62,12 @@ class _ExitCode:
     def __set__(self, program: object, code: int | None) -> None:
         fields, now_s = vars(program), time.monotonic()
         caller = step_log.get() or self._logs.of_caller()
-        log, start_s = fields.setdefault("_coord_start", (caller, now_s))
-        if code in _TERM_CODES and log is not None:
-            log.terminated = (*log.terminated, (start_s, now_s))[-_TERMINATED_MAX:]
+        # A thread without a context may work for any job.
+        owners = self._logs.running() if caller is None else (caller,)
+        owners, start_s = fields.setdefault("_coord_start", (owners, now_s))
+        if code in _TERM_CODES:
+            for log in owners:
+                log.terminated = (*log.terminated, (start_s, now_s))[-_TERMINATED_MAX:]
         fields["returncode"] = code
 
 

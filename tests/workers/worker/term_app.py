@@ -3,6 +3,7 @@
 import asyncio
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from multiprocessing.pool import ThreadPool
 
 from coord.workers import App, Context, Flow
 
@@ -47,6 +48,19 @@ async def convert_in_executor(ctx: Context) -> int:
 @app.job
 def convert_in_pool_of_step(flow: Flow) -> int:
     return flow.step(convert_in_pool, flow)
+
+
+def convert_in_thread(ctx: Context) -> int:
+    with ThreadPool(1) as pool:
+        return pool.apply(convert, (ctx,))
+
+
+app.job(run_in="thread")(convert_in_thread)
+
+
+@app.job
+def convert_in_thread_of_step(flow: Flow) -> int:
+    return flow.step(convert_in_thread, flow)
 
 
 @app.job(run_in="thread")

@@ -219,7 +219,7 @@ class StepAttempts:
             return self._raised(call, step, record, error)
         if run.link.has_seen_interruption:  # so the step may be half done
             run.check()
-        if invoke.log.terminated and run.link.has_lost_program(invoke.log):
+        if run.link.has_lost_program(invoke.log):
             yield from run.hand_over()
         record = self._with_mutation(call, step, self._with_log(record, invoke))
         return self._returned(call, step, kind, record, result)

@@ -23,6 +23,8 @@ from coord.workers.worker.shutdown import Urgency
         ("convert_in_pool", True, State.READY),
         ("convert_in_executor", True, State.READY),
         ("convert_in_pool_of_step", True, State.READY),
+        ("convert_in_thread", True, State.READY),
+        ("convert_in_thread_of_step", True, State.READY),
         ("convert", False, State.DONE),
         ("finish", True, State.DONE),
     ],
