@@ -217,7 +217,7 @@ async def _is_overdue(site: Site, schedule: Schedule, missed: MissedDeadline) ->
     firings = await read_firings(site.client, places, schedule.name, deadline.runs_before)
     since = [each for each in firings if each.firing.due_unix_ms >= deadline.due_unix_ms]
     for run in await read_runs(site, schedule, since):
-        if await has_reached(site, run, deadline.kind):
+        if run.state == "done" or await has_reached(site, run, deadline.kind):
             return False
     return True
 

@@ -29,6 +29,7 @@ PAGE_DEADLINES = 64
 _REASONS = {
     "waiting": "no job of it had begun",
     "running": "it was still running",
+    "done": "it had ended before any job of it began",
     "failed": "it had failed",
     "cancelled": "it was cancelled",
     "expired": "it had expired",

@@ -171,6 +171,10 @@ async def has_reached(site: Site, run: RunRecord, kind: DeadlineKind) -> bool:
                 return _job_has_begun(found)
         elif pipeline := await _pipeline(site, run.id):
             return await _pipeline_has_begun(site, run.id, pipeline)
+    elif run.state == "done" and run.error and not isinstance(run.id, JobId):
+        pipeline = await _pipeline(site, run.id)  # it may have done without all of its jobs
+        if pipeline and any(at.released for at in pipeline.stages.values()):
+            return await _pipeline_has_begun(site, run.id, pipeline)
     return run.state in ("running", "done", "failed")
 
 

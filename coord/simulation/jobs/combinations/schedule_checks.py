@@ -255,7 +255,8 @@ class ScheduleLog:
         before = max(revision for revision, ms in seen_ms.items() if ms < at_ms - 1)
         own = [run for run in self._runs if run.due_unix_ms == deadline.due_unix_ms]
         if is_reported:
-            if any(self._state(run, before) == "done" for run in own):
+            done = [run for run in own if self._state(run, before) == "done"]
+            if any(deadline.kind == "finish_by" or self._may_meet(run, deadline) for run in done):
                 raise Violation(f"{deadline} was met by one of {own}, and is reported")
             self._late += own or self._blocking()
         elif key not in self._withdrawn and not any(self._may_meet(run, deadline) for run in own):

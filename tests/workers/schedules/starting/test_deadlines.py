@@ -82,6 +82,18 @@ def test_a_run_that_no_worker_takes_has_not_begun(
     assert "did not begin by 2026-01-08 03:10 UTC" in alert.cause
 
 
+def test_a_run_that_has_done_without_all_its_jobs_has_not_begun(
+    kit: Kit, nightly: Nightly, alerts: Alerts
+) -> None:
+    call = nightly.step.options(expires_after_ms=1_000).call("r")
+    what = Pipeline("p", (Stage("only", listed(call), on_failure="continue"),))
+    nightly.app.schedule("nightly", "0 3 * * *", what, start_by="10m")
+    nightly.app.jobs.pause("default")
+    kit.advance(hours=4)
+    (alert,) = alerts
+    assert alert.cause.endswith("it had ended before any job of it began")
+
+
 def test_a_failed_night_is_late_unless_it_is_fixed(
     kit: Kit, nightly: Nightly, alerts: Alerts
 ) -> None:
