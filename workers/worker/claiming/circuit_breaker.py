@@ -79,6 +79,7 @@ class CircuitBreaker:
         self._worker = worker
         self._on_change = on_change
         self._living: Sequence[WorkerFunctions] = ()
+        self._has_looked = False  # for other workers, since there are streaks
         self._offered: dict[tuple[JobId, int], None] = {}
         self._offering: list[HeldJob] = []
         self._has_streaks = asyncio.Event()
@@ -96,8 +97,12 @@ class CircuitBreaker:
 
     @property
     def resting_queues(self) -> list[str]:
-        """The queues whose first jobs are meant for other workers just now."""
-        tired = [key[0] for key, streak in self.streaks.items() if streak.left >= LEFT_MAX]
+        """The queues whose first jobs are, or may be, meant for other workers just now."""
+        tired = [
+            queue
+            for (queue, _), streak in self.streaks.items()
+            if streak.left >= LEFT_MAX or (streak.is_failing and not self._has_looked)
+        ]
         return tired + [held.id.queue for held in self._offering]
 
     def on_failure(self, held: HeldJob) -> None:
@@ -110,6 +115,7 @@ class CircuitBreaker:
             streak.watched[held.id] = None
         if len(streak.watched) >= FAILURES and not streak.is_failing:
             streak.is_failing, streak.try_s = True, streak.failed_s + TICK_S
+            streak.pause_s = max(streak.pause_s, TICK_S)
             self._on_change()
         if streak.evidence >= EVIDENCE and not streak.is_sick:
             log.warning(_trouble(held.job.name), worker=self._worker)
@@ -164,6 +170,7 @@ class CircuitBreaker:
             self._living = await until_answered(
                 partial(knowing_workers, self._client, self._places)
             )
+            self._has_looked = True
             for key, streak in list(self.streaks.items()):
                 streak.left = 0
                 if streak.failed_s + FORGET_S < self._clock():
@@ -174,6 +181,7 @@ class CircuitBreaker:
             await asyncio.sleep(max(TICK_S, TICK_S_PER_WORKER * len(self._living)))
             if not self.streaks:
                 self._has_streaks.clear()
+                self._has_looked = False
 
     async def _seek_evidence(self, streak: _Streak) -> None:
         jobs = list(streak.watched)

@@ -19,6 +19,7 @@ from coord.workers.worker.membership import registration
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
+from coord.workers.worker_registry import knowing_workers
 
 
 class Machine:
@@ -137,3 +138,26 @@ async def test_a_function_that_fails_everywhere_is_not_held_back(
         ids = await store.enqueue_many(jobs("convert", 60, attempts_max=1))
         assert {(await store.wait(job)).state for job in ids} == {State.DEAD}
         assert (first.worker.entry().failing, first.worker.entry().warnings) == (("convert",), ())
+
+
+@in_loop
+async def test_a_failing_worker_claims_no_more_until_it_has_looked_for_others(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answered = asyncio.Event()
+
+    async def slowly(*arguments):
+        await answered.wait()
+        return await knowing_workers(*arguments)
+
+    monkeypatch.setattr(circuit_breaker, "knowing_workers", slowly)
+    sick, store = Machine(is_sick=True), JobStore(cluster.client())
+    async with sick.working(cluster, "sick"):
+        for job in await store.enqueue_many(jobs("convert", circuit_breaker.FAILURES, 1)):
+            await store.wait(job)
+        await settle(200)
+        (job,) = await store.enqueue_many(jobs("convert", 1, 1))
+        await settle(200)
+        assert sick.runs["convert"] == circuit_breaker.FAILURES
+        answered.set()
+        assert (await store.wait(job)).state is State.DEAD  # there is no other worker
