@@ -229,7 +229,7 @@ def measure(endpoints: str, port: int) -> dict[str, dict[str, float]]:
             command = [*COMMAND, "doctor", "--endpoints", endpoints]
             said = subprocess.run(command, capture_output=True, text=True, check=False).stdout
         serious = [line for line in said.splitlines() if not line.startswith("note")]
-        check("doctor", TROUBLES.keys() - {subject_of(line[9:]) for line in serious})
+        check("doctor", TROUBLES.keys() - {subject_of(line[9:].lstrip()) for line in serious})
         forget_decoded()
         asyncio.run(scrapes())
         with _console(endpoints, port) as get:
