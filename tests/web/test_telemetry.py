@@ -351,7 +351,7 @@ def test_attempts_that_end_with_their_process_are_reported(start, endpoints, tmp
         ):
             app.handle(app.jobs.enqueue("default", job)).wait(60)
         wait_for(lambda: len(lines(tmp_path / "event")) == 2, 60, (tmp_path / "log").read_text)
-        due = Once(app.timer.now_unix_ms() + 500)
+        due = Once(app.timer.now_unix_ms() + 3_000)
         app.schedules.set(Schedule("s", Job("die", {"how": "worker"}, attempts_max=1), due))
         first.wait(60)
     start(*WORKER)
