@@ -275,7 +275,7 @@ class RunGates:
     async def _inherit_mark(
         self, run: Run, info: RunInfo, stage: str, counted: Sequence[CountedLeaf], now_unix_ms: int
     ) -> None:
-        """Let a renamed stage go on with the count that it had for the previous due time."""
+        """Let a renamed stage go on with its count of the previous due time, or of a later one."""
         prefix = mark_key(self._places, info.schedule, "")
         found = (await self._client.get(prefix, prefix=True)).kvs
         kvs = {kv.key.removeprefix(prefix).decode(): kv for kv in found}
@@ -289,7 +289,7 @@ class RunGates:
                 continue
             # Its last opening is stored under its former name.
             at = await self._settled_mark(info, name, counted, now_unix_ms)
-            if at.mark.number == info.previous_unix_ms:
+            if at.mark.number == info.previous_unix_ms or at.mark.number > info.due_unix_ms:
                 key = mark_key(self._places, info.schedule, stage)
                 heir = StoredMark(key, at.mark, own.mod_revision if own else 0)
                 await self._client.txn([heir.unchanged], [heir.moved(at.mark)])

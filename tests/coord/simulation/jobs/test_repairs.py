@@ -53,7 +53,7 @@ def test_a_stage_that_is_skipped_only_in_the_repair_is_named() -> None:
     assert (outcome.failure, outcome.counts["nights: behind left files"]) == ("", 1)
 
 
-@pytest.mark.parametrize("seed", [0, 19, 20, 23, 59, 79, 159, 546])
+@pytest.mark.parametrize("seed", [0, 19, 20, 23, 59, 79, 159, 546, 319046433])
 def test_operated_nights_repeat_and_hide_nothing(seed: int) -> None:
     assert run_operated(seed).failure == ""
 
