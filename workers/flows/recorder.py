@@ -74,6 +74,7 @@ from coord.workers.jobs.lifecycle.durable import (
     to_undo,
 )
 from coord.workers.jobs.operations.debounce import is_debounced
+from coord.workers.jobs.operations.old_children import is_undoing
 from coord.workers.jobs.operations.purge import newest_first
 from coord.workers.jobs.queries.lookup import JobStatus, find_all
 from coord.workers.jobs.queries.restarts import Restart
@@ -639,7 +640,7 @@ class Recorder:
                 its = {job for each in decode_awaited(kv.value) for job in each} & jobs
                 if its - needed and (other := job_under(prefix, kv.key)) and other != parent:
                     keys = FlowKeys(self._places, other)
-                    if not any(await read_keys(self._client, [keys.undo, keys.undoing])):
+                    if not await is_undoing(self._client, keys):
                         needed |= its
         return needed
 

@@ -32,7 +32,6 @@ from coord.workers.gates.conditions import (
     StoreLeaf,
     Waited,
 )
-from coord.workers.gates.run_reads import backfill_key
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places, is_pipeline_id
 from coord.workers.jobs.operations.filling import filling_prefix
@@ -77,7 +76,7 @@ def triggers(places: Places, leaf: StoreLeaf, *, ceasing: bool = False) -> list[
         case RunDone(schedule):
             edits = places.schedules + b"history/" + schedule.encode() + b"/"
             prefixes = (places.run_outcomes(schedule), places.firings(schedule), edits)
-            backfill = Trigger((backfill_key(places, ""),), key=backfill_key(places, schedule))
+            backfill = Trigger((places.backfill(""),), key=places.backfill(schedule))
             return [*(Trigger((prefix,)) for prefix in prefixes), backfill]
         case Waited():
             # While any job waits, the reader knows a time at which to read again.

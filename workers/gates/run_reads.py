@@ -223,7 +223,7 @@ class RunHistory:
         if own.schedule == self._schedule or own.cause not in ("run", "backfill"):
             return await self.awaited(own, leaf.stage, same_day=leaf.same_day)
         # Before the history, or a due time that starts in between would be in neither.
-        kv = only(await self._client.get(backfill_key(self._places, self._schedule)))
+        kv = only(await self._client.get(self._places.backfill(self._schedule)))
         if not (found := await self.awaited(own, leaf.stage, same_day=leaf.same_day)):
             return found
         backfill = decode_as(kv.value, _Backfill) if kv else None
@@ -356,11 +356,6 @@ def noting_stages(places: Places, run: RunInfo, progress: bytes) -> TxnOp:
     is_forgotten = ops.missing(places.firing(run.schedule, run.number), prefix=True)
     noted = ops.put(_stages_key(places, run.schedule, run.number), value)
     return ops.txn([is_forgotten], (), [noted])
-
-
-def backfill_key(places: Places, schedule: str) -> bytes:
-    """Return the key of a schedule's backfill."""
-    return places.schedules + b"backfill/" + schedule.encode()
 
 
 def _runs_stage(interval: Interval, stage: str) -> bool:

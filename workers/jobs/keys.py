@@ -248,6 +248,10 @@ class Places:
         """Return the prefix for the job or pipeline of a schedule that has not ended."""
         return self.unique(unique_of(schedule))
 
+    def backfill(self, schedule: str) -> bytes:
+        """Return the key of a schedule's backfill; for "", the prefix of all backfills."""
+        return self.schedules + b"backfill/" + schedule.encode()
+
     def firings(self, schedule: str) -> bytes:
         """Return the prefix of the last firings of a schedule."""
         return self.schedules + b"fired/" + schedule.encode() + b"/"

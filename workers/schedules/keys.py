@@ -62,7 +62,7 @@ class SchedulePlaces:
     @property
     def backfills(self) -> bytes:
         """The prefix of all backfills."""
-        return self.space.schedules + b"backfill/"
+        return self.space.backfill("")
 
     @property
     def receipts(self) -> bytes:
@@ -182,7 +182,7 @@ class SchedulePlaces:
 
     def backfill(self, name: str) -> bytes:
         """Return the key of its backfill."""
-        return self.backfills + name.encode()
+        return self.space.backfill(name)
 
     def deadline(self, name: str, kind: str, due_unix_ms: int, at_unix_ms: int) -> bytes:
         """Return the key of one deadline of one due time."""

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 
+from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import UnknownJob
@@ -24,7 +25,7 @@ REPLACED = "the work that it stems from has started anew"
 async def unfinished_children(site: Site, parent: JobId) -> list[JobId]:
     """Return the open and dead children of a function, unless its undoing decides about them."""
     keys = FlowKeys(site.places, parent)
-    if await _is_undoing(site, keys):
+    if await is_undoing(site.client, keys):
         return []
     listed = Pages(site.client, keys.children, limit=PAGE_CHILDREN, keys_only=True)
     dead = Pages(site.client, keys.children, limit=PAGE_CHILDREN, value_prefix=DEAD_ENDING)
@@ -48,12 +49,13 @@ async def _cancel(site: Site, child: JobId) -> list[JobId]:
         if found.job is None or found.job.unique:  # it may stand for other calls, and the new one
             return []
         if found.job.is_durable:
-            if await _is_undoing(site, FlowKeys(site.places, found.id)):
+            if await is_undoing(site.client, FlowKeys(site.places, found.id)):
                 return []
             below = await unfinished_children(site, found.id)
         await cancel(site, found.id, REPLACED, now=found.job.is_durable)
     return below
 
 
-async def _is_undoing(site: Site, keys: FlowKeys) -> bool:
-    return any(await read_keys(site.client, [keys.undo, keys.undoing]))
+async def is_undoing(client: KeyStore, keys: FlowKeys) -> bool:
+    """Whether a function undoes its work, or has been asked to."""
+    return any(await read_keys(client, [keys.undo, keys.undoing]))
