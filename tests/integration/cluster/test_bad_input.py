@@ -301,15 +301,20 @@ def test_answers_that_a_client_does_not_take_gather_up_to_a_window_and_it_is_tol
         before_bytes = resident_bytes(node["pid"])
         for _ in range(400):  # six gibibytes of answers
             rude.say(read)
-        rude.say(client_frames.encode(WriteFrame(WRITER + 1, 0, 0, (OpenWriter(),))))
-        rude.say(client_frames.encode(WriteFrame(WRITER + 1, 1, 1, (Put(b"all-asked"),))))
-        wait_for(lambda: client.get("all-asked").count == 1, ANSWER_S, cluster.log)
+
+        def has_asked_all() -> bool:
+            # A node may refuse a write, or lose it with its leadership; a client then repeats it.
+            rude.say(client_frames.encode(WriteFrame(WRITER + 1, 0, 0, (OpenWriter(),))))
+            rude.say(client_frames.encode(WriteFrame(WRITER + 1, 1, 1, (Put(b"all-asked"),))))
+            return client.get("all-asked").count == 1
+
+        wait_for(has_asked_all, ANSWER_S, cluster.log)
         gathered_bytes = resident_bytes(node["pid"]) - before_bytes
         client.delete("large/", prefix=True)
         told: list[NodeFrame] = []
 
         def is_told() -> bool:
-            told.extend(rude.take())
+            told.extend(it for it in rude.take() if isinstance(it, ReadReply | ReadRejected))
             return isinstance(told[-1] if told else None, ReadRejected)
 
         wait_for(is_told, ANSWER_S, cluster.log)
