@@ -34,7 +34,7 @@ class JobLog:
 
     def __init__(self, told: Told, play: Play | Places) -> None:
         places = play if isinstance(play, Places) else play.places
-        self.rules = JobRules(places)
+        self.rules = JobRules(places, told.journal.refused_purges)
         self.losses = LossRules(places, history_revisions=_HISTORY_MIN)
         self.counts: Counter[str] = Counter()
         self._told = told

@@ -8,7 +8,7 @@ Call `feed` with the events of whole revisions, starting with the first. It rais
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from enum import Enum
 from typing import NoReturn
 
@@ -62,10 +62,12 @@ class Entry:
 class JobRules:
     """The model described in the module."""
 
-    def __init__(self, places: Places) -> None:
+    def __init__(self, places: Places, refused_purges: Container[bytes] = ()) -> None:
+        """Prepare; `refused_purges` has the keys of jobs for whose records there was no space."""
         self.jobs: dict[JobId, Entry] = {}
         self.revision = 0
         self._places = places
+        self._refused_purges = refused_purges
         self._keys: dict[bytes, KeyValue] = {}
         self._spots: dict[JobId, dict[bytes, Spot]] = defaultdict(dict)
         self._unique: Counter[str] = Counter()
@@ -177,6 +179,8 @@ class JobRules:
         if entry.state in ENDED:
             purged = (Cause.EXPIRED, Cause.DELETED)
             return all(e.cause in purged for e, s in changes if s.kind is Kind.DONE)
+        if any(e.kv.key in self._refused_purges for e, s in changes if s.kind in _PLACES):
+            return True
         return entry.job.result_ttl_ms == 0 or any(spot.kind is Kind.SPAWN for _, spot in changes)
 
     def _note(

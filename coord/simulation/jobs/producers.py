@@ -8,6 +8,7 @@ from coord.errors import CoordError
 from coord.simulation.jobs.play import JOBS_MAX as JOBS_MAX
 from coord.simulation.jobs.play import QUEUES, Play, Wish
 from coord.simulation.jobs.random_jobs import LIMITS, rule
+from coord.simulation.jobs.refused_purges import for_purging
 from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.simulation.recipes.actor import Actor, Program
 from coord.simulation.recipes.journal import Order, Receipt
@@ -142,6 +143,7 @@ async def _act(actor: Actor, play: Play, store: JobStore) -> None:
         await store.resume(queue)
     elif way < 0.75:
         state = luck.choice((State.DEAD, State.DONE, State.READY, State.LATER, State.PARKED, None))
+        store = for_purging(store, actor)
         purging = store.purge(queue, state) if state else store.purge_waiting(queue)
         actor.journal.counts["purged"] += await purging
     else:

@@ -230,3 +230,5 @@ class Journal:
     counts: Counter[str] = attrs.field(factory=Counter)
     builds_called_well: list[int] = attrs.field(factory=list)
     """The revisions at which a view of the followed build had no error."""
+    refused_purges: set[bytes] = attrs.field(factory=set)
+    """The keys of the jobs whose purge was refused for lack of space."""

@@ -29,6 +29,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.bulk_transitions import end_many
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.transitions import Move, end_held
+from coord.workers.jobs.operations import purge
 from coord.workers.limits.chore import WorkQueue
 from coord.workers.limits.usage import Usage
 from coord.workers.steward.due import DueChore
@@ -84,6 +85,16 @@ def test_a_worker_that_claims_from_a_shut_queue_is_noticed(monkeypatch: pytest.M
     monkeypatch.setattr(claim_waits, "claiming", claim)
     monkeypatch.setattr(claim_waits.ClaimWaits, "_supply", supply)
     _notices("claimed while shut", "gated jobs", 8)
+
+
+@pytest.mark.campaign
+def test_only_a_full_store_excuses_a_purge_without_records(monkeypatch: pytest.MonkeyPatch) -> None:
+    outcome = run_seed(809352320)
+    assert outcome.failure == ""
+    assert outcome.counts["purges refused for lack of space"] > 0
+    honest = purge._dropping
+    monkeypatch.setattr(purge, "_dropping", lambda *args, is_bare: honest(*args, is_bare=True))
+    assert "to gone" in run_seed(809352320).failure
 
 
 def _cut_workers_off(monkeypatch: pytest.MonkeyPatch) -> None:
