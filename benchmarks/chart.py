@@ -367,6 +367,18 @@ class Drills:
             run(f"kubectl uncordon {node}")
         self.settle()
 
+    def early_stop(self) -> None:
+        """A member that is still starting ends at TERM, and does not hold up a drain for a day."""
+        old = self.members()[1]
+        run("kubectl delete pod coord-1 --wait=false")
+        until("a new pod", lambda: [pod for pod in self.members()[1:-1] if pod is not old])
+        new = self.members()[1]
+        until("its process", new.main_process)
+        new.send(signal.SIGTERM)
+        until("its end", lambda: new.exit_code is not None)
+        run("kubectl delete pod coord-1")
+        self.settle()
+
     def lose_volume(self) -> None:
         """The log names the command that heals it; the other members never stop."""
         first, lost, third = self.members()
@@ -428,6 +440,7 @@ DRILLS = {
     "member-down": Drills.member_down,
     "broken-release": Drills.broken_release,
     "drain": Drills.drain,
+    "early-stop": Drills.early_stop,
     "lost-volume": Drills.lose_volume,
     "lost-majority": Drills.lose_majority,
     "grow-and-shrink": Drills.grow_and_shrink,

@@ -1,9 +1,9 @@
 """Plays the kubelets of all nodes: runs the containers of pods as processes, and reports on them.
 
-Each pod gets a network namespace with a new address. Each container is process 1 of a namespace of
-its own, under the pod's user, in the unpacked image as its read-only root. Names are resolved by
-/etc/hosts, which can lag as a DNS cache does. The calling process must have network and mount
-namespaces of its own.
+Each pod gets a network namespace with a new address. Each container has a process namespace, in
+which it is process 1 unless the pod has `shareProcessNamespace`. It runs under the pod's user, in
+the unpacked image as its read-only root. Names are resolved by /etc/hosts, which can lag as a DNS
+cache does. The calling process must have network and mount namespaces of its own.
 """
 
 import base64
@@ -32,6 +32,7 @@ BROKEN = "broken"  # the tag of an image whose programs fail at once
 PREVIOUS = "previous"  # the tag of an image that runs the code of an earlier release
 LOOK_S = 0.5
 RESTART_S = 2.0
+_PAUSE_CONTAINER = ("sh", "-c", '"$@"; exit', "pause")  # stays process 1, and reaps orphans
 _PLAIN_HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 Json = dict[str, Any]
 
@@ -187,14 +188,26 @@ class Pod(threading.Thread):
         variables = [f"{name}={value}" for name, value in self._variables(container).items()]
         program = ["chroot", f"--userspec={user}", f"--groups={self._group}", str(root)]
         script += ["exec " + shlex.join([*program, "/usr/bin/env", "-i", *variables, *words])]
-        isolated = ["unshare", "--mount", "--pid", "--kill-child", "sh", "-ec", "\n".join(script)]
-        return ["ip", "netns", "exec", self._net, *isolated]
+        isolated = ["unshare", "--mount", "--pid", "--kill-child", *self._init]
+        return ["ip", "netns", "exec", self._net, *isolated, "sh", "-ec", "\n".join(script)]
+
+    def main_process(self) -> psutil.Process | None:
+        """Return the first process of the container, if that runs."""
+        with suppress(psutil.NoSuchProcess):
+            found = psutil.Process(self._process.pid).children() if self._process else []
+            found = found[0].children() if found and self._init else found
+            return min(found, key=psutil.Process.create_time, default=None)
+        return None
 
     def send(self, number: int) -> None:
-        """Send a signal to process 1 of the container."""
+        """Send a signal to the first process of the container."""
         with suppress(psutil.NoSuchProcess):
-            for first in psutil.Process(self._process.pid).children() if self._process else ():
+            if first := self.main_process():
                 first.send_signal(number)
+
+    @property
+    def _init(self) -> tuple[str, ...]:
+        return _PAUSE_CONTAINER if self.spec.get("shareProcessNamespace") else ()
 
     @property
     def _user(self) -> str:
@@ -214,6 +227,8 @@ class Pod(threading.Thread):
             # Linux shares the processors among sessions, as among containers.
             process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
         self._process = process
+        while process.poll() is None and not self.main_process():
+            pause(0.05)  # a kubelet stops a container only once it has started
         while process.poll() is None and not self.deleted.wait(LOOK_S):
             if "readinessProbe" in container:
                 self._set_ready(self._probe(container))

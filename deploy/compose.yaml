@@ -10,6 +10,8 @@ x-service: &service
   # The service set-up builds it. No registry has it, or else another project under this name.
   pull_policy: never
   restart: unless-stopped
+  # Otherwise coord is process 1, for which Linux drops a TERM that arrives while it starts.
+  init: true
   # The check of the image asks the port of a member.
   healthcheck: {disable: true}
   depends_on:
@@ -51,6 +53,7 @@ services:
     image: coord
     pull_policy: never
     restart: unless-stopped
+    init: true
     command: [--config, /server/etc/coord/n1.toml, --name, n1, --data-dir, /server/var/lib/coord/n1]
     environment:
       COORD_ROOT: /server
@@ -96,7 +99,6 @@ services:
   # The doctor reports a check that fails or does not come.
   daily-check:
     <<: *service
-    init: true
     entrypoint: [sh, -c]
     command: ["while sleep 600; do coord backup verify /backup --publish; sleep 85800; done"]
     environment:
@@ -107,7 +109,6 @@ services:
   renewal:
     <<: *service
     user: root
-    init: true
     network_mode: none
     entrypoint: [sh, -ec]
     command:

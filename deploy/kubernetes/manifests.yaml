@@ -150,6 +150,7 @@ spec:
         app.kubernetes.io/name: coord
     spec:
       enableServiceLinks: false
+      shareProcessNamespace: true
       securityContext:
         fsGroup: 999
         fsGroupChangePolicy: OnRootMismatch
@@ -221,6 +222,7 @@ spec:
         app.kubernetes.io/name: coord
     spec:
       enableServiceLinks: false
+      shareProcessNamespace: true
       securityContext:
         fsGroup: 999
         fsGroupChangePolicy: OnRootMismatch
@@ -287,7 +289,7 @@ metadata:
     app.kubernetes.io/version: 0.7.0
     helm.sh/chart: coord-0.7.0
   annotations:
-    coord/pod-checksum: "46ed17da25f2ed387b2741fec811740dcc7efde58eca9026d2a6e0d3dfdd6e5a"
+    coord/pod-checksum: "a5003380089539157813940dfe34867630938e616f792f0f258adc635ab4e2d0"
 spec:
   serviceName: coord-members
   replicas: 3
@@ -308,6 +310,7 @@ spec:
         app.kubernetes.io/name: coord
     spec:
       enableServiceLinks: false
+      shareProcessNamespace: true
       securityContext:
         fsGroup: 999
         fsGroupChangePolicy: OnRootMismatch

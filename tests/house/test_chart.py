@@ -159,6 +159,12 @@ def test_containers_use_commands_and_options_that_exist(name):
 
 
 @needs_helm
+def test_coord_is_not_process_1_which_misses_an_early_term():
+    sets = [each for each in rendered({}) if each["kind"] in ("StatefulSet", "Deployment")]
+    assert {each["spec"]["template"]["spec"]["shareProcessNamespace"] for each in sets} == {True}
+
+
+@needs_helm
 @pytest.mark.parametrize("version", ["1.31", "1.37"])
 def test_the_objects_fit_the_schemas_of_kubernetes(version):
     schemas = pytest.importorskip("kubernetes_validate")
@@ -220,6 +226,7 @@ def test_the_values_of_platforms_reach_every_workload():
         spec, (own, sidecar) = pod["spec"], pod["spec"]["containers"]
         assert pod["metadata"]["labels"].items() >= {("tier", "1"), ("team", "shop")}
         assert (sidecar, spec["initContainers"][0]["name"]) == (FOREIGN, "first")
+        assert not spec["shareProcessNamespace"]
         assert (own["env"][-1]["name"], own["volumeMounts"][-1]["name"]) == ("ADDED", "added")
         volumes = {"data", *(each["name"] for each in spec["volumes"])}
         assert {each["name"] for each in own["volumeMounts"]} <= volumes

@@ -118,6 +118,10 @@ def test_the_image_is_built_and_never_pulled(services):
     assert Path(build["context"], build["dockerfile"]) == DEPLOY / "Containerfile"
 
 
+def test_no_lasting_service_is_process_1_which_misses_an_early_term(services):
+    assert [name for name, each in services.items() if not each.get("init")] == ["set-up"]
+
+
 def test_the_services_run_a_job_renew_certificates_and_are_restored(services, tmp_path):
     pytest.importorskip("starlette")
     host = Host(tmp_path)

@@ -80,6 +80,9 @@ annotations:
 {{- define "coord.pod" -}}
 {{- $ := first . -}}
 enableServiceLinks: false
+{{- /* Otherwise coord is process 1, for which Linux drops a TERM that arrives while it starts.
+But a sidecar under the same user could read coord's secrets through /proc. */}}
+shareProcessNamespace: {{ empty (last .).sidecars }}
 securityContext:
   {{- if $.Values.openshift }}
   {{- omit $.Values.podSecurityContext "runAsUser" "runAsGroup" "fsGroup" | toYaml | nindent 2 }}
