@@ -371,8 +371,7 @@ class Drills:
         """A member that is still starting ends at TERM, and does not hold up a drain for a day."""
         old = self.members()[1]
         run("kubectl delete pod coord-1 --wait=false")
-        until("a new pod", lambda: [pod for pod in self.members()[1:-1] if pod is not old])
-        new = self.members()[1]
+        new = self._replacement(old)
         until("its process", new.main_process)
         new.send(signal.SIGTERM)
         until("its end", lambda: new.exit_code is not None)
@@ -384,13 +383,17 @@ class Drills:
         first, lost, third = self.members()
         run("kubectl delete pvc data-coord-1 --wait=false")
         run("kubectl delete pod coord-1")
-        until("a new pod", lambda: [pod for pod in self.members()[1:-1] if pod is not lost])
-        new = self.members()[1]
+        new = self._replacement(lost)
         until("its refusal", lambda: new.exit_code == 2)
         assert "`coord member replace coord-1`" in new.log.read_text()
         self.as_root("coord member replace coord-1")
         self.settle()
         assert (first.exit_code, third.exit_code) == (None, None)
+
+    def _replacement(self, old: Pod) -> Pod:
+        """Wait for the next pod of the second of three members."""
+        until("a new pod", lambda: [pod for pod in self.members()[1:-1] if pod is not old])
+        return self.members()[1]
 
     def grow_and_shrink(self) -> None:
         """Pods with the same arguments join; leaving takes one command for each."""
