@@ -78,7 +78,7 @@ def test_a_complete_run_begins_with_costly_files_and_can_record_costs(project):
     ran = passed(project, "--record-costs", "-n1", "-p", "no:randomly")
     assert (len(ran), ran[0], ran[1]) == (16, "test_slow", "test_cheap")
     costs = json.loads((project / "tests/costs.json").read_text())
-    assert costs["tests/test_it.py"]["test_promise"] == pytest.approx(0.6, abs=0.31)
+    assert costs["tests/test_it.py"]["test_promise"] == pytest.approx(0.5, abs=0.21)
     assert "tests/test_deleted.py" not in costs
     # The first test pays for the start of its process, and any one for a garbage collection.
     assert costs.pop("tests/test_slow.py", {}).get("test_slow", 0) < COSTLY_FILE_S
