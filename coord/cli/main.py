@@ -7,6 +7,8 @@ precedence.
 import gc
 import importlib
 import io
+import os
+import signal
 import sys
 from collections.abc import Sequence
 from types import ModuleType
@@ -93,6 +95,8 @@ class CommandLine(click.Group):
         """Run the command; report errors as one line on stderr and an exit code."""
         if not standalone_mode:
             return super().main(args, prog_name, complete_var, standalone_mode=False, **extra)
+        if os.getpid() == 1:
+            signal.signal(signal.SIGTERM, _terminate)
         show_what_can_be_shown()
         try:
             with escaping_output():
@@ -125,6 +129,13 @@ def show_what_can_be_shown() -> None:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and stream.errors == "strict":
             stream.reconfigure(errors="backslashreplace")
+
+
+def _terminate(number: int, frame: object) -> None:
+    """Take the default action of TERM, which Linux omits for process 1 of a container."""
+    signal.signal(number, signal.SIG_DFL)
+    signal.raise_signal(number)  # ends a fork, which has inherited this handler
+    os._exit(ExitCode.TERMINATED)
 
 
 def _imported(name: str) -> ModuleType:

@@ -30,15 +30,37 @@ os.kill(1, signal.SIGTERM)
 time.sleep(20)
 """
 
+TERM_DURING_IMPORT = """
+import os, signal, sys
+from coord.cli import main
 
-@pytest.mark.skipif(sys.platform != "linux", reason="this machine has no Linux")
-def test_process_1_collects_what_is_left_behind_and_hands_signals_on() -> None:
+def stop(event, arguments):
+    if event == "import" and arguments[0].startswith("coord.workers"):
+        os.kill(os.getpid(), signal.SIGTERM)
+
+assert os.getpid() == 1
+sys.addaudithook(stop)
+main(["worker", "start", "--help"])
+"""
+
+
+def as_process_1(program):
+    if sys.platform != "linux":
+        pytest.skip("this machine has no Linux")
     try:
         able = subprocess.run([*OWN_IDS, "true"], capture_output=True, timeout=20).returncode == 0
     except FileNotFoundError:
         able = False
     if not able:
         pytest.skip("this machine gives no process ids of its own without root")
-    command = [*OWN_IDS, sys.executable, "-c", PROGRAM]
+    command = [*OWN_IDS, sys.executable, "-c", program]
     found = subprocess.run(command, capture_output=True, text=True, timeout=60)
-    assert (found.returncode, found.stderr) == (7, "")
+    return found.returncode, found.stderr
+
+
+def test_process_1_collects_what_is_left_behind_and_hands_signals_on() -> None:
+    assert as_process_1(PROGRAM) == (7, "")
+
+
+def test_process_1_ends_at_a_term_that_arrives_while_its_command_is_imported():
+    assert as_process_1(TERM_DURING_IMPORT) == (143, "")
