@@ -93,6 +93,51 @@ def test_a_result_that_cannot_be_kept_neither_undoes_nor_repeats(releases: Relea
     assert (releases.handle.result(), releases.effects) == ("seat 4", ["book"])
 
 
+TIMES_OUT = """
+try:
+    async with asyncio.timeout(3600):
+        await {}
+except TimeoutError:
+    await flow.step(did, 'late')
+await flow.wait('go')
+"""
+
+
+@pytest.mark.parametrize("call", ["flow.wait('packed')", "flow.step(did, 'packed')"])
+@pytest.mark.parametrize("way_out", ["new", "rollback"])
+def test_another_call_in_a_timeout_that_has_fired_is_suspended(releases, call, way_out):
+    releases.deploy(old := TIMES_OUT.format("flow.wait('paid')"))
+    releases.kit.advance(hours=2)
+    releases.deploy(TIMES_OUT.format(call))
+    assert "comes before the recorded @wait.paid" in releases.suspension
+    if way_out == "rollback":
+        releases.deploy(old)
+    else:
+        releases.resolve(way_out)
+        if "step" in call:  # it cannot be the same call, so the removal is a second decision
+            assert 'flow.removed("paid")' in releases.suspension
+            releases.resolve(way_out)
+    assert not releases.suspension
+    releases.go()
+    assert (releases.state, releases.effects) == (State.DONE, ["late"])
+
+
+MARKED_TIMEOUT = """
+with flow.added():
+    async with asyncio.timeout({} * 3600):
+        await flow.wait('go')
+"""
+
+
+def test_the_old_end_of_a_marked_timeout_does_not_pass_to_the_next_unnoticed(releases):
+    for hours in (1, 50):
+        releases.deploy(MARKED_TIMEOUT.format(hours) + TIMES_OUT.format("flow.wait('paid')"))
+    releases.kit.advance(hours=2)
+    releases.go()
+    assert "the recorded @wait.go" in releases.suspension
+    assert releases.effects == []
+
+
 @pytest.mark.parametrize(("choice", "effects"), [("same", []), ("new", ["charge 6"])])
 def test_a_decision_does_not_apply_to_a_later_release(
     releases: Releases, choice: str, effects: list[str]

@@ -68,6 +68,7 @@ class Call:
         strict: see StepOptions.
         name: the name of its record, once it is matched.
         following: for a call without a record, the record that was next in its task.
+        former_timeouts: the records of running timeouts that it is no longer within.
         may_read_key: whether it is a step that may read `flow.key`.
     """
 
@@ -92,6 +93,7 @@ class Call:
     occurrence: int = 0
     position: float = 0
     following: str = ""
+    former_timeouts: tuple[str, ...] = ()
     may_read_key: bool = False
 
     def __str__(self) -> str:

@@ -122,14 +122,8 @@ class Rule:
         """Give a call the name of its record, or a new one."""
         matcher = self._matcher
         entry = matcher.find(strand, call)
-        if entry and strand.is_in_timeout and not (self._is_lenient or entry.record.is_legacy):
-            # Only its place tells what a timeout is for, so what follows it must not have moved.
-            following = next(
-                (e for e in matcher.ahead(strand) if e.record.kind not in _PASSING), None
-            )
-            is_moved = entry.record.position > 0 and entry is not following
-            is_moved &= call.kind not in _IDLE or entry not in matcher.ahead(strand)
-            entry = None if is_moved else entry
+        if strand.is_in_timeout and not self._is_lenient:
+            entry = self._within_timeout(strand, call, entry)
         strand.is_in_timeout = entry is not None and call.kind is Kind.TIMEOUT
         if entry is None and (matcher.due or self._passed):
             entry = self._decided(strand, call)
@@ -139,6 +133,24 @@ class Rule:
         matcher.place(strand, call)
         if (matcher.due or self._passed or matcher.displaced) and call.kind not in _IDLE:
             self._strays.append(call)
+
+    def _within_timeout(self, strand: Strand, call: Call, entry: Entry | None) -> Entry | None:
+        """Return the record of the call that follows a recorded timeout, unless it has moved.
+
+        Only its place tells what a timeout is for, so no other call may take that place unnoticed.
+        """
+        matcher = self._matcher
+        following = next((e for e in matcher.ahead(strand) if e.record.kind not in _PASSING), None)
+        if entry is not None:
+            is_moved = entry.record.position > 0 and entry is not following
+            is_moved &= call.kind not in _IDLE or entry not in matcher.ahead(strand)
+            if not is_moved or entry.record.is_legacy:
+                return entry
+        if following and not (call.is_added or call.kind in _IDLE or following.record.is_legacy):
+            is_lost = following.record.position > strand.position + 1  # which has left a gap
+            if not is_lost:
+                matcher.due[following.name] = following  # even if the timeout has cancelled it
+        return None
 
     def remove(self, strand: Strand, call: Call, name: str, now_unix_ms: int) -> None:
         """Pass over the next record if it is that of a removed call with a name."""

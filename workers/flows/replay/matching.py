@@ -115,7 +115,9 @@ class Matcher:
             return head
         retimed = head if head and _is_retimed(head.record, call) else None
         if call.is_added and call.kind in (*TIMED, Kind.NOW):  # a later wait may look the same
-            is_own = head and (is_inserted(head.record.position) or is_same(head.record, call))
+            if head is None or is_inserted(head.record.position):
+                return head
+            is_own = is_same(head.record, call) and not self._timeouts_before(strand, head)
             return head if is_own else None
         free = self._free_number(strand, call.label)
         retimed = retimed if retimed and retimed.number < free else None
@@ -149,6 +151,8 @@ class Matcher:
     def claim(self, strand: Strand, call: Call, entry: Entry) -> None:
         """Give a call a record."""
         record = entry.record
+        if record.status is Status.WAITING and call.kind is not Kind.TIMEOUT:
+            call.former_timeouts = self._timeouts_before(strand, entry)
         self._count(strand, call)
         call.name, call.position, entry.owner = entry.name, record.position, call
         self.reach(entry.name)
@@ -156,6 +160,21 @@ class Matcher:
             self.displaced[call.identity, record.hint] = entry.name
         if record.position > 0 and entry.prefix == strand.prefix:
             strand.position = record.position
+
+    def _timeouts_before(self, strand: Strand, entry: Entry) -> tuple[str, ...]:
+        """Return the running timeouts that a strand would pass over on its way to a record."""
+        ahead = list(self.ahead(strand))
+        passed = ahead[: ahead.index(entry)] if entry in ahead else []
+        timeouts = (each for each in passed if each.record.kind is Kind.TIMEOUT)
+        return tuple(each.name for each in timeouts if each.record.status is Status.WAITING)
+
+    def inherit_end(self, call: Call) -> int:
+        """Return the first end of the former timeouts of a call, which no call may claim now."""
+        for name in call.former_timeouts:
+            self.reach(name)
+            self.entries[name].owner = call
+            self.detach(name, RETIRED)
+        return min(self.entries[name].record.due_unix_ms for name in call.former_timeouts)
 
     def reach(self, name: str) -> None:
         """Note that the replay has come to a record."""

@@ -486,7 +486,9 @@ class Run:
 
     def pending(self, call: Call, record: Record, due_unix_ms: int) -> Record:
         """Record that a call waits; its time is fixed by the first such record."""
-        if record.order and record.status is Status.WAITING:
+        if due_unix_ms and call.former_timeouts and not record.due_unix_ms:
+            due_unix_ms = self.matcher.inherit_end(call)  # its own limit has replaced them
+        elif record.order and record.status is Status.WAITING:
             return record
         due_unix_ms = record.due_unix_ms or due_unix_ms
         waiting = replace(record, status=Status.WAITING, due_unix_ms=due_unix_ms)

@@ -113,6 +113,35 @@ def test_a_wait_is_not_ended_by_the_timeout_of_the_one_that_it_has_replaced() ->
     assert play(case) == Verdict("suspended")
 
 
+@pytest.mark.parametrize("is_swapped", [False, True])
+def test_a_timeout_that_has_fired_does_not_end_another_wait(is_swapped: bool) -> None:
+    sleep, other = Statement(2, "sleep", "x", 9), Statement(3, "timeout", "y", 6)
+    new = [other, sleep, TIMEOUT if is_swapped else evolve(other, site=4)]
+    case = Case("swap waits", True, [TIMEOUT, sleep, other], new, 2, {2: "y"}, None)
+    assert play(case) == Verdict("suspended")
+
+
+def test_a_marked_wait_does_not_take_the_record_of_one_in_a_running_timeout() -> None:
+    added, last = Statement(8, "timeout", "x", 8, mark="added"), Statement(7, "wait", "x", 7)
+    case = Case("marked add", True, [TIMEOUT, last], [added, TIMEOUT, last], 1, {}, None)
+    assert play(case) == Verdict("right")
+
+
+def test_a_marked_wait_keeps_its_signal_when_its_timeout_gets_longer() -> None:
+    marked, sleep = evolve(TIMEOUT, mark="added"), Statement(2, "sleep", "x", 9)
+    new = [evolve(marked, number=50), sleep]
+    case = Case("longer wait", True, [marked, sleep], new, 2, {3: "x"}, None)
+    assert play(case) == Verdict("right")
+
+
+@pytest.mark.parametrize("signals", [{}, {10: "x"}])
+def test_a_limit_that_replaces_a_timeout_keeps_its_end(signals: dict[int, str]) -> None:
+    later = evolve(TIMEOUT, site=2)
+    new = [evolve(TIMEOUT, kind="wait", number=50), later]
+    case = Case("longer wait", True, [TIMEOUT, later], new, 1, signals, None)
+    assert play(case) == Verdict("right")
+
+
 def test_identical_waits_keep_their_results_when_a_step_is_moved_past_them() -> None:
     wait, step = Statement(2, "first", "x", 2), Statement(3, "step", "Mail.send", 1)
     last = Statement(4, "sleep", "x", 9)
