@@ -4,7 +4,7 @@ Without names, this runs the parts that have not yet passed on this commit, so r
 continues an interrupted check. A result of an earlier commit counts if no file that can affect its
 part has changed since. If only pages and test modules have changed, the tests that have failed or
 that they affect are repeated, and no others. Named parts run whole, in any case. A simulation gets
-new seeds at each run, except that seeds which have failed are kept until they pass.
+new seeds at each run, except that those of a failed or interrupted run are kept until they pass.
 
 The exit code is 0 only if every part has passed for this commit. It is 1 if a part has failed, 2
 if the check was refused, and 3 if a part was skipped, interrupted or has not run.
@@ -76,7 +76,7 @@ class Result:
     tests_left: list[str] | None = None
     """The files and folders of tests that have yet to pass; None stands for all."""
     failed_seed: int | None = None
-    """The first seed of a run that has failed, so that a lucky draw cannot hide the fault."""
+    """The first seed of a run that has not passed, so that a lucky draw cannot hide a fault."""
 
 
 class Refused(Exception):
@@ -177,7 +177,7 @@ class Check:
         drawn = [f"SEED={seed}"] if seed else []
         what = " ".join(["running", *drawn])
         _say(f"{part.name}: {what}, with its output in {log.relative_to(self._root)}")
-        self._record(part, replace(before, state=INTERRUPTED))  # also true after a kill
+        self._record(part, replace(before, state=INTERRUPTED, failed_seed=seed))  # also if killed
         started = time.monotonic()
         code = _shell(f"{part.command} {shlex.join(tests + drawn)}", self._root, log)
         seconds = round(time.monotonic() - started)

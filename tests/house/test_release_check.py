@@ -253,6 +253,20 @@ def test_seeds_are_new_at_each_run_but_those_that_failed_stay_until_they_pass(ch
     assert (checkout.root / "build/seeds").read_text().split() == [first, second, failed, last]
 
 
+def test_an_interrupted_run_keeps_its_seeds(checkout, monkeypatch):
+    parts, commands = [noting("a", "true", takes_seed=True)], []
+
+    def interrupted(command, *_):
+        commands.append(command)
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setitem(SCRIPT["main"].__globals__, "_shell", interrupted)
+        checkout.check(parts)
+    checkout.check(parts)
+    assert re.findall(r"SEED=\d+", checkout.table) == [commands[0].split()[-1]]
+
+
 def test_tests_that_the_machine_cannot_run_are_counted(checkout):
     checkout.check([noting("a", "echo 5 passed, 2 skipped; echo 9 passed, 1 skipped")])
     assert "tests that this machine cannot run: 1" in checkout.table
