@@ -13,6 +13,7 @@ from coord.workers.jobs.job import Attempt, JobOutcome
 from coord.workers.jobs.lifecycle.attempts import MAY_HAVE_BEGUN
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
+from coord.workers.pipelines.run import StageState, decode_run
 
 ROUNDING_MS = 2  # clocks show whole milliseconds
 
@@ -312,7 +313,10 @@ def _is_cancelled(record: Record, trail: Trail, stay: Stay) -> bool:
     if request.way is Way.SCHEDULE or any(each.job == trail.id for each in record.cancels):
         return True
     if family := stage_of(stay.job.group):
-        return bool(record.history.keys(PipelinePlaces(PLACES).stops_of(family[0])))
+        (pipeline, stage), places = family, PipelinePlaces(PLACES)
+        run = decode_run(record.history.value(places.run(pipeline), stay.revision) or b"")
+        runs_anew = run is not None and run.stages[stage].state is StageState.CLEARING
+        return runs_anew or bool(record.history.keys(places.stops_of(pipeline)))
     parents = (start.job for start in record.starts if trail.id in (start.awaits or ()))
     return stay.job.has_parent or any(each.job in parents for each in record.cancels)
 

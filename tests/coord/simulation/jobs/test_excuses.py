@@ -8,11 +8,12 @@ from msgspec.structs import replace
 
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations import job_checks
-from coord.simulation.jobs.combinations.history import run_ms
+from coord.simulation.jobs.combinations.history import History, run_ms
 from coord.simulation.jobs.combinations.intervals import Intervals
 from coord.simulation.jobs.combinations.plan import draw_plan
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.run_info import RunInfo
+from coord.workers.pipelines.run import StageState
 from coord.workers.schedules.starting.runs import RunRecord
 from coord.workers.timetable.intervals import Cause
 
@@ -56,3 +57,14 @@ def test_a_report_may_miss_its_load_only_if_none_was_due_before_it() -> None:
     assert not story._has_no_load(report(1_000))
     story._is_edited = False
     assert not story._has_no_load(report(999))
+
+
+@pytest.mark.parametrize("stage", ["first", "last"])
+def test_a_repair_may_cancel_only_the_jobs_of_a_stage_that_runs_anew(monkeypatch, stage):
+    states = {"first": StageState.RUNNING, "last": StageState.CLEARING}
+    run = SimpleNamespace(stages={name: SimpleNamespace(state=it) for name, it in states.items()})
+    monkeypatch.setattr(job_checks, "decode_run", lambda _: run)
+    request = SimpleNamespace(way=job_checks.Way.STAGE)
+    record = SimpleNamespace(history=History(), requests={"l": request}, cancels=[])
+    stay = SimpleNamespace(label="l", revision=1, job=Job("f", group=f"pipeline.2a.{stage}"))
+    assert job_checks._is_cancelled(record, None, stay) == (stage == "last")
