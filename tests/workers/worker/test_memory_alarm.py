@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coord.errors import ErrorCode
+from coord.errors import ErrorCode, Unavailable
 from coord.node.clients.growth import GrowthFilter
 from coord.node.memory_plan import AlarmLevel, MemoryPlan
 from coord.protocol.frames import Batch
@@ -15,7 +15,7 @@ from coord.protocol.limits import MIB
 from coord.protocol.requests import ErrorReply, Reply, WriteOp
 from coord.recipes.parts.claims import Claimer
 from coord.testing import local
-from coord.testing.local import LocalCluster, in_loop
+from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import (
     App,
     Flow,
@@ -31,6 +31,7 @@ from coord.workers import (
 )
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.queries import waits
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.run import RunState
@@ -125,6 +126,37 @@ async def test_a_backlog_can_be_purged(size_bytes: int, group: str) -> None:
     assert not any((await store.counts("default")).values())
     with pytest.raises(UnknownJob):
         await asyncio.wait_for(waiting, 30)
+
+
+@pytest.mark.parametrize("count", [1, 200])
+@in_loop
+async def test_waits_outlast_failed_reads_and_end_only_for_purged_jobs(count, monkeypatch):
+    monkeypatch.setattr(waits, "RECHECK_S", 0.01)
+    cluster, failures = Exhausted(), asyncio.Semaphore(0)
+    store = JobStore(cluster.client())
+    jobs = [await store.enqueue("default", Job("one", {"a": "x" * 15_000})) for _ in range(count)]
+    revision = cluster.store.revision
+    kept = await store.enqueue("default", Job("one"))
+    other = JobStore(cluster.client())
+    *purged, last = [asyncio.create_task(other.wait(each)) for each in (*jobs, kept)]
+    await settle()
+
+    async def unavailable(*_):
+        failures.release()
+        raise Unavailable("no leader")
+
+    with monkeypatch.context() as outage:
+        outage.setattr(waits, "find_all", unavailable)
+        for _ in range(40):
+            await asyncio.wait_for(failures.acquire(), 30)
+    assert not any(each.done() for each in purged)
+    cluster.has_alarm = True
+    assert await store.purge("default", State.READY, until_revision=revision) == count
+    told = await asyncio.wait_for(asyncio.gather(*purged, return_exceptions=True), 30)
+    assert {type(each) for each in told} == {UnknownJob}
+    cluster.has_alarm = False
+    await store.cancel(kept)
+    assert (await last).state is State.CANCELLED
 
 
 @pytest.mark.parametrize("size_bytes", [0, 15_000])

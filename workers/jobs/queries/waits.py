@@ -1,8 +1,11 @@
-"""Waits for the end of jobs with watches, never by polling, and at most for a given time.
+"""Waits for the end of jobs with watches, and at most for a given time.
 
 The ending of a job is one key, written when the job ends. A wait reads the job once, and watches
 that key from the revision of the read, so jobs that ended long ago cost no more than others. For a
 job enqueued a moment ago, the read is not needed: the watch starts at its creation.
+
+A purge of a full store removes jobs without an ending, so a long wait also checks that its job
+exists. It gives up at the second miss, as the watch may yet bring an ending that has expired.
 """
 
 import asyncio
@@ -10,6 +13,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import partial
+from itertools import islice
 
 from attrs import define
 
@@ -49,6 +53,7 @@ async def time_limit(timeout_s: float | None, late: str) -> AsyncIterator[None]:
 
 
 SOON_S = 0.05  # most jobs that a program waits for end within this time
+RECHECK_S = 10.0  # between two checks that a job exists
 READ_ENDINGS = TXN_OPS_MAX  # endings per read
 READ_JOBS = 128  # jobs without an ending per read; these are searched in all places
 _KEYS_OF_JOB_MAX = 8  # usually; each key that a transaction writes takes a number
@@ -105,13 +110,32 @@ async def _follow(site: Site, job_id: JobId, revision: int) -> JobOutcome:
     """Return the first ending written after `revision`."""
     done = site.places.queue(job_id.queue).done + job_id.item.encode()
     async with site.client.watch(done, start_revision=revision + 1) as watch:
-        while True:
-            for event in (await next_batch(watch)).events:
+        misses = 0
+        while misses < 2:
+            try:
+                async with asyncio.timeout(RECHECK_S):
+                    batch = await next_batch(watch)
+            except TimeoutError:
+                misses = misses + 1 if await _missing(site, [job_id]) else 0
+                continue
+            for event in batch.events:
                 if event.kind is EventKind.PUT:
                     ending = decode_ending(event.kv.value)
                     if ending is None:
                         raise unreadable(job_id)
                     return ending
+    raise UnknownJob(job_id)
+
+
+async def _missing(site: Site, job_ids: Sequence[JobId]) -> list[JobId]:
+    """Return those of some jobs of one queue that are certainly not in the store."""
+    try:
+        found = await find_all(site, job_ids)
+    except CoordError as error:
+        if error.code is ErrorCode.REPLY_TOO_LARGE and (half := len(job_ids) // 2):
+            return await _missing(site, job_ids[:half]) + await _missing(site, job_ids[half:])
+        return []  # a wait outlasts an outage, and its watch reports what must end it
+    return [job_id for job_id, job in zip(job_ids, found, strict=True) if job is None]
 
 
 def unreadable(job_id: JobId) -> Refused:
@@ -206,6 +230,7 @@ class SharedWaits:
         return self._expected[item]
 
     async def _serve(self) -> None:
+        rechecking = asyncio.create_task(self._recheck(), name=f"endings of {self._queue}")
         try:
             while True:
                 await self._wakeup.wait()
@@ -215,6 +240,22 @@ class SharedWaits:
         except Exception as error:
             self._fail_all(error)
             raise
+        finally:
+            rechecking.cancel()
+
+    async def _recheck(self) -> None:
+        """End the waits for jobs that are gone, looking for at most READ_JOBS a second."""
+        missed: set[JobId] = set()
+        while True:
+            await asyncio.sleep(RECHECK_S)
+            earlier, missed = missed, set()
+            watched = (self._id(item) for item in list(self._watches) if item in self._watches)
+            while some := list(islice(watched, READ_JOBS)):
+                for job_id in await _missing(self._site, some):
+                    missed.add(job_id)
+                    if job_id in earlier:
+                        self._fail(job_id.item.encode(), UnknownJob(job_id))
+                await asyncio.sleep(RECHECK_S / 10)
 
     def _watch(self, items: list[bytes], revision: int) -> None:
         """Follow those of some items that are still expected, from a revision on."""
