@@ -38,6 +38,7 @@ from coord.store.snapshots.restart import clock_revision
 from coord.transport.base import PeerTransport, TransportError
 from coord.wal.origin import Origin
 
+ASK_THE_LEADER = "a word of the leader"  # what a newcomer waits for, as far as a follower knows
 _RETRY_MS = 50.0
 _RETRY_MS_MAX = 1_000.0
 # How long to wait for a definite answer before doubts or answers of older versions count.
@@ -116,6 +117,7 @@ class Bootstrap:
         self._later_member = ""  # the name of one in a running cluster that is no initial member
         self._was_answered = False
         self._reason = ""
+        self._reason_holds_until_ms = self._began_ms
         self._doubt = ""
         self._doubt_ms: float | None = None
         self._retry_at_ms = self._began_ms
@@ -196,9 +198,17 @@ class Bootstrap:
             self._doubt_for(reply.detail)
         else:
             self._doubt_ms = None  # that cluster has a leader, or will have one
-            self._reason = reply.detail
+            self._record_reason(reply.detail)
         self._reach([member.address for member in reply.members if member.node])
         self._record_members([member.name for member in reply.members if member.node])
+
+    def _record_reason(self, reason: str) -> None:
+        """Note what to wait for; the answers of followers do not hide that of the leader."""
+        now_ms = self._clock.now_ms()
+        if reason != ASK_THE_LEADER:
+            self._reason, self._reason_holds_until_ms = reason, now_ms + _SURE_MS
+        elif now_ms >= self._reason_holds_until_ms:
+            self._reason = reason
 
     def _record_members(self, names: Iterable[str]) -> None:
         """Note members of a running cluster; those that joined it later may have its data."""

@@ -15,6 +15,7 @@ from coord.errors import CoordError, ErrorCode, error_from
 from coord.node.log.consensus import Consensus
 from coord.node.log.reads import WaitingRead
 from coord.node.membership import member_changes
+from coord.node.membership.bootstrap import ASK_THE_LEADER
 from coord.node.membership.directory import Directory
 from coord.node.membership.member_changes import Health
 from coord.node.membership.non_members import NonMembers
@@ -520,9 +521,9 @@ class Members:
         held = known.get(request.name)
         if not self._consensus.serves:
             if self._consensus.soft_state.leader or held is None or not held.node:
-                # The node shows the last answer, whoever has sent it.
+                # An older version shows the last answer, whoever has sent it.
                 approval = self._missing_approval(request, held)
-                return JoinDecision.WAIT, approval or "a word of the leader"
+                return JoinDecision.WAIT, approval or ASK_THE_LEADER
             if held.node == self._settings.node:
                 return JoinDecision.DOUBTED, _name_in_use(held)
             return JoinDecision.DOUBTED, _data_lost(held)

@@ -119,15 +119,23 @@ class Operator:
             )
 
     def direct(self, host: MemberHost) -> None:
-        """Restart a waiting member if there is nobody at the address where it asks to join."""
+        """Make room for a waiting member, or restart it if nobody is where it asks to join."""
         options, members = host.options, self._addresses(host)
         if options is None or not host.up or self._is_busy(host):
             return
+        if "too many learner" in host.waits_for:
+            self._remove_a_learner()
         asked = {*options.join, *options.first_members.values()}
         if members and asked.isdisjoint(members):
             host.crash()
             self._update(host)
             host.start()
+
+    def _remove_a_learner(self) -> None:
+        for host in self._hosts:
+            if host.process and host.node in host.process.core.membership.learners:
+                self.strike(ChangeWish(MemberWish.REMOVE, 0), host)
+                return
 
     async def _replace(self, client: Client, host: MemberHost, is_to_be_emptied: bool) -> None:
         await self._insist(

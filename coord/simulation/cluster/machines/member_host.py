@@ -76,6 +76,8 @@ class MemberHost(Host[Node, WalMachine]):
         self._settings = settings
         self._ended = ended
         self._waits = waits
+        self.waits_for = ""
+        """The reason in the last report that it waits."""
         self._started = started
         self._folder: Folder | None = None
         self._arrival: Bootstrap | None = None
@@ -262,6 +264,7 @@ class MemberHost(Host[Node, WalMachine]):
         self.failed_snapshots += event == "snapshot not saved"
         self.space_alarms += event == "space alarm" and bool(fields["raised"])
         if event == "waits without a vote":
+            self.waits_for = str(fields["for"])
             self._schedule.after(0.0, lambda: self._waits(self))
 
     def _hang_up(self) -> None:

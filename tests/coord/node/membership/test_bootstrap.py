@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from coord.node.membership.bootstrap import Bootstrap, JoinOptions
+from coord.node.membership.bootstrap import ASK_THE_LEADER, Bootstrap, JoinOptions
 from coord.node.peers import FEATURE_LEVEL, Introduce, JoinDecision, JoinReply, peer_frames
 from coord.process.clock import ManualClock
 from coord.raft.messages import Heartbeat, Member
@@ -96,6 +96,16 @@ def test_the_first_member_by_name_makes_the_cluster_once_all_are_there() -> None
     assert founder.origin.cluster == 7_000
     assert [member.name for member in founder.origin.members] == ["n1", "n2", "n3"]
     assert other.origin is None  # until the founder, a node by now, answers its knock
+
+
+def test_followers_replace_the_reason_of_the_leader_only_once_that_is_old() -> None:
+    street = Street()
+    newcomer = street.come("n4", {}, join=("a1",))
+    street.say("a-n4", reply(100, JoinDecision.WAIT, "too many learners"))
+    for shown in ("too many learners", ASK_THE_LEADER):
+        street.say("a-n4", reply(100, JoinDecision.WAIT, ASK_THE_LEADER))
+        street.pass_ms(4_000)
+        assert newcomer.waits_for == shown
 
 
 def test_a_lone_first_member_waits_for_nobody() -> None:

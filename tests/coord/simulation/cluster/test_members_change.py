@@ -67,6 +67,13 @@ def test_an_observer_votes_when_it_is_told_to() -> None:
     assert _changes(world)["promoted"] == 1
 
 
+def test_a_fifth_learner_joins_once_another_is_removed() -> None:
+    join = ChangeWish(MemberWish.JOIN, 0, observer=True)
+    joins = [Fault(500.0 * n, join) for n in range(1, 6)]
+    world = _run(Swarm(nodes=1, spares=5, fault_ms=3_000.0), *joins)
+    assert _changes(world) == {"joined": 5, "removed": 1}
+
+
 @pytest.mark.parametrize("announced", [False, True])
 def test_a_member_moves_with_its_data(announced: bool) -> None:
     move = ChangeWish(MemberWish.MOVE, 0, announced=announced)
