@@ -61,7 +61,7 @@ from coord.workers import (
 )
 
 InvalidTask, exceptions, root, signals = MAIN.InvalidTask, MAIN.exceptions, MAIN.root, MAIN.signals
-START = datetime.now(UTC).replace(microsecond=0)
+START = datetime(2026, 6, 1, tzinfo=UTC)  # far from New Year, when a periodic task is due
 
 
 def with_tasks(**changes):
