@@ -11,6 +11,7 @@ from coord.simulation.jobs.combinations import job_checks
 from coord.simulation.jobs.combinations.history import History, run_ms
 from coord.simulation.jobs.combinations.intervals import Intervals
 from coord.simulation.jobs.combinations.plan import draw_plan
+from coord.simulation.jobs.combinations.record import Way
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.pipelines.run import StageState
@@ -64,7 +65,8 @@ def test_a_repair_may_cancel_only_the_jobs_of_a_stage_that_runs_anew(monkeypatch
     states = {"first": StageState.RUNNING, "last": StageState.CLEARING}
     run = SimpleNamespace(stages={name: SimpleNamespace(state=it) for name, it in states.items()})
     monkeypatch.setattr(job_checks, "decode_run", lambda _: run)
-    request = SimpleNamespace(way=job_checks.Way.STAGE)
-    record = SimpleNamespace(history=History(), requests={"l": request}, cancels=[])
-    stay = SimpleNamespace(label="l", revision=1, job=Job("f", group=f"pipeline.2a.{stage}"))
-    assert job_checks._is_cancelled(record, None, stay) == (stage == "last")
+    request = SimpleNamespace(way=Way.STAGE)
+    record: Any = SimpleNamespace(history=History(), requests={"l": request}, cancels=[])
+    trail: Any = None
+    stay: Any = SimpleNamespace(label="l", revision=1, job=Job("f", group=f"pipeline.2a.{stage}"))
+    assert job_checks._is_cancelled(record, trail, stay) == (stage == "last")
