@@ -101,7 +101,7 @@ class CircuitBreaker:
         tired = [
             queue
             for (queue, _), streak in self.streaks.items()
-            if streak.left >= LEFT_MAX or (streak.is_failing and not self._has_looked)
+            if streak.left >= LEFT_MAX or self._awaits_registry(streak)
         ]
         return tired + [held.id.queue for held in self._offering]
 
@@ -144,12 +144,16 @@ class CircuitBreaker:
         if held.is_probe or (streak := self.streaks.get((held.id.queue, held.job.name))) is None:
             return False
         is_at_stake = held.is_last_attempt and (streak.is_failing or self._has_failed(held))
-        return (streak.is_sick or is_at_stake) and any(self._others(held))
+        if not (streak.is_sick or is_at_stake):
+            return False
+        return self._awaits_registry(streak) or any(self._others(held))
 
     def refusal(self, held: HeldJob) -> Leave | PutBack | None:
         """Return the verdict that gives a claimed job to other workers; None if it may start."""
         if self.is_wary_of(held) and not self._takes_as_probe(held):
             streak = self.streaks[held.id.queue, held.job.name]
+            if self._awaits_registry(streak):  # there may be nobody to leave it to
+                return PutBack()
             if held.job.metered and streak.is_sick:  # a left job would lose its token of the rate
                 streak.left = LEFT_MAX
                 return PutBack()
@@ -195,7 +199,7 @@ class CircuitBreaker:
     def _takes_as_probe(self, held: HeldJob) -> bool:
         """Use the next try for a job if that is due, but not for the last of several attempts."""
         streak, name = self.streaks[held.id.queue, held.job.name], held.job.name
-        if self._clock() < streak.try_s:
+        if self._clock() < streak.try_s or self._awaits_registry(streak):
             return False
         # The pauses grow only while the left jobs have somewhere to go.
         is_served = any(
@@ -206,6 +210,10 @@ class CircuitBreaker:
         streak.try_s = self._clock() + streak.pause_s
         held.is_probe = not (held.is_last_attempt and held.attempt > 1)
         return held.is_probe
+
+    def _awaits_registry(self, streak: _Streak) -> bool:
+        """Tell whether jobs have kept failing sooner than the other workers could be looked up."""
+        return streak.is_failing and not self._has_looked
 
     def _has_failed(self, held: HeldJob, last: int = 0) -> bool:
         return self._worker in _failed_on(held, last)

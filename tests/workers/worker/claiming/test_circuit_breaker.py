@@ -14,6 +14,7 @@ from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.queries.lookup import find_surely
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
+from coord.workers.worker.children.child_pool import RunTimes
 from coord.workers.worker.claiming import circuit_breaker
 from coord.workers.worker.membership import registration
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
@@ -140,9 +141,10 @@ async def test_a_function_that_fails_everywhere_is_not_held_back(
         assert (first.worker.entry().failing, first.worker.entry().warnings) == (("convert",), ())
 
 
+@pytest.mark.parametrize("ahead", [0, 10])
 @in_loop
-async def test_a_failing_worker_claims_no_more_until_it_has_looked_for_others(
-    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+async def test_a_failing_worker_starts_no_more_until_it_has_looked_for_others(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch, ahead: int
 ) -> None:
     answered = asyncio.Event()
 
@@ -151,13 +153,16 @@ async def test_a_failing_worker_claims_no_more_until_it_has_looked_for_others(
         return await knowing_workers(*arguments)
 
     monkeypatch.setattr(circuit_breaker, "knowing_workers", slowly)
+    monkeypatch.setattr(RunTimes, "ahead", lambda self, slots: ahead)
     sick, store = Machine(is_sick=True), JobStore(cluster.client())
     async with sick.working(cluster, "sick"):
-        for job in await store.enqueue_many(jobs("convert", circuit_breaker.FAILURES, 1)):
+        ids = await store.enqueue_many(jobs("convert", circuit_breaker.FAILURES + ahead, 1))
+        for job in ids[: circuit_breaker.FAILURES]:
             await store.wait(job)
         await settle(200)
-        (job,) = await store.enqueue_many(jobs("convert", 1, 1))
+        ids += await store.enqueue_many(jobs("convert", 1, 1))
         await settle(200)
         assert sick.runs["convert"] == circuit_breaker.FAILURES
-        answered.set()
-        assert (await store.wait(job)).state is State.DEAD  # there is no other worker
+        answered.set()  # there is no other worker
+        assert {(await store.wait(job)).state for job in ids} == {State.DEAD}
+        assert sick.runs["convert"] == len(ids)
