@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coord.errors import ErrorCode, Unavailable
+from coord.errors import ErrorCode, Refused, Unavailable
 from coord.node.clients.growth import GrowthFilter
 from coord.node.memory_plan import AlarmLevel, MemoryPlan
 from coord.protocol.frames import Batch
@@ -32,6 +32,7 @@ from coord.workers import (
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.queries import waits
+from coord.workers.jobs.queries.lookup import find_all
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.run import RunState
@@ -130,7 +131,7 @@ async def test_a_backlog_can_be_purged(size_bytes: int, group: str) -> None:
 
 @pytest.mark.parametrize("count", [1, 200])
 @in_loop
-async def test_waits_outlast_failed_reads_and_end_only_for_purged_jobs(count, monkeypatch):
+async def test_waits_outlast_failed_reads_and_end_only_for_purged_jobs(count, monkeypatch, caplog):
     monkeypatch.setattr(waits, "RECHECK_S", 0.01)
     cluster, failures = Exhausted(), asyncio.Semaphore(0)
     store = JobStore(cluster.client())
@@ -145,11 +146,18 @@ async def test_waits_outlast_failed_reads_and_end_only_for_purged_jobs(count, mo
         failures.release()
         raise Unavailable("no leader")
 
+    async def in_small_replies(site, job_ids):
+        if len(job_ids) > 50:
+            raise Refused("too large", ErrorCode.REPLY_TOO_LARGE)
+        return await find_all(site, job_ids)
+
+    monkeypatch.setattr(waits, "find_all", in_small_replies)
     with monkeypatch.context() as outage:
         outage.setattr(waits, "find_all", unavailable)
         for _ in range(40):
             await asyncio.wait_for(failures.acquire(), 30)
     assert not any(each.done() for each in purged)
+    assert "still exists; waiting on: no leader" in caplog.text
     cluster.has_alarm = True
     assert await store.purge("default", State.READY, until_revision=revision) == count
     told = await asyncio.wait_for(asyncio.gather(*purged, return_exceptions=True), 30)

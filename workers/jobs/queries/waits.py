@@ -9,6 +9,7 @@ exists. It gives up at the second miss, as the watch may yet bring an ending tha
 """
 
 import asyncio
+import logging
 from collections import Counter, defaultdict, deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager
@@ -29,6 +30,8 @@ from coord.workers.jobs.job import JobId, JobOutcome, decode_ending
 from coord.workers.jobs.queries.lookup import JobStatus, find_all, find_at, range_replies
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
+
+log = logging.getLogger("coord.workers")
 
 
 @asynccontextmanager
@@ -134,7 +137,9 @@ async def _missing(site: Site, job_ids: Sequence[JobId]) -> list[JobId]:
     except CoordError as error:
         if error.code is ErrorCode.REPLY_TOO_LARGE and (half := len(job_ids) // 2):
             return await _missing(site, job_ids[:half]) + await _missing(site, job_ids[half:])
-        return []  # a wait outlasts an outage, and its watch reports what must end it
+        # A wait outlasts an outage, and its watch reports what must end it.
+        log.warning("cannot check that job %s still exists; waiting on: %s", job_ids[0], error)
+        return []
     return [job_id for job_id, job in zip(job_ids, found, strict=True) if job is None]
 
 
