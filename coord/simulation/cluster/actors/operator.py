@@ -1,7 +1,7 @@
 """A simulated operator, who changes members and follows the instructions of members that exit.
 
 It uses the real client (coord.client) and repeats requests until they are answered. It only knows
-the last messages of the members, and which machines should run one.
+the last messages of the members, which of them are learners, and which machines should run one.
 """
 
 import re
