@@ -13,7 +13,6 @@ from coord.workers import (
     Cron,
     Every,
     JobStore,
-    Once,
     Overlap,
     Schedule,
     ScheduleRule,
@@ -42,10 +41,12 @@ async def main() -> None:
         schedules = ScheduleStore(client, app.places)
         await schedules.set(greeting(Cron("0 7 * * MON-FRI", "Europe/Berlin"), "ann"), by="ann")
         worker = await asyncio.create_subprocess_exec(*WORKER, cwd=HERE.parent, stderr=DEVNULL)
-        await until_there_is_a_steward(schedules)
-        await edit(schedules, JobStore(client, app.places))
-        worker.terminate()
-        await worker.wait()
+        try:
+            await until_there_is_a_steward(schedules)
+            await edit(schedules, JobStore(client, app.places))
+        finally:
+            worker.terminate()
+            await worker.wait()
 
 
 async def edit(schedules: ScheduleStore, jobs: JobStore) -> None:
@@ -71,12 +72,12 @@ async def edit(schedules: ScheduleStore, jobs: JobStore) -> None:
 
 async def until_there_is_a_steward(schedules: ScheduleStore) -> None:
     firings = schedules.new_firings("first")
-    now_unix_ms = time.time_ns() // 1_000_000
     fired = asyncio.ensure_future(anext(firings))
-    once = schedule_for("first", Once(now_unix_ms + 100), greet.call("all").new_job(0))
-    await schedules.set(once)
+    each_second = Every(timedelta(seconds=1))
+    await schedules.set(schedule_for("first", each_second, greet.call("all").new_job(0)))
     await fired
     await firings.aclose()
+    await schedules.remove("first")
 
 
 if __name__ == "__main__":
