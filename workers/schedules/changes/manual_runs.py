@@ -274,7 +274,7 @@ async def _start(context: EditContext, decided: _Decided, fire: Interval) -> Sta
             move = run_now(
                 context.places, known, now, overlap=overlap, fire=fire, retry=decided.retry
             )
-            purge = await superseding(site, fire.replaces) if fire.replaces else []
+            purge = await superseding(site, name, fire) if fire.replaces else []
             unfilled = [] if fire.is_for_now else [no_new_backfill(context.places, known)]
             previous = ops.get(context.places.standing(name), prefix=True, limit=1)
             reply = await context.client.txn(

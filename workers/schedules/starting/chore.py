@@ -289,7 +289,7 @@ class _Scheduler:
                     if fire.continues:
                         retries.append(await continuing(site, schedule, fire))
                     else:
-                        events += await superseding(site, failed)
+                        events += await superseding(site, schedule.name, fire)
                 if fire.stage and not fire.continues:
                     check_alone(schedule, fire.stage)
                 fires.append(fire)

@@ -30,7 +30,7 @@ from coord.workers.jobs.operations.old_children import cancel_replaced, unfinish
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
-from coord.workers.jobs.states import State
+from coord.workers.jobs.states import ENDED, State
 from coord.workers.pipelines.corrections import only_stage
 from coord.workers.pipelines.dependents import outdating
 from coord.workers.pipelines.journals import awaiting_retry
@@ -45,7 +45,7 @@ from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.starting.firing import ScheduleSnapshot
 from coord.workers.schedules.starting.intervals import FAILED, IntervalRecord
 from coord.workers.schedules.starting.owed import owed_by
-from coord.workers.schedules.starting.runs import read_runs
+from coord.workers.schedules.starting.runs import read_outcomes, read_runs
 from coord.workers.timetable.intervals import (
     NO_PIPELINE,
     Cause,
@@ -405,7 +405,7 @@ async def continuing(
     return retry
 
 
-async def superseding(site: Site, failed: str) -> list[TxnOp]:
+async def superseding(site: Site, schedule: str, fire: Interval) -> list[TxnOp]:
     """Return the operations that go with a new run in place of one that has failed.
 
     They delete a dead job, whose retry would now run its due time twice.
@@ -414,12 +414,14 @@ async def superseding(site: Site, failed: str) -> list[TxnOp]:
         PipelineRuns, NothingToRetry: a retry has taken it up meanwhile.
         Refused: it is a pipeline that has recorded steps by now; 0.6.0 replaced those without.
     """
+    failed = fire.replaces
     if isinstance(started := started_id(failed), JobId):
         found = await find(site, started)
         if found is not None and found.state is State.DEAD:
             move = purge_dead(site.places, found.id, found.kv, found.job)
             return [ops.txn(move.compare, move.ops)]
-        if found is not None and found.state not in (State.CANCELLED, State.EXPIRED):
+        is_open = found is not None and found.state not in ENDED
+        if is_open or await _has_succeeded(site, schedule, fire):
             raise NothingToRetry(f"job {failed} was retried meanwhile")
         return []
     if (await site.client.get(PipelinePlaces(site.places).run(failed), count_only=True)).count:
@@ -427,6 +429,17 @@ async def superseding(site: Site, failed: str) -> list[TxnOp]:
     if await found_steps(site, failed):
         raise Refused("it was retried meanwhile, and has recorded steps since")
     return []
+
+
+async def _has_succeeded(site: Site, schedule: str, fire: Interval) -> bool:
+    """Tell whether the run to be replaced is done; its job tells only if the history cannot.
+
+    The job of a stopped run may be done, and that of a good run may have left no ending.
+    """
+    fired = await read_fired_for(site.client, site.places, schedule, fire.due_unix_ms)
+    number = next((it.number for it in fired if it.job_id == fire.replaces), 0)
+    (outcome,) = await read_outcomes(site, [(schedule, number, fire.replaces)])
+    return outcome.state == "done"
 
 
 async def left_children(site: Site, schedule: str, fire: Interval) -> list[JobId]:

@@ -254,7 +254,7 @@ async def _continued(site: Site, known: ScheduleSnapshot, interval: Interval) ->
 
 async def _superseded(site: Site, known: ScheduleSnapshot, interval: Interval) -> list[TxnOp]:
     await _check_last(site, known, interval, interval.replaces)
-    return await superseding(site, interval.replaces)
+    return await superseding(site, known.schedule.name, interval)
 
 
 async def _check_last(site: Site, known: ScheduleSnapshot, interval: Interval, run: str) -> None:

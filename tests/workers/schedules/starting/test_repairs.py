@@ -67,6 +67,14 @@ def hand_on(ctx: Context, is_slow: bool) -> None:
         ctx.spawn(bill_slowly.call() if is_slow else bill.call())
 
 
+@app.job
+def load_until_stopped(ctx: Context) -> None:
+    if ctx.run.day.day in broken:
+        app.jobs.cancel(ctx.id)
+    else:
+        effects.append(f"load {ctx.run.day.day}")
+
+
 @app.on_event("schedule.skipped")
 def alert(event: LifecycleEvent) -> None:
     events.append(event)
@@ -454,6 +462,35 @@ def test_a_backfill_leaves_out_a_day_that_a_retry_has_charged_meanwhile(kit: Kit
         kit.run()
     assert app.schedules.get_backfill("s") is None
     assert effects.count("charge 1") == 1
+
+
+@every_way
+def test_a_stopped_run_is_repaired_although_its_job_has_returned(kit: Kit, repair: Repair) -> None:
+    app.schedule("s", "0 1 * * *", load_until_stopped.call())
+    broken.add(1)
+    kit.advance(hours=2)
+    broken.clear()
+    assert [job.state.value for job in kit.jobs()] == ["done"]
+    assert [run.state for run in app.schedules.runs("s")] == ["cancelled"]
+    repair()
+    kit.run()
+    assert effects == ["load 1"]
+
+
+@pytest.mark.parametrize("result_ttl", [0, 3600])
+def test_a_backfill_leaves_out_a_retried_job_also_without_its_ending(kit: Kit, result_ttl) -> None:
+    app.schedule("s", "0 1 * * *", load.options(result_ttl=result_ttl).call())
+    broken.add(1)
+    kit.advance(hours=2)
+    broken.clear()
+    backfill()
+    app.schedules.pause_backfill("s")
+    app.jobs.replay(app.schedules.runs("s")[0].id)
+    kit.run()
+    app.schedules.resume_backfill("s")
+    kit.run()
+    assert app.schedules.get_backfill("s") is None
+    assert effects == ["load 1"]
 
 
 @every_way
