@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import coord
+from coord.recipes.parts.timer import WallTimer
 from coord.simulation.jobs.harness.schedule_world import due_of
 from coord.testing.local_cluster import started_cluster, stop, wait_for
 from coord.workers.blocking import ScheduleStore
@@ -95,9 +96,12 @@ def test_each_due_time_is_fired_once_while_stewards_and_the_leader_are_killed(
         os.kill(leader, signal.SIGKILL)
         kill_the_steward()
         go_on(40)
+        # Those may be catch-up runs, and a pause counts all that are still due as missed.
+        now_unix_ms = WallTimer().now_unix_ms()
+        wait_for(lambda: _fired(client)[-1] >= now_unix_ms, 30, cluster.log)
         schedules.pause("tick")
         fired = _fired(client)
         state = schedules.find("tick").state
     assert fired == list(range(fired[0], fired[0] + INTERVAL_MS * len(fired), INTERVAL_MS))
     assert (state.firings, state.skipped) == (len(fired), 0)
-    assert state.missed <= 1  # what was due in the instant of the pause
+    assert state.missed == (state.settled_unix_ms - fired[-1]) // INTERVAL_MS  # up to the pause
