@@ -77,7 +77,7 @@ async def until_there_is_a_steward(schedules: ScheduleStore) -> None:
     await schedules.set(schedule_for("first", each_second, greet.call("all").new_job(0)))
     await fired
     await firings.aclose()
-    await schedules.remove("first")
+    await schedules.remove("first", warn=lambda _: None)  # its run may not have ended yet
 
 
 if __name__ == "__main__":
