@@ -278,6 +278,8 @@ def deploys_releases(reader: Reader, program: RealMachine, server: RealMachine) 
     assert "No module named 'forgotten'" in server.run("coord server set-up -A shop", fails=True)
     deploy(server, 3)
     reader.types(server, restart)
+    # A worker is ready before it has stored its declarations, and these are a rollback.
+    wait_for(lambda: "new" not in server.run("coord limit list").split(), 300, server.logs)
 
 
 def test_one_server_is_set_up_deployed_to_restored_and_moved(reader):
