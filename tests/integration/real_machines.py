@@ -24,7 +24,7 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 PROGRAMS = CHECKOUT / "build/programs"
 COMMAND_S = 900
 HOME = "/root"
-NOT_SENT = "request timed out: no node could be reached"
+NOT_SENT = "request timed out: no node "  # "could be reached", or "answers" if an address is dead
 SHELL = {
     "PATH": "/usr/local/bin:/usr/sbin:/usr/bin",
     "HOME": HOME,
