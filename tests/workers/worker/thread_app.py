@@ -4,6 +4,7 @@ import asyncio
 import os
 import threading
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from pathlib import Path
 
 from coord.workers import App, AsyncFlow, Context
 
@@ -59,11 +60,16 @@ async def wait(ctx: Context, seconds: float) -> object:
     return state()
 
 
-@app.job
-async def step(flow: AsyncFlow, seconds: float) -> object:
-    if flow.attempt == 1:
-        await flow.step(work, seconds)
+def work_once(seconds: float, begun: Path) -> object:
+    if not begun.exists():  # `flow.attempt` counts only the attempts of a step that were recorded
+        begun.touch()
+        work(seconds)
     return state()
+
+
+@app.job
+async def step(flow: AsyncFlow, seconds: float, begun: Path) -> object:
+    return await flow.step(work_once, seconds, begun)
 
 
 @app.job

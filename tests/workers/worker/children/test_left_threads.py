@@ -1,5 +1,6 @@
 """No attempt starts beside a thread that works for the one before it."""
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,13 +16,19 @@ AT_ONCE = Backoff(base_ms=0)
 
 
 @pytest.mark.parametrize("hangs", [False, True])
-@pytest.mark.parametrize("name", ["submit", "nest", "start", "wait", "step"])
+@pytest.mark.parametrize(
+    ("name", "limit_ms"),
+    # A running step gets a record after 500 ms, so its retry is tested without and with one.
+    [("submit", 0), ("nest", 0), ("start", 0), ("wait", 500), ("step", 400), ("step", 1000)],
+)
 @in_loop
 async def test_a_retry_waits_until_the_thread_has_ended_or_is_killed(
-    store: JobStore, name: str, hangs: bool
+    store: JobStore, tmp_path: Path, name: str, limit_ms: int, hangs: bool
 ) -> None:
-    limit_ms = 500 if name in ("wait", "step") else 0
-    job = Job(name, {"seconds": 120 if hangs else 2}, backoff=AT_ONCE, soft_limit_ms=limit_ms)
+    args: dict[str, object] = {"seconds": 120 if hangs else 3}
+    if name == "step":
+        args["begun"] = str(tmp_path / "begun")
+    job = Job(name, args, backoff=AT_ONCE, soft_limit_ms=limit_ms)
     crew = {"cancel_grace_ms": 0 if hangs else 600_000}
     async with working(store.client, APP, crew=crew):
         ending = await ended(store, job)
