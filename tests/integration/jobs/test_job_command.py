@@ -20,6 +20,7 @@ pytestmark = pytest.mark.integration
 TIMEOUT_S = 60.0
 APP = """
 import asyncio
+import os
 from coord.workers import App, Context, Retry
 
 app = App()
@@ -30,8 +31,10 @@ def add(a: int, b: int = 1) -> int:
     return a + b
 
 @app.job(queue="mail")
-def step(ctx: Context, n: int) -> dict[str, int]:
+def step(ctx: Context, n: int, until: str = "") -> dict[str, int]:
     for i in range(n):
+        if os.path.exists(until):
+            break
         ctx.progress(i + 1, n, "at it")
         if ctx.cancelled.wait(0.05):
             raise RuntimeError("asked to end")
@@ -131,14 +134,15 @@ def test_a_submitted_job_is_run_and_its_result_awaited(shop: Shop) -> None:
 
 
 def test_progress_is_shown_while_jobs_run_and_what_they_spawn_comes_after(shop: Shop) -> None:
-    assert shop.run("queue", "pause", "mail").returncode == 0
-    one, two = shop.submit("step", "n=60"), shop.submit("step", "n=40")
+    seen = shop.folder / "seen"
+    one, two = (shop.submit("step", f"n={n}", f"until={seen}") for n in (1200, 1400))
     waiting = shop.start("job", "wait", one, two, "--progress")
-    assert shop.run("queue", "resume", "mail").returncode == 0
+    assert waiting.stderr is not None
+    assert any("at it" in line for line in waiting.stderr)
+    seen.touch()
     printed, shown = waiting.communicate(timeout=TIMEOUT_S)
     assert waiting.returncode == 0
-    assert sorted(printed.splitlines()) == sorted([f'{one} {{"n": 60}}', f'{two} {{"n": 40}}'])
-    assert "at it" in shown
+    assert sorted(printed.splitlines()) == sorted([f'{one} {{"n": 1200}}', f'{two} {{"n": 1400}}'])
     assert "2 of 2 ended, 0 failed" in shown
 
 
