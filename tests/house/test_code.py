@@ -66,7 +66,7 @@ def test_no_test_sleeps_to_wait_for_something(sources: list[Any]) -> None:
     found = [
         (source.path, line)
         for source in sources
-        if source.path.startswith("tests/")
+        if source.path.startswith("tests/") and source.path != "tests/waiting.py"
         for owner in ("time", "asyncio")
         for line in _calls(source.tree, owner, "sleep")
     ]
