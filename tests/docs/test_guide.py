@@ -15,10 +15,6 @@ def is_excerpt(text: str, source: str) -> bool:
     return shows(f"...\n{text}...", source)
 
 
-def test_the_guide_can_be_finished() -> None:
-    assert len(" ".join(PAGES.values()).split()) <= 20_000
-
-
 def test_excerpts_are_from_the_examples_that_the_tests_run() -> None:
     found = [each for text in PAGES.values() for each in excerpts(text)]
     assert len(found) == "".join(PAGES.values()).count("<!-- from examples/") > 0

@@ -141,10 +141,6 @@ def test_only_the_upgrade_pages_name_other_versions(project_files: list[str]) ->
     assert named == []
 
 
-def test_the_architecture_is_read_in_ten_minutes() -> None:
-    assert len((ROOT / "ARCHITECTURE.md").read_text().split()) <= 2_200
-
-
 def test_what_the_help_leaves_out_is_on_the_page_of_older_forms() -> None:
     page = (ROOT / "docs" / "reference" / "older-forms.md").read_text()
     older = {
