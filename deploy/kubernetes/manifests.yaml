@@ -10,8 +10,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.7.0
-    helm.sh/chart: coord-0.7.0
+    app.kubernetes.io/version: 0.8.0
+    helm.sh/chart: coord-0.8.0
 spec:
   podSelector:
     matchLabels:
@@ -41,8 +41,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.7.0
-    helm.sh/chart: coord-0.7.0
+    app.kubernetes.io/version: 0.8.0
+    helm.sh/chart: coord-0.8.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -64,8 +64,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.7.0
-    helm.sh/chart: coord-0.7.0
+    app.kubernetes.io/version: 0.8.0
+    helm.sh/chart: coord-0.8.0
 spec:
   selector:
     app.kubernetes.io/name: coord
@@ -87,8 +87,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.7.0
-    helm.sh/chart: coord-0.7.0
+    app.kubernetes.io/version: 0.8.0
+    helm.sh/chart: coord-0.8.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -112,8 +112,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.7.0
-    helm.sh/chart: coord-0.7.0
+    app.kubernetes.io/version: 0.8.0
+    helm.sh/chart: coord-0.8.0
 spec:
   selector:
     app.kubernetes.io/name: coord
@@ -133,8 +133,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.7.0
-    helm.sh/chart: coord-0.7.0
+    app.kubernetes.io/version: 0.8.0
+    helm.sh/chart: coord-0.8.0
 spec:
   replicas: 1  # it keeps the sessions of people in memory
   selector:
@@ -162,7 +162,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: console
-          image: "coord:0.7.0"
+          image: "coord:0.8.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -206,8 +206,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.7.0
-    helm.sh/chart: coord-0.7.0
+    app.kubernetes.io/version: 0.8.0
+    helm.sh/chart: coord-0.8.0
 spec:
   selector:
     matchLabels:
@@ -234,7 +234,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: steward
-          image: "coord:0.7.0"
+          image: "coord:0.8.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -286,8 +286,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.7.0
-    helm.sh/chart: coord-0.7.0
+    app.kubernetes.io/version: 0.8.0
+    helm.sh/chart: coord-0.8.0
   annotations:
     coord/pod-checksum: "a5003380089539157813940dfe34867630938e616f792f0f258adc635ab4e2d0"
 spec:
@@ -340,7 +340,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: member
-          image: "coord:0.7.0"
+          image: "coord:0.8.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:

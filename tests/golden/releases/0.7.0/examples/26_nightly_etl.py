@@ -1,0 +1,125 @@
+"""A nightly ETL over files: a late night, a failed night, and a week that is backfilled.
+
+The test kit lets two nights pass in a moment. With `coord worker start`, the jobs are the same.
+"""
+
+import contextlib
+import csv
+import json
+import logging
+import tempfile
+import threading
+from collections.abc import Iterator
+from datetime import UTC, date, datetime, timedelta
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+from coord.workers import App, Context, Drained, Kit, PipelineBuilder, RunTime
+
+app = App(strict=True)
+
+
+@app.job(queue="uploads")
+def upload(shop: str, text: str) -> None:
+    Path(f"{shop}.csv").write_text(text)
+
+
+@app.job
+def find_files(ctx: Context) -> list[str]:
+    return sorted(path.name for path in Path().glob(ctx.run.params["pattern"]))
+
+
+@app.job(no_retry_for=(ValueError,))
+def add_up(ctx: Context, file: str) -> int:
+    start, end = ctx.run.interval
+    with Path(file).open(newline="") as lines:
+        rows = csv.DictReader(lines)
+        return sum(
+            int(row["sold"]) for row in rows if start <= datetime.fromisoformat(row["at"]) < end
+        )
+
+
+@app.job
+def publish(ctx: Context, sums: list[int]) -> None:
+    # Named after the run's day, so that a repetition replaces its own report and no other.
+    Path(f"{ctx.run.day}.report").write_text(f"{sum(sums)} sold")
+
+
+night = PipelineBuilder("sales")
+files = night.stage(find_files, "extract", gate=Drained("uploads"))()
+sums = night.stage(add_up, "transform")(files.each())
+night.stage(publish, "load", gate=RunTime("06:00"))(sums.results())
+
+app.periodic(
+    "30 0 * * *",
+    night.build(),
+    name="nightly",
+    zone="Europe/Berlin",
+    params={"pattern": "*.csv"},
+    finish_by="07:00",
+)
+
+
+def main() -> None:
+    logging.disable(logging.ERROR)  # what fails here fails on purpose
+    with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder), pager() as url:
+        app.webhook(url, "deadline.missed")
+        with Kit(app, start="2026-04-02T00:00:00+02:00") as kit:
+            late_night(kit)
+            failed_night(kit)
+            last_week(kit)
+
+
+def late_night(kit: Kit) -> None:
+    upload.enqueue("north", sales())
+    upload.options(delay=timedelta(hours=8)).enqueue("south", sales())
+    kit.advance(hours=1)
+    print(app.pipelines.explain(app.schedules.runs("nightly")[-1].id).waits_for)
+    kit.advance(hours=23)
+
+
+def failed_night(kit: Kit) -> None:
+    upload.enqueue("south", sales() + "2026-04-02T12:30Z,many\n")
+    kit.advance(hours=1)
+    run = app.schedules.runs("nightly")[-1]
+    for failure in app.pipelines.failures(run.id, "transform"):
+        print(run.due.date(), run.state, failure.args, failure.cause)
+    upload.enqueue("south", sales() + "2026-04-02T12:30Z,10\n").result()
+    app.pipelines.retry(run.id)
+    kit.advance(hours=7)  # fixed before the deadline, so nobody is paged
+
+
+def last_week(kit: Kit) -> None:
+    app.schedules.start_backfill("nightly", date(2026, 3, 26), missing=True)
+    kit.run()
+    for run in app.schedules.runs("nightly"):
+        print(run.due, run.cause.value, run.state, Path(f"{run.due.date()}.report").read_text())
+
+
+def sales() -> str:
+    """Return the file of a shop that sells one item in every hour. 29 March has only 23."""
+    hours = (datetime(2026, 3, 24, tzinfo=UTC) + timedelta(hours=n) for n in range(240))
+    return "at,sold\n" + "".join(f"{at.isoformat()},1\n" for at in hours)
+
+
+class _PagerHandler(BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        event = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        print("paged:", event["data"]["cause"])
+        self.send_response_only(204)
+        self.end_headers()
+
+
+@contextlib.contextmanager
+def pager() -> Iterator[str]:
+    """Receive webhooks on this machine, and yield the URL."""
+    with HTTPServer(("127.0.0.1", 0), _PagerHandler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}/"
+        finally:
+            server.shutdown()
+
+
+if __name__ == "__main__":
+    main()

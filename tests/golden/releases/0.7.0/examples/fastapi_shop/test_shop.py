@@ -1,0 +1,76 @@
+"""The ways in which an order can end. Run `pytest` in this folder; it needs no worker."""
+
+from unittest import mock
+
+import bank
+import pytest
+import shop
+from fastapi.testclient import TestClient
+from sqlalchemy import create_engine
+
+
+@pytest.fixture
+def client(kit, tmp_path, monkeypatch):
+    monkeypatch.setattr(shop, "engine", create_engine(f"sqlite:///{tmp_path}/shop.db"))
+    bank.payments.clear()
+    bank.refunds.clear()
+    with TestClient(shop.web) as entered:
+        yield entered
+    shop.engine.dispose()
+
+
+def test_a_cheap_order_is_paid_and_shipped(client, kit):
+    client.post("/", data={"item": "tea", "euros": 5})
+    kit.run()
+    assert "tea: shipped" in client.get("/").text
+    assert list(bank.payments.values()) == [500]
+
+
+def test_a_declined_card_is_tried_once(client, kit):
+    with mock.patch.object(bank, "charge", wraps=bank.charge) as charge:
+        client.post("/", data={"item": "tea", "card": "expired"})
+        kit.run()
+    assert "tea: declined" in client.get("/").text
+    assert charge.call_count == 1
+
+
+def test_a_payment_whose_answer_is_lost_is_made_once(client, kit):
+    real = bank.charge
+
+    def without_answer(*args, **kwargs):
+        real(*args, **kwargs)
+        raise ConnectionError
+
+    client.post("/", data={"item": "tea"})
+    with mock.patch.object(bank, "charge", without_answer):
+        kit.advance(minutes=1)
+    kit.advance(minutes=2)
+    assert "tea: shipped" in client.get("/").text
+    assert len(bank.payments) == 1
+
+
+@pytest.mark.parametrize(("approved", "state"), [(True, "shipped"), (False, "refunded")])
+def test_a_person_decides_on_an_expensive_order(client, kit, approved, state):
+    client.post("/", data={"item": "piano", "euros": 900})
+    kit.run()
+    assert "piano: waits for approval" in client.get("/").text
+    assert client.post("/orders/1/approval", params={"approved": approved}).status_code == 200
+    kit.run()
+    assert f"piano: {state}" in client.get("/").text
+    assert client.post("/orders/1/approval", params={"approved": approved}).status_code == 409
+
+
+def test_an_order_that_nobody_approves_is_refunded(client, kit):
+    client.post("/", data={"item": "piano", "euros": 900})
+    kit.advance(days=3)
+    assert "piano: refunded" in client.get("/").text
+    assert list(bank.refunds.values()) == list(bank.payments)
+
+
+def test_a_cancelled_order_is_refunded(client, kit):
+    client.post("/", data={"item": "piano", "euros": 900})
+    kit.run()
+    shop.fulfil.find(order=1).cancel()
+    kit.run()
+    assert "piano: refunded" in client.get("/").text
+    assert list(bank.refunds.values()) == list(bank.payments)
