@@ -138,7 +138,7 @@ gallery: bytecode ## take screenshots of every page of the console in build/gall
 
 figures: bytecode ## measure and rewrite the figures of the README and docs/reference/performance.md
 	$(INSTALL) --group bench --group bench-jobs
-	$(BIN)/python -m benchmarks.figures
+	$(BIN)/python -m benchmarks.releases.figures
 
 ##@ More tests
 
@@ -171,19 +171,19 @@ test-web: full-environment ## test only the web integrations, with Wagtail, S3, 
 
 test-celery: $(VENV)/.stamp ## run the integration tests of kombu and Celery on coord and Redis (one hour)
 	$(INSTALL) --group bench pytest-subtests pydantic django $(if $(CELERY),'celery==$(CELERY).*' 'kombu==$(CELERY).*')
-	$(BIN)/python -m benchmarks.celery_suites
+	$(BIN)/python -m benchmarks.celery.celery_suites
 
 test-etcd: $(VENV)/.stamp ## check that etcd's clients lose nothing in bursts and failovers
-	$(BIN)/python -m benchmarks.etcd_clients
+	$(BIN)/python -m benchmarks.etcd.etcd_clients
 
 test-kubernetes: $(VENV)/.stamp ## run Kubernetes' control plane on coord while members are killed
-	$(BIN)/python -m benchmarks.kubernetes
+	$(BIN)/python -m benchmarks.kubernetes.kubernetes
 
 test-chart: $(VENV)/.stamp ## install the chart on a real control plane, and run its drills, or DRILLS; needs root
 	$(INSTALL) --group chart-tests
 	$(PYTEST) tests/house/test_chart*.py tests/house/test_alerts.py
 	root=$$(mktemp -d) && chmod 755 $$root && OFFLINE=1 ROOT=$$root .ci/image && \
-	    $(BIN)/python -m benchmarks.chart $$root $(DRILLS); code=$$?; rm -rf $$root; exit $$code
+	    $(BIN)/python -m benchmarks.kubernetes.chart $$root $(DRILLS); code=$$?; rm -rf $$root; exit $$code
 
 ##@ More checks
 
@@ -253,74 +253,74 @@ fuzz: $(VENV)/.stamp ## feed damaged input to all decoders for SECONDS (60), the
 
 bench-jobs: $(VENV)/.stamp ## compare jobs with seven other Python queues; fails below the required ratios
 	$(INSTALL) --group bench --group bench-jobs
-	$(BIN)/python -m benchmarks.compare_jobs
+	$(BIN)/python -m benchmarks.jobs.compare_jobs
 
 bench-fleet: $(VENV)/.stamp ## compare a fleet of workers with Celery and Dramatiq; ARGS may name loads; fails if a goal is missed
 	$(INSTALL) --group bench
-	$(BIN)/python -m benchmarks.fleet $(ARGS)
+	$(BIN)/python -m benchmarks.workers.fleet $(ARGS)
 
 bench-flows: $(VENV)/.stamp ## measure durable functions; with DBOS=python, beside the DBOS of that interpreter
-	$(BIN)/python -m benchmarks.flows $(if $(DBOS),--dbos $(DBOS))
+	$(BIN)/python -m benchmarks.durable.flows $(if $(DBOS),--dbos $(DBOS))
 
 bench-celery: $(VENV)/.stamp ## compare Celery on coord, Redis and RabbitMQ, also with killed workers
 	$(INSTALL) --group bench flask
-	$(BIN)/python -m benchmarks.celery_brokers
-	$(BIN)/python -m benchmarks.celery_kills
-	$(BIN)/python -m benchmarks.celery_web
-	$(BIN)/python -m benchmarks.celery_sizes
-	$(BIN)/python -m benchmarks.celery_outages
+	$(BIN)/python -m benchmarks.celery.celery_brokers
+	$(BIN)/python -m benchmarks.celery.celery_kills
+	$(BIN)/python -m benchmarks.celery.celery_web
+	$(BIN)/python -m benchmarks.celery.celery_sizes
+	$(BIN)/python -m benchmarks.celery.celery_outages
 
 bench-outbox: $(VENV)/.stamp ## measure the outbox while its parts are killed; needs PostgreSQL
 	$(INSTALL) --group web-tests --editable '.[django,opentelemetry,sentry]'
-	$(BIN)/python -m benchmarks.outbox
-	$(BIN)/python -m benchmarks.outbox_commits
+	$(BIN)/python -m benchmarks.outbox.outbox
+	$(BIN)/python -m benchmarks.outbox.outbox_commits
 
 bench-results: $(VENV)/.stamp ## measure job queries with many other jobs in the store
-	$(BIN)/python -m benchmarks.job_results
+	$(BIN)/python -m benchmarks.jobs.job_results
 
 bench-waiting: $(VENV)/.stamp ## measure the cost and delay of delayed jobs and schedules
-	$(BIN)/python -m benchmarks.waiting
+	$(BIN)/python -m benchmarks.jobs.waiting
 
 bench-ended: $(VENV)/.stamp ## measure memory, snapshots, restart and queries with ten million ended jobs
-	$(BIN)/python -m benchmarks.ended_jobs
+	$(BIN)/python -m benchmarks.jobs.ended_jobs
 
 bench-first: $(VENV)/.stamp ## measure the time from installing to a first result; PYTHON may name several
-	$(BIN)/python -m benchmarks.first_result $(or $(PYTHON),python3)
+	$(BIN)/python -m benchmarks.releases.first_result $(or $(PYTHON),python3)
 
 ##@ Benchmarks of the cluster and recipes
 
 bench: $(VENV)/.stamp ## measure throughput and latency of a local three-node cluster
-	$(BIN)/python -m benchmarks.coord_only
+	$(BIN)/python -m benchmarks.cluster.coord_only
 
 bench-etcd: $(VENV)/.stamp ## compare coord with etcd; fails below the required ratios
-	$(BIN)/python -m benchmarks.compare_etcd
-	$(BIN)/python -m benchmarks.compare_gateway
-	$(BIN)/python -m benchmarks.gateway_cpu
+	$(BIN)/python -m benchmarks.etcd.compare_etcd
+	$(BIN)/python -m benchmarks.etcd.compare_gateway
+	$(BIN)/python -m benchmarks.etcd.gateway_cpu
 
 bench-faults: $(VENV)/.stamp ## measure pauses under sick disks and links, beside etcd; needs root
-	$(BIN)/python -m benchmarks.sick_machines
+	$(BIN)/python -m benchmarks.cluster.sick_machines
 
 bench-tls: $(VENV)/.stamp ## compare connections with and without TLS
-	$(BIN)/python -m benchmarks.tls
-	$(BIN)/python -m benchmarks.tls_cluster
+	$(BIN)/python -m benchmarks.cluster.tls
+	$(BIN)/python -m benchmarks.cluster.tls_cluster
 
 bench-memory: $(VENV)/.stamp ## measure memory, restart and longest pause with a million keys
-	$(BIN)/python -m benchmarks.memory_restart
+	$(BIN)/python -m benchmarks.cluster.memory_restart
 
 bench-scale: $(VENV)/.stamp ## measure puts for several sizes of store and cluster
-	$(BIN)/python -m benchmarks.scale
+	$(BIN)/python -m benchmarks.cluster.scale
 
 bench-growth: $(VENV)/.stamp ## measure how long large operations delay others as the store grows
-	$(BIN)/python -m benchmarks.growth
+	$(BIN)/python -m benchmarks.cluster.growth
 
 bench-recipes: $(VENV)/.stamp ## compare locks and queues with etcd's recipes
-	$(BIN)/python -m benchmarks.compare_recipes
+	$(BIN)/python -m benchmarks.recipes.compare_recipes
 
 bench-herd: $(VENV)/.stamp ## count the clients woken by a released lock or a new item, with 1 to 1000 waiting
-	$(BIN)/python -m benchmarks.herd
+	$(BIN)/python -m benchmarks.recipes.herd
 
 bench-holders: $(VENV)/.stamp ## measure how soon a lock is taken over after its holder fails
-	$(BIN)/python -m benchmarks.holder_faults
+	$(BIN)/python -m benchmarks.recipes.holder_faults
 
 ##@ Packages and generated files
 

@@ -1,4 +1,4 @@
-"""What a worker does for a task outlasts an outage; benchmarks/celery_outages.py draws more."""
+"""Tasks survive an outage. benchmarks/celery/celery_outages.py tries more random timings."""
 
 import asyncio
 import math

@@ -6,7 +6,11 @@ from pathlib import Path
 from tests.benchmarks.tiny_runs import NOT_RUN, RUNS, STARTED_BY
 
 FOLDER = Path(__file__).resolve().parents[2] / "benchmarks"
-PROGRAMS = {path.stem for path in FOLDER.glob("*.py") if '== "__main__"' in path.read_text()}
+PROGRAMS = {
+    f"{path.parent.name}.{path.stem}"
+    for path in FOLDER.glob("*/*.py")
+    if '== "__main__"' in path.read_text()
+}
 
 
 def test_every_benchmark_has_a_tiny_run_or_a_reason() -> None:
@@ -16,10 +20,15 @@ def test_every_benchmark_has_a_tiny_run_or_a_reason() -> None:
 
 def test_a_part_is_used_by_its_benchmark() -> None:
     for part, benchmark in STARTED_BY.items():
-        assert re.search(rf"\b{part}\b", (FOLDER / f"{benchmark}.py").read_text()), part
+        source = FOLDER.joinpath(*benchmark.split(".")).with_suffix(".py").read_text()
+        assert re.search(rf"\b{part.partition('.')[2]}\b", source), part
+
+
+def test_every_module_is_in_the_folder_of_a_subject() -> None:
+    assert list(FOLDER.glob("*.py")) == []
 
 
 def test_every_benchmark_is_in_the_readme_of_benchmarks() -> None:
     page = (FOLDER / "README.md").read_text()
-    named = set(re.findall(r"(?:`make |`|benchmarks\.)(\w+)", page))
+    named = set(re.findall(r"(?:`make |`|benchmarks\.)([\w.]+)", page))
     assert PROGRAMS - set(STARTED_BY) - named == set()

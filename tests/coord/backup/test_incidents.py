@@ -2,7 +2,7 @@
 
 import pytest
 
-from benchmarks.backup_drill import run_incidents
+from benchmarks.backup.backup_drill import run_incidents
 from coord.backup.description import Listing
 from coord.backup.follower import Follower
 

@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
-from benchmarks.backup_incidents import Killed, MortalArchive
+from benchmarks.backup.backup_incidents import Killed, MortalArchive
 from coord.backup import catalog, replay
 from coord.backup.archive import Archive
 from coord.backup.catalog import HOUR_MS, Kind

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 import coord
-from benchmarks.cpu_time import resident_bytes
+from benchmarks.support.cpu_time import resident_bytes
 from coord.errors import ErrorCode
 from coord.node.peers import Introduce, peer_frames
 from coord.protocol import limits

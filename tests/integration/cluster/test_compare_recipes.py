@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.compare_etcd import missing
+from benchmarks.etcd.compare_etcd import missing
 from coord.testing.local_cluster import free_base_port
 from tests.benchmarks.running import PATIENCE_S, outcome_of
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.foreign, pytest.mark.long]
 @pytest.mark.timeout(PATIENCE_S + 20)
 def test_short_runs_of_all_loads_meet_the_floors_and_nothing_fails(tmp_path: Path) -> None:
     command = [
-        *(sys.executable, "-m", "benchmarks.compare_recipes"),
+        *(sys.executable, "-m", "benchmarks.recipes.compare_recipes"),
         *("--rounds", "1", "--share", "0.05", "-w", "json"),
         *("--base-port", str(free_base_port(3))),
     ]

@@ -1,6 +1,6 @@
 """Holders of locks and offices that are killed, frozen past their lease, or cut off.
 
-Real processes; `python -m benchmarks.holder_faults` judges the times, too.
+Real processes; `python -m benchmarks.recipes.holder_faults` judges the times, too.
 """
 
 import asyncio
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.holder_faults import FAULTS, KINDS, Outcome, struck
+from benchmarks.recipes.holder_faults import FAULTS, KINDS, Outcome, struck
 from coord.testing.local_cluster import started_cluster
 
 pytestmark = pytest.mark.integration

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from benchmarks.herd import Disturbance, a_put, a_release
-from benchmarks.recipe_load import LOADS
+from benchmarks.recipes.herd import Disturbance, a_put, a_release
+from benchmarks.recipes.recipe_load import LOADS
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 
 pytestmark = pytest.mark.integration
@@ -31,7 +31,7 @@ def test_a_load_reports_its_rate_and_that_nothing_went_wrong(
 ) -> None:
     ran = subprocess.run(
         [
-            *(sys.executable, "-m", "benchmarks.recipe_load", "--op", op),
+            *(sys.executable, "-m", "benchmarks.recipes.recipe_load", "--op", op),
             *(
                 "--clients",
                 str(CLIENTS),

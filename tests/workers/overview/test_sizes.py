@@ -6,7 +6,7 @@ import pytest
 from attrs import evolve
 from msgspec.structs import replace
 
-from benchmarks.reports import TROUBLES, fill, missed_by_metrics, plant, scrape, subject_of
+from benchmarks.console.reports import TROUBLES, fill, missed_by_metrics, plant, scrape, subject_of
 from coord.client import ops
 from coord.simulation.jobs.harness.samples import entry, on_the_roll
 from coord.testing.local import LocalCluster, in_loop

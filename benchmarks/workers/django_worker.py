@@ -1,0 +1,143 @@
+"""What a Django worker with eight children takes, as the guide starts it, beside Celery's (Linux).
+
+The project has Django's admin, the REST framework, boto3 and requests, and coord's worker also runs
+the relay of the outbox. The start is the processor time of all processes until the first task has
+run and they are at rest. Memory is their proportional share of anonymous pages after 300 tasks.
+The exit code is 1 if coord misses a floor.
+"""
+
+import os
+import statistics
+import subprocess
+import sys
+import tempfile
+from collections import defaultdict
+from contextlib import ExitStack
+from pathlib import Path
+
+import click
+import psutil
+
+from benchmarks.support.coord_cluster import pause
+from benchmarks.workers.small_site import IDLE_MS, Site, _used
+
+TASKS = 300
+STEP_S = 0.5
+AT_REST_MS = 15  # of processor time in one step
+MEMORY, START = "memory, MiB", "start: processor time, s"
+MOST_BESIDE_CELERY = {MEMORY: 0.55, START: 1.3}
+COMMANDS = {
+    "coord": "manage coord_worker -- --preload -c 8",
+    "no preload": "manage coord_worker -- -c 8",
+    "celery": "celery -A project.queue worker -c 8 --without-gossip --without-mingle",
+}
+
+_SETTINGS = """SECRET_KEY, USE_TZ, ROOT_URLCONF = "benchmark", True, "project.urls"
+_PARTS = ("admin", "auth", "contenttypes", "sessions", "messages")
+INSTALLED_APPS = [*(f"django.contrib.{each}" for each in _PARTS), "rest_framework", "project"]
+SILENCED_SYSTEM_CHECKS = [f"admin.E{number}" for number in (403, 408, 409, 410)]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3",
+                         "OPTIONS": {"transaction_mode": "IMMEDIATE"}}}
+"""
+_FOR_COORD = """INSTALLED_APPS += ["coord.django"]
+TASKS = {"default": {"BACKEND": "coord.django.Backend", "OPTIONS": {"strict": True}}}
+"""
+_URLS = """from django.contrib import admin
+from django.urls import path
+from rest_framework import viewsets
+urlpatterns = [path("admin/", admin.site.urls)]
+"""
+_MANAGE = """import sys
+from django.core.management import execute_from_command_line
+execute_from_command_line(["manage.py", *sys.argv[1:]])
+"""
+_QUEUE = """import os
+from celery import Celery
+app = Celery(broker=os.environ["REDIS"], backend=os.environ["REDIS"])
+app.conf.update(task_acks_late=True, worker_prefetch_multiplier=1)
+app.autodiscover_tasks()
+"""
+_TASKS = """import boto3, requests
+from django.contrib.auth.models import User
+from rest_framework import serializers
+{head}
+def note(number):
+    User.objects.count()
+    with open("ran", "a") as file:
+        file.write(".")
+"""
+_OF_COORD = """try: from django.tasks import task
+except ImportError: from django_tasks import task
+@task"""
+_SHOP = "import django; django.setup()\nfrom project.tasks import note\nsend = note.{}"
+
+
+class Project(Site):
+    """The Django project, store and worker of one system."""
+
+    def __init__(self, folder: Path, system: str) -> None:
+        super().__init__(Path(sys.executable), folder, system)
+        self._command, is_celery = COMMANDS[system], system == "celery"
+        self._environment["DJANGO_SETTINGS_MODULE"] = "project.settings"
+        head = "from project.queue import app\n@app.task" if is_celery else _OF_COORD
+        files = {
+            "project/__init__": "",
+            "project/settings": _SETTINGS + ("" if is_celery else _FOR_COORD),
+            "project/urls": _URLS,
+            "project/queue": _QUEUE,
+            "project/tasks": _TASKS.format(head=head),
+            "manage": _MANAGE,
+            "shop": _SHOP.format("delay" if is_celery else "enqueue"),
+        }
+        (folder / "project").mkdir()
+        for name, text in files.items():
+            (folder / f"{name}.py").write_text(text)
+        migrating = [sys.executable, "manage.py", "migrate", "-v0"]
+        subprocess.run(migrating, cwd=folder, env=self._environment, check=True)
+
+    def measure(self) -> dict[str, float]:
+        """Run a worker, and return what it has taken."""
+        self.send(1)
+        with self._process(self._command) as pid:
+            self.wait_for_jobs()
+            before_ms, used_ms = -float("inf"), _used(pid)[IDLE_MS]
+            while used_ms - before_ms > AT_REST_MS:
+                pause(STEP_S)
+                before_ms, used_ms = used_ms, _used(pid)[IDLE_MS]
+            self.send(TASKS)
+            self.wait_for_jobs()
+            family = (first := psutil.Process(pid), *first.children(recursive=True))
+            return {MEMORY: sum(map(_anonymous_kib, family)) / 1024, START: used_ms / 1000}
+
+
+def _anonymous_kib(process: psutil.Process) -> int:
+    words = Path(f"/proc/{process.pid}/smaps_rollup").read_text().split()
+    return int(words[words.index("Pss_Anon:") + 1])
+
+
+@click.command(help=__doc__)
+@click.option("--rounds", type=click.IntRange(1), default=3, help="Runs of each system.")
+@click.option("--no-preload", is_flag=True, help="Also run a worker that does not preload.")
+def main(*, rounds: int, no_preload: bool) -> None:
+    systems = [each for each in COMMANDS if no_preload or each != "no preload"]
+    found: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+    with tempfile.TemporaryDirectory(prefix="coord-django-") as folder, ExitStack() as stack:
+        projects = {each: Project(Path(tempfile.mkdtemp(dir=folder)), each) for each in systems}
+        for project in projects.values():
+            stack.enter_context(project.store())
+        for system in systems * rounds:
+            for figure, value in projects[system].measure().items():
+                found[figure][system].append(value)
+    click.echo(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}, medians and ranges")
+    is_kept = True
+    for figure, by_system in found.items():
+        for system, values in by_system.items():
+            ratio = statistics.median(values) / statistics.median(by_system["celery"])
+            spread = f"({min(values):.2f} to {max(values):.2f})  {ratio:.2f} times Celery"
+            click.echo(f"{figure:26}{system:12}{statistics.median(values):8.2f}  {spread}")
+            is_kept &= system != "coord" or ratio <= MOST_BESIDE_CELERY[figure]
+    sys.exit(0 if is_kept else 1)
+
+
+if __name__ == "__main__":
+    main()
