@@ -26,7 +26,7 @@ NOT_STORED = (
     "pipelines.retry_plan", "gates.evaluation", "testing",
     "jobs.calls.new_job", "jobs.operations.enqueue",
     # Parts of records, which are only read.
-    "overview.celery_debts", "pipelines.repair._Stops", "pipelines.run._Outline",
+    "overview.celery_backlogs", "pipelines.repair._Stops", "pipelines.run._Outline",
     "schedules.lists.due_times",
     "pipelines.retries", "gates.run_reads", "pipelines.dependents", "schedules.changes.long_waits",
 )  # fmt: skip

@@ -26,7 +26,7 @@ from coord.workers.console.offers import (
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.states import State
-from coord.workers.overview.debts import MEND, SEE
+from coord.workers.overview.backlog import FIX, SEE
 from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.findings import findings
 from coord.workers.overview.lost_dues import LostDue
@@ -39,7 +39,7 @@ SHOWN_MAX = 200  # findings, and as many approvals
 EXPLAINED_MAX = 20  # only for programs that import it; all gates and pipelines are examined
 ACKNOWLEDGED = "acknowledged"
 _ORDER = ("error", "warning", "waits", ACKNOWLEDGED)
-_ADVICE = re.compile(f"{SEE}|{MEND}")
+_ADVICE = re.compile(f"{SEE}|{FIX}")
 _VARYING = re.compile(
     r"(?<=run of ).*?(?= did not)|, the oldest|; earlier ones: \d+"
     r"|(?:\w*\d[\w.]* ?(?:(?:job|task|due time)s?(?: (?:is|are|has|have))?|min|[dhms])?\b ?)+"

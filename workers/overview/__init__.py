@@ -2,8 +2,9 @@
 
 reader, values, text          the overview: reading it, its types, its tables
 facts, run_health, lost_dues  what is read in addition, to judge health
-debts, *_debts, successes     the rule for standstill, and what is owed and done
-declared_waits                finds the parked jobs whose wait is no debt
+backlog, *_backlogs           the rule for stalled work, and the readers of pending work
+successes                     the recent successes of each function
+declared_waits                finds the parked jobs whose wait is intended
 causes                        groups effects under their cause
 findings, *_findings          the judgement; `coord.diagnostics` has that of members
 acknowledgements, problems    what people say of problems, and the store for that

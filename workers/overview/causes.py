@@ -39,13 +39,13 @@ def with_causes(found: Sequence[Finding], facts: Facts) -> list[Finding]:
 class _Suspects:
     def __init__(self, facts: Facts, problems: Sequence[Finding]) -> None:
         self._troubled = {each.about for each in problems if each.problem != "dead"}
-        self._standing = {it.about for it in problems if it.problem in ("waiting", "unrunnable")}
-        self._awaits = {(each.about, each.problem): each.awaits for each in facts.debts}
+        self._stalled = {it.about for it in problems if it.problem in ("waiting", "unrunnable")}
+        self._awaits = {(each.about, each.problem): each.awaits for each in facts.backlogs}
         self._dead = {f"queue {each.view.name}": each for each in facts.queues if each.dead}
         self._runs = defaultdict[str, list[str]](list)
         for pipeline, run in (*facts.runs.stalled, *facts.runs.failed):
             self._runs[f"schedule {run.schedule}"].append(f"pipeline {pipeline}")
-        listed = facts.overview.schedules if facts.overview and self._standing else ()
+        listed = facts.overview.schedules if facts.overview and self._stalled else ()
         names = {it.removeprefix("schedule ") for it in self._troubled}
         held_up = (each.schedule for each in listed if each.schedule.name in names)
         self._schedules = {f"schedule {each.name}": each for each in held_up}
@@ -63,5 +63,5 @@ class _Suspects:
             suspects += self._runs.get(about, ())
             if schedule := self._schedules.get(about):
                 queues = (f"queue {queue}" for queue, _ in schedule.kinds_of_jobs)
-                suspects += filter(self._standing.__contains__, queues)
+                suspects += filter(self._stalled.__contains__, queues)
         return (each for each in suspects if each in self._troubled)

@@ -16,7 +16,7 @@ from coord.workers.jobs.lifecycle.error_kinds import is_retrying
 from coord.workers.jobs.site import Site
 from coord.workers.limits.pauses import length_ms
 from coord.workers.limits.store import LimitView
-from coord.workers.overview.debts import HORIZON_MS, HOUR_MS, PATIENCE_MS, owed_since
+from coord.workers.overview.backlog import HORIZON_MS, HOUR_MS, PATIENCE_MS, waiting_since
 
 PILE_JOBS = 1_000  # so many behind declared waits are judged like any other backlog
 _PAGE_JOBS = 100
@@ -54,7 +54,7 @@ class DeclaredWaits:
         self, heads: Sequence[tuple[KeyValue, Job]]
     ) -> dict[bytes, KeyValue | None]:
         """Return for each head with a declared wait the job to judge instead; None for none."""
-        old = [(kv, job) for kv, job in heads if job.limits and self._is_old(owed_since(job))]
+        old = [(kv, job) for kv, job in heads if job.limits and self._is_old(waiting_since(job))]
         await self._read_firsts(job for _, job in old)
         excused = [kv for kv, job in old if self._is_declared(job)]
         found = await with_each(excused, self._behind)
@@ -64,10 +64,10 @@ class DeclaredWaits:
         seen = 0
         async for page in Pages(self._site.client, line_of(head), limit=_PAGE_JOBS):
             jobs = [(kv, job) for kv in page.kvs if (job := decode_job(kv.value))]
-            old = [(kv, job) for kv, job in jobs if self._is_old(owed_since(job))]
+            old = [(kv, job) for kv, job in jobs if self._is_old(waiting_since(job))]
             await self._read_firsts(job for _, job in old)
             if others := [each for each in old if not self._is_declared(each[1])]:
-                return min(others, key=lambda each: owed_since(each[1]))[0]
+                return min(others, key=lambda each: waiting_since(each[1]))[0]
             if jobs and not self._is_old(jobs[-1][1].created_unix_ms):
                 break
             if (seen := seen + len(page.kvs)) >= PILE_JOBS:
@@ -78,7 +78,7 @@ class DeclaredWaits:
         return 0 < since_unix_ms <= self._now_unix_ms - PATIENCE_MS
 
     def _is_declared(self, job: Job) -> bool:
-        since, now = owed_since(job), self._now_unix_ms
+        since, now = waiting_since(job), self._now_unix_ms
         # One that has waited for longer than the whole pause has had another reason, or pause.
         if now - since < pause_ms(job, self._pauses) + PATIENCE_MS:
             return True

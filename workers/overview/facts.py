@@ -27,23 +27,23 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitView, count_limits
 from coord.workers.overview.acknowledgements import Acknowledgement, read_acknowledgements
+from coord.workers.overview.backlog import Backlog
 from coord.workers.overview.builds import Builds, read_builds
-from coord.workers.overview.celery_debts import read_celery_debts
-from coord.workers.overview.debts import Debt
+from coord.workers.overview.celery_backlogs import read_celery_backlogs
 from coord.workers.overview.flow_findings import find_flow_findings
 from coord.workers.overview.protection_findings import find_protection_findings
 from coord.workers.overview.reader import read_members, read_overview
 from coord.workers.overview.relays import RelayReport, read_reports
-from coord.workers.overview.run_debts import (
-    read_schedule_debts,
-    read_stage_debts,
-    read_steward_debts,
+from coord.workers.overview.run_backlogs import (
+    read_schedule_backlogs,
+    read_stage_backlogs,
+    read_steward_backlogs,
 )
 from coord.workers.overview.run_health import RunHealth, are_made_up, read_run_health
-from coord.workers.overview.started_debts import read_started_debts
+from coord.workers.overview.started_backlogs import read_started_backlogs
 from coord.workers.overview.successes import Successes
 from coord.workers.overview.values import Overview
-from coord.workers.overview.waiting_debts import read_waiting_debts
+from coord.workers.overview.waiting_backlogs import read_waiting_backlogs
 from coord.workers.quotas.store import QuotaStore
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.many.abandoned_actions import read_abandoned
@@ -104,7 +104,7 @@ class Facts:
         abandoned: the actions on many schedules whose processes have died.
         acknowledgements: the problems that people know.
         builds: the elected builds.
-        debts: the work that is owed, as far as it may stand still.
+        backlogs: the pending work that may be stalled.
         successes: the last success of each function.
         expiries: the jobs that have expired, by queue.
     """
@@ -129,7 +129,7 @@ class Facts:
     abandoned: tuple[str, ...] = ()
     acknowledgements: Mapping[str, Acknowledgement] = field(factory=dict)
     builds: Builds = field(factory=Builds)
-    debts: tuple[Debt, ...] = ()
+    backlogs: tuple[Backlog, ...] = ()
     successes: Mapping[str, LastSuccess] = field(factory=dict)
     expiries: Mapping[str, Expired] = field(factory=dict)
 
@@ -197,23 +197,23 @@ async def quick_facts(store: JobStore, overview: Overview) -> Facts:
         successes=await read_last_successes(site),
         expiries=await _expiries(site),
     )
-    return await _with_debts(site, overview, facts)
+    return await _with_backlogs(site, overview, facts)
 
 
-async def _with_debts(site: Site, overview: Overview, facts: Facts) -> Facts:
+async def _with_backlogs(site: Site, overview: Overview, facts: Facts) -> Facts:
     now, runs = facts.unix_ms, facts.runs
     successes = Successes(site, facts.successes, now)
     served_by = {each.view.name: each.served_by for each in facts.queues}
-    debts = await read_waiting_debts(site, overview, served_by, runs, facts.limits, successes)
-    debts += await read_started_debts(site, overview, successes)
-    standing = {each.about for each in debts if each.stands_still(now)}
-    of_stages = await read_stage_debts(site, runs, standing, now)
-    debts += await read_schedule_debts(site, overview.schedules, now)
-    debts += await read_steward_debts(site, facts.due_unix_ms)
-    debts += await read_celery_debts(site.client)
+    backlogs = await read_waiting_backlogs(site, overview, served_by, runs, facts.limits, successes)
+    backlogs += await read_started_backlogs(site, overview, successes)
+    stalled_subjects = {each.about for each in backlogs if each.is_stalled(now)}
+    of_stages = await read_stage_backlogs(site, runs, stalled_subjects, now)
+    backlogs += await read_schedule_backlogs(site, overview.schedules, now)
+    backlogs += await read_steward_backlogs(site, facts.due_unix_ms)
+    backlogs += await read_celery_backlogs(site.client)
     idle = {each.about for each in of_stages}
     stalled = tuple(each for each in runs.living if f"pipeline {each[0]}" in idle)
-    return evolve(facts, debts=(*debts, *of_stages), runs=evolve(runs, stalled=stalled))
+    return evolve(facts, backlogs=(*backlogs, *of_stages), runs=evolve(runs, stalled=stalled))
 
 
 async def _expiries(site: Site) -> dict[str, Expired]:

@@ -1,7 +1,7 @@
 """Judges health, for `coord doctor`, the console, the metrics and so the alerts. Pure functions.
 
-Work that stands still is judged by the rule in `debts`, and is gone as soon as it moves. Work that
-is lost counts until it is repaired or acknowledged.
+Stalled work (see `backlog`) is reported until it makes progress again. Lost work is reported until
+it is repaired or acknowledged.
 """
 
 from collections import defaultdict
@@ -20,9 +20,9 @@ from coord.workers.jobs.queries.queues import PAUSE
 from coord.workers.jobs.quota import QUEUE_PREFIX
 from coord.workers.jobs.states import State
 from coord.workers.overview.acknowledgements import ACKNOWLEDGED_MS_MAX, as_acknowledged, name_of
+from coord.workers.overview.backlog import FIX, PATIENCE_MS, SEE, stall_findings
 from coord.workers.overview.builds import build_findings
 from coord.workers.overview.causes import with_causes
-from coord.workers.overview.debts import MEND, PATIENCE_MS, SEE, debt_findings
 from coord.workers.overview.facts import Facts, QueueFacts, why_in_short
 from coord.workers.overview.relays import relay_findings
 from coord.workers.overview.run_findings import run_findings
@@ -47,7 +47,7 @@ def findings(facts: Facts) -> list[Finding]:
         found.append(error("schedules", f"{text} with coord schedule undo --action {action}"))
     if facts.overview is not None:
         found += [error("hold", f"no worker may enter: {it}").named("held") for it in facts.holds]
-        found += _standstill(facts, facts.overview)
+        found += _stalls(facts, facts.overview)
         found += _workers(facts, facts.overview)
         errors = defaultdict[str, list[ErrorGroup]](list)
         for group in facts.overview.errors:
@@ -104,22 +104,22 @@ def _store(facts: Facts) -> Iterator[Finding]:
 # --- workers and queues -------------------------------------------------------------------------
 
 
-def _standstill(facts: Facts, overview: Overview) -> Iterator[Finding]:
+def _stalls(facts: Facts, overview: Overview) -> Iterator[Finding]:
     now = facts.unix_ms
-    standing = [each for each in facts.debts if each.stands_still(now)]
+    stalled = [each for each in facts.backlogs if each.is_stalled(now)]
     if facts.holds:  # which are the error
         yield note("hold", "workers that wait are not listed; queues and schedules stand still")
-        yield from (note(each.about, each.text) for each in debt_findings(standing, now))
+        yield from (note(each.about, each.text) for each in stall_findings(stalled, now))
         return
     if not overview.steward:
-        is_missed = any("steward" in (each.about, *each.awaits) for each in standing)
+        is_missed = any("steward" in (each.about, *each.awaits) for each in stalled)
         is_overdue = any(now - each.started_unix_ms > PATIENCE_MS for each in overview.workers)
         if is_missed or is_overdue:
             text = "there is none: due jobs, limits, schedules and pipelines do not proceed"
             yield error(
-                "steward", f"{text}; living workers: {len(overview.workers)}{MEND}worker start"
+                "steward", f"{text}; living workers: {len(overview.workers)}{FIX}worker start"
             )
-    yield from debt_findings(standing, now)
+    yield from stall_findings(stalled, now)
 
 
 def _workers(facts: Facts, overview: Overview) -> Iterator[Finding]:
@@ -160,7 +160,7 @@ def _queue(facts: Facts, queue: QueueFacts, told: set[str]) -> Iterator[Finding]
 
 
 def _unrun(unrun: Unrun) -> Finding:
-    """Jobs that wait are a debt, as a deployment may yet bring their function."""
+    """Jobs that wait are a backlog, as a deployment may yet bring their function."""
     if unrun.jobs:
         return note(unrun.about, unrun.text)
     return error(unrun.about, unrun.text).named("unrunnable")
@@ -201,7 +201,7 @@ def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[F
         sorted({each.name for each in told} or {each.name for each in queue.dead})[:CAUSES_TOLD]
     )
     text = f"{_jobs(dead)} dead, of {names}; see coord errors"
-    text += f"{MEND}queue replay {queue.view.name} --all"
+    text += f"{FIX}queue replay {queue.view.name} --all"
     yield warning(about, text, "\n".join(lines)).named("dead", *extent)
 
 
@@ -236,7 +236,7 @@ def gate_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
         if state.by_hand and gate.rearm != "never":
             since = span_text(now_unix_ms - state.since_unix_ms)
             text = f"was opened by hand {since} ago, and lets every job pass until it is shut"
-            found = warning(f"gate {gate.name}", f"{text}{MEND}gate shut {gate.name}")
+            found = warning(f"gate {gate.name}", f"{text}{FIX}gate shut {gate.name}")
             yield found.named("held_open", state.openings)
 
 

@@ -113,7 +113,7 @@ def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
         waited_ms = now_unix_ms - record.started_unix_ms
         if record.is_fatal and record.kind is not Kind.ENDING and view.found.state is State.DEAD:
             yield warning(about, f"{name} has stopped at {where}; {see}", headline(record.error))
-        elif record.is_unreadable and not (job and job.failed_step):  # that is a debt, as of steps
+        elif record.is_unreadable and not (job and job.failed_step):
             yield warning(about, f"{name} waits for a release that can read {where}; {see}")
         elif _is_endless(record, now_unix_ms) and view.found.state is State.LATER:
             waited = f"has waited {span_text(waited_ms)} for a signal, without a time limit"

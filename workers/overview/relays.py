@@ -15,7 +15,7 @@ from coord.errors import CoordError
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.debts import MEND, PATIENCE_MS
+from coord.workers.overview.backlog import FIX, PATIENCE_MS
 from coord.workers.overview.text import span_text
 
 REPORT_S = 10.0
@@ -88,7 +88,7 @@ def relay_findings(reports: Iterable[RelayReport], now_unix_ms: int) -> Iterator
         about, silent_ms = f"outbox {each.name}", now_unix_ms - each.unix_ms
         if silent_ms >= PATIENCE_MS:
             text = f"no relay has run for {span_text(silent_ms)}; its jobs may wait"
-            text += f"{MEND}outbox relay -A MODULE"
+            text += f"{FIX}outbox relay -A MODULE"
             yield error(about, text).named("relay_down")
         elif each.failure:
             text = f"its relay fails with {each.failure}; see the relay's log"

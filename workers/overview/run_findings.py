@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from coord.diagnostics.finding import Finding, error, note, warning
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import due_text, local_time
-from coord.workers.overview.debts import MEND, SEE
+from coord.workers.overview.backlog import FIX, SEE
 from coord.workers.overview.lost_dues import LostDue
 from coord.workers.overview.run_health import RunHealth, ScheduleHealth
 from coord.workers.reconcile.reconciler import conflict_text
@@ -35,7 +35,7 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
         yield warning(f"{change.kind} {change.name}", text).named("conflict")
     for pipeline, run in health.failed:
         where = f" in stage {', '.join(run.causes)}" if run.causes else ""
-        text = f"{run.title} has failed{where}{MEND}pipeline retry {pipeline}"
+        text = f"{run.title} has failed{where}{FIX}pipeline retry {pipeline}"
         failures = (run.stages[name].since_unix_ms for name in run.causes if name in run.stages)
         extent = run.retries, max(failures, default=0)
         yield warning(f"pipeline {pipeline}", text).named("failed", *extent)
@@ -47,7 +47,7 @@ def _lost(lost: LostDue) -> Finding:
     text = f"the run of {due} did not take place: {why}"
     if lost.count > 1:
         text += f"; earlier ones: {lost.count - 1}{SEE}schedule intervals {name} --holes"
-    text += f"{MEND}schedule run {name}" + f" --due {lost.due.isoformat()}" * (not lost.is_for_now)
+    text += f"{FIX}schedule run {name}" + f" --due {lost.due.isoformat()}" * (not lost.is_for_now)
     return warning(f"schedule {name}", text).named(lost.how, lost.due_unix_ms, lost.number)
 
 

@@ -78,7 +78,7 @@ class RunHealth:
     Attributes:
         schedules: all that are in trouble, and others up to SCHEDULES_MAX.
         failed: failed pipelines by id, newest first, unless their due time has since succeeded.
-        stalled: living pipelines that stand still; only `quick_facts` finds them.
+        stalled: living pipelines that are stalled; only `quick_facts` finds them.
         conflicts: schedules, gates and limits in which a change of the source has met an edit.
         gates: the names of gates that have failed or may never open, each with a reason.
         unreadable: the names of schedules that cannot be read, and so never fire.

@@ -1,11 +1,11 @@
-"""The successes by which debts are judged, from the statistics of workers."""
+"""The successes by which backlogs are judged, from the statistics of workers."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Set
 
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
-from coord.workers.overview.debts import HOUR_MS
+from coord.workers.overview.backlog import HOUR_MS
 from coord.workers.statistics.counts import PERIOD_MS, Counts, LastSuccess, bucket_of
 from coord.workers.statistics.reader import read_periods
 from coord.workers.statistics.writer import OTHERS
@@ -47,7 +47,7 @@ class Successes:
                         self._counts[queue].append((start, counts))
 
     def rate(
-        self, queue: str, name: str, window_ms: int, within_ms: int, owed_unix_ms: int = 0
+        self, queue: str, name: str, window_ms: int, within_ms: int, waiting_unix_ms: int = 0
     ) -> float:
         """Return the successes in each millisecond of a window that was read.
 
@@ -55,13 +55,13 @@ class Successes:
             queue, name: whose successes count; "" for any function.
             window_ms: how far back they count.
             within_ms: if there was none for so long, the result is 0.
-            owed_unix_ms: since when a job waits. Those that have waited less than half as long
+            waiting_unix_ms: since when a job waits. Those that have waited less than half as long
                 have overtaken it, and do not count.
         """
         now, done = self._now_unix_ms, dict[int, int]()
         for start, counts in self._counts.get(queue, ()):
             if start + PERIOD_MS > now - window_ms and (not name or counts.name in (name, OTHERS)):
-                least = bucket_of((start - owed_unix_ms) // 2) if owed_unix_ms else 0
+                least = bucket_of((start - waiting_unix_ms) // 2) if waiting_unix_ms else 0
                 overtaking = sum(count for at, count in counts.waits.items() if at < least)
                 if counts.done > overtaking:
                     done[start] = done.get(start, 0) + counts.done - overtaking

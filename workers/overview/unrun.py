@@ -108,8 +108,8 @@ def _to_come(
 def _will_start(listed: Listed) -> bool:
     """Tell whether a schedule will start another run by itself."""
     state = listed.state
-    is_owing = bool(state.owed or state.buffered_unix_ms or state.is_backfilling)
-    return not listed.schedule.paused and (listed.next_unix_ms is not None or is_owing)
+    has_pending = bool(state.owed or state.buffered_unix_ms or state.is_backfilling)
+    return not listed.schedule.paused and (listed.next_unix_ms is not None or has_pending)
 
 
 add_old_names(__name__)

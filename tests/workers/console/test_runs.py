@@ -68,7 +68,7 @@ def test_an_approval_names_its_day(browser: Browser) -> None:
 
 @pytest.mark.usefixtures("steward")
 def test_skipped_due_times_need_attention(browser: Browser, monkeypatch) -> None:
-    monkeypatch.setattr("coord.workers.overview.run_debts.PATIENCE_MS", 0)
+    monkeypatch.setattr("coord.workers.overview.run_backlogs.PATIENCE_MS", 0)
     declare(browser, Stage("load", LOAD, gate=Signal("go")), Cron("* * * * * *"))
     until(lambda: "has skipped" in str(need(browser, "schedule")["texts"]), "a skip is named")
 

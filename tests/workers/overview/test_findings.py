@@ -144,7 +144,7 @@ async def test_a_queue_nobody_runs_is_told_with_how_long_it_waits() -> None:
     await ready(patient.store, queue="other", waited_ms=300_000)
     assert await patient.told() == [
         "error queue other: 1 job has waited for 5 min: no living worker runs this queue, "
-        "and none has so far; to mend: coord worker start -Q other"
+        "and none has so far; to fix: coord worker start -Q other"
     ]
 
 
@@ -194,7 +194,7 @@ async def test_a_queue_held_shut_is_told_by_whom() -> None:
     await ready(patient.store, waited_ms=3_600_000)
     assert await patient.told() == [
         "warning queue q: 1 job has waited for 1 h: it is closed by pause; "
-        "to mend: coord queue resume q"
+        "to fix: coord queue resume q"
     ]
 
 
@@ -207,7 +207,7 @@ async def test_dead_jobs_are_told_without_what_they_say() -> None:
     await worker.bury(held, "ValueError: s3cret")
     (finding,) = findings(await patient.facts())
     assert (
-        finding.text == "1 job is dead, of f; see coord errors; to mend: coord queue replay q --all"
+        finding.text == "1 job is dead, of f; see coord errors; to fix: coord queue replay q --all"
     )
     assert finding.detail == "1 x ValueError: #"
 

@@ -222,7 +222,7 @@ async def no_worker_lives(shop):
         ("steward", ""),
         ("schedule morning", "steward"),
     ]
-    shop.says("no living worker", "to mend: coord worker start -Q mail")
+    shop.says("no living worker", "to fix: coord worker start -Q mail")
     await shop.kit.run()
     yield ()
 
@@ -284,7 +284,7 @@ async def work_piles_up_behind_a_pause(shop):
     yield ()
     await shop.kit.advance(hours=1)
     yield ("queue waiting",)
-    shop.says("closed by pause; to mend: coord queue resume mail")
+    shop.says("closed by pause; to fix: coord queue resume mail")
     known = msgspec.json.encode(Acknowledgement("ann", shop.kit.now_unix_ms + DAY_MS))
     await shop.store.client.put(shop.store.places.acknowledgements + b"queue/mail/paused", known)
     seen = shop.found
@@ -303,7 +303,7 @@ async def a_backlog_grows_behind_a_limit(shop):
         await shop.enqueue(3, limits=("provider",))
         await shop.kit.advance(minutes=15)
     yield ("queue waiting",)
-    shop.says("added in an hour", "to mend: coord limit set provider --rate N --per 3600")
+    shop.says("added in an hour", "to fix: coord limit set provider --rate N --per 3600")
     await shop.of(LimitStore).remove("provider")
     await shop.kit.run()
     yield ()
@@ -374,7 +374,7 @@ async def a_declared_wait_hides_no_other_key(shop):
     first, _ = await shop.enqueue(2, limits=("@order.b",))
     await shop.kit.advance(hours=2)
     yield "queue dead", "queue waiting"
-    shop.says(f"to mend: coord job retry {first}")
+    shop.says(f"to fix: coord job retry {first}")
     shop.is_down = False
     await shop.store.replay(first)
     await shop.kit.advance(hours=2)
@@ -397,7 +397,7 @@ async def a_dead_job_blocks_its_order_key(shop):
     first, _ = await shop.enqueue(2, limits=("@order.a",))
     await shop.kit.advance(hours=2)
     yield "queue dead", "queue waiting"
-    shop.says(f"to mend: coord job retry {first}")
+    shop.says(f"to fix: coord job retry {first}")
     shop.is_down = False
     await shop.store.replay(first)
     await shop.kit.run()
@@ -475,7 +475,7 @@ async def a_job_hangs_in_the_only_slot(shop):
     yield ()
     shop.wait(minutes=20)
     yield ("queue waiting",)
-    shop.says(f"to mend: coord job cancel {shop.running[0].id}")
+    shop.says(f"to fix: coord job cancel {shop.running[0].id}")
     await end()
     yield ()
 
@@ -677,7 +677,7 @@ async def a_due_time_is_missed_and_later_ones_run(shop):
     shop.wait(hours=3, minutes=1)
     await shop.kit.advance(days=8)
     yield ("schedule missed",)
-    shop.says("to mend: coord schedule run morning --due 2026-01-07T09:00:00+00:00")
+    shop.says("to fix: coord schedule run morning --due 2026-01-07T09:00:00+00:00")
     await shop.kit.schedules.run("morning", due="2026-01-07T09:00:00+00:00")
     await shop.kit.advance(days=1)
     yield ()

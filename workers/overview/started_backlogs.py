@@ -1,4 +1,4 @@
-"""Reads what queues owe in jobs that have started: those that run, keep failing or snooze."""
+"""Reads the backlogs of jobs that have started: those that run, keep failing or snooze."""
 
 from collections.abc import Iterator
 
@@ -13,15 +13,17 @@ from coord.workers.jobs.lifecycle.error_kinds import TEXT_CHARS_MAX, is_retrying
 from coord.workers.jobs.queries.error_groups import longest_retrying
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
-from coord.workers.overview.debts import HOUR_MS, MEND, PATIENCE_MS, SEE, Debt
+from coord.workers.overview.backlog import FIX, HOUR_MS, PATIENCE_MS, SEE, Backlog
 from coord.workers.overview.successes import Successes
 from coord.workers.overview.values import Overview
 from coord.workers.statistics.writer import only_snoozes
 from coord.workers.worker_registry import CurrentJob
 
 
-async def read_started_debts(site: Site, overview: Overview, successes: Successes) -> list[Debt]:
-    """Return the debts of jobs that run long or have failed; of each function, the oldest."""
+async def read_started_backlogs(
+    site: Site, overview: Overview, successes: Successes
+) -> list[Backlog]:
+    """Return the backlogs of jobs that run long or have failed; of each function, the oldest."""
     now, at = overview.unix_ms, site.places
     running = [
         (worker.name, JobId(*job.id.split(":", 1)), job)
@@ -38,25 +40,27 @@ async def read_started_debts(site: Site, overview: Overview, successes: Successe
     jobs = {job_id: job for job_id, kv in read if kv and (job := decode_job(kv.value))}
     failing = {job_id: job for job_id, job in jobs.items() if _failing_ms(job) >= PATIENCE_MS}
     await successes.read(HOUR_MS if failing else 0)
-    debts = [
+    backlogs = [
         (job.name, _failing(job_id, job, overview, successes)) for job_id, job in failing.items()
     ]
-    debts += await _snoozing(site, overview, successes)
+    backlogs += await _snoozing(site, overview, successes)
     in_line = {
         it.name for it in overview.queues if it.counts[State.READY] or it.counts[State.PARKED]
     }
-    debts += [
-        (listed.name, debt)
+    backlogs += [
+        (listed.name, backlog)
         for worker, job_id, listed in running
         if job_id in jobs
-        for debt in _running(worker, listed, jobs[job_id], overview, in_line, successes)
+        for backlog in _running(worker, listed, jobs[job_id], overview, in_line, successes)
     ]
-    debts.sort(key=lambda each: -each[1].since_unix_ms)
-    return [*{(it.about, name): it for name, it in debts if it.stands_still(now)}.values()]
+    backlogs.sort(key=lambda each: -each[1].since_unix_ms)
+    return [*{(it.about, name): it for name, it in backlogs if it.is_stalled(now)}.values()]
 
 
-async def _snoozing(site: Site, overview: Overview, successes: Successes) -> list[tuple[str, Debt]]:
-    """Return the debts of jobs that only ever snooze; workers name the last of each function."""
+async def _snoozing(
+    site: Site, overview: Overview, successes: Successes
+) -> list[tuple[str, Backlog]]:
+    """Return the backlogs of jobs that only ever snooze; workers name the last of each function."""
     at, now = site.places, overview.unix_ms
     marks, _ = await read_all(site.client, at.last_snoozes, prefix=True)
     queues = {each.name for each in overview.queues if each.counts[State.LATER]} if marks else ()
@@ -66,17 +70,17 @@ async def _snoozing(site: Site, overview: Overview, successes: Successes) -> lis
     )
     ids = [JobId(queue, item.decode(errors="replace")) for queue, item in named if queue in queues]
     keys = [at.queue(each.queue).later + each.item.encode() for each in ids]
-    debts = []
+    backlogs = []
     for job_id, kv in zip(ids, await read_keys(site.client, keys), strict=True):
         if kv and (job := decode_job(kv.value)) and only_snoozes(job, job.snoozes, now):
             await successes.read(DAY_MS)
-            debt = Debt(
+            backlog = Backlog(
                 f"queue {job_id.queue}", "waiting", f"job {job_id} of {job.name} has kept snoozing",
                 job.started_unix_ms, DAY_MS, advice=f"{SEE}job show {job_id}", is_held=True,
-                paid=successes.rate(job_id.queue, job.name, DAY_MS, DAY_MS, job.started_unix_ms),
+                done=successes.rate(job_id.queue, job.name, DAY_MS, DAY_MS, job.started_unix_ms),
             )  # fmt: skip
-            debts.append((job.name, debt))
-    return debts
+            backlogs.append((job.name, backlog))
+    return backlogs
 
 
 def _first_failure_unix_ms(job: Job) -> int:
@@ -98,20 +102,20 @@ def _failing_ms(job: Job) -> int:
     return last.ended_unix_ms - (_first_failure_unix_ms(job) or last.ended_unix_ms)
 
 
-def _failing(job_id: JobId, job: Job, overview: Overview, successes: Successes) -> Debt:
+def _failing(job_id: JobId, job: Job, overview: Overview, successes: Successes) -> Backlog:
     queue, since = job_id.queue, _first_failure_unix_ms(job)
     alike = (it.retrying for it in overview.errors if (it.queue, it.name) == (queue, job.name))
     count, age_ms = max(1, sum(alike)), max(1, overview.unix_ms - since)
     which = f"{count} jobs of {job.name} have" if count > 1 else f"1 job of {job.name} has"
-    debt = Debt(
+    backlog = Backlog(
         f"queue {queue}", "waiting", f"{which} kept failing", since, count=count,
         advice=f"{SEE}job show {job_id}",
         detail=short_headline(last_failure(job).cause, TEXT_CHARS_MAX),
     )  # fmt: skip
     if age_ms > max(DAY_MS, job.retry_for_ms + HOUR_MS):  # the success of others is no hope
-        return debt
-    paid = successes.rate(queue, job.name, HOUR_MS, HOUR_MS)
-    return evolve(debt, paid=paid, added=count / age_ms if paid else 0.0)
+        return backlog
+    done = successes.rate(queue, job.name, HOUR_MS, HOUR_MS)
+    return evolve(backlog, done=done, added=count / age_ms if done else 0.0)
 
 
 def _running(
@@ -121,7 +125,7 @@ def _running(
     overview: Overview,
     in_line: set[str],
     successes: Successes,
-) -> Iterator[Debt]:
+) -> Iterator[Backlog]:
     queue = listed.id.partition(":")[0]
     report = overview.progress.get(listed.id)
     if report and not (listed.progressed_unix_ms or report.message.startswith(WAITS_FOR)):
@@ -131,8 +135,8 @@ def _running(
         patience_ms = declared_ms + PATIENCE_MS
     elif queue in in_line:
         patience_ms = successes.usual_ms(job.name)
-    yield Debt(
+    yield Backlog(
         f"queue {queue}", "waiting", f"job {listed.id} of {job.name} has run without progress",
         max(listed.started_unix_ms, listed.progressed_unix_ms), patience_ms,
-        why=f"worker {worker} has it", advice=f"{MEND}job cancel {listed.id}",
+        why=f"worker {worker} has it", advice=f"{FIX}job cancel {listed.id}",
     )  # fmt: skip

@@ -1,4 +1,4 @@
-"""Reads what the queues of Celery applications owe, from the keys of `coord.celery.keys`.
+"""Reads the backlogs of Celery queues, from the keys of `coord.celery.keys`.
 
 Celery's workers keep no statistics, so a task that one of them holds is the only sign of progress.
 """
@@ -15,7 +15,7 @@ from coord.recipes.parts.key_counts import count_by_folder
 from coord.recipes.parts.paging import read_each
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.overview.debts import PATIENCE_MS, SEE, Debt, waiting_text
+from coord.workers.overview.backlog import PATIENCE_MS, SEE, Backlog, waiting_text
 
 _DEFAULT, _NAMED = b"celery/", b"celery."
 
@@ -36,40 +36,40 @@ class _Head(msgspec.Struct):
     headers: _Headers | None = None
 
 
-async def read_celery_debts(client: KeyStore) -> list[Debt]:
-    """Return the debts of all queues with ready tasks, in the spaces that the user may read."""
-    spaces, debts = [_DEFAULT], list[Debt]()
+async def read_celery_backlogs(client: KeyStore) -> list[Backlog]:
+    """Return the backlogs of all queues with ready tasks, in the spaces that the user may read."""
+    spaces, backlogs = [_DEFAULT], list[Backlog]()
     with if_permitted():
         spaces += [it for it in await count_by_folder(client, _NAMED) if it.endswith(b"/")]
     for space in spaces:
         with if_permitted():
-            debts += await _of_space(client, space)
-    return debts
+            backlogs += await _of_space(client, space)
+    return backlogs
 
 
-async def _of_space(client: KeyStore, space: bytes) -> list[Debt]:
+async def _of_space(client: KeyStore, space: bytes) -> list[Backlog]:
     folders = await count_by_folder(client, space + b"queue/", 2)
     ready = {place: count for place, count in folders.items() if place.endswith(b"/ready/")}
     if not ready:
         return []
     held = {each.split(b"/")[-2] for each in await count_by_folder(client, space + b"held/", 2)}
     heads = await read_each(client, [ops.get(place, prefix=True, limit=1) for place in ready])
-    own, debts = unquote(space[len(_NAMED) : -1]), []
+    own, backlogs = unquote(space[len(_NAMED) : -1]), []
     for (place, count), reply in zip(ready.items(), heads, strict=True):
         quoted = place.split(b"/")[-3]
         name, is_held = unquote(quoted), quoted in held
-        if reply.kvs and (since := _owed_since(reply.kvs[0].value)):
-            debt = Debt(
+        if reply.kvs and (since := _waiting_since(reply.kvs[0].value)):
+            backlog = Backlog(
                 f"celery {own}{'/' * bool(own)}{name}", "waiting", waiting_text(count, "task"),
                 since, DAY_MS if is_held else PATIENCE_MS, count, is_held=is_held,
                 why="its workers are behind" if is_held else "no worker of Celery takes them",
                 advice=f"{SEE}celery queues",
             )  # fmt: skip
-            debts.append(debt)
-    return debts
+            backlogs.append(backlog)
+    return backlogs
 
 
-def _owed_since(value: bytes) -> int:
+def _waiting_since(value: bytes) -> int:
     try:
         message = msgspec.msgpack.decode(value, type=_Message)
         headers = msgspec.json.decode(message.head, type=_Head).headers

@@ -1,4 +1,4 @@
-"""Reads what queues owe in jobs that are ready or parked, and what gates hold back of them.
+"""Reads the backlogs of jobs that are ready or parked, or held back by gates.
 
 The first job of each priority stands for those behind it, unless its wait is declared. Only one
 that is overdue, or has returned to its place, costs further reads.
@@ -31,13 +31,13 @@ from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitView
-from coord.workers.overview.debts import (
+from coord.workers.overview.backlog import (
+    FIX,
     HOUR_MS,
-    MEND,
     PATIENCE_MS,
     SEE,
-    Debt,
-    owed_since,
+    Backlog,
+    waiting_since,
     waiting_text,
 )
 from coord.workers.overview.declared_waits import DeclaredWaits, line_of, pause_ms, read_pauses
@@ -56,23 +56,23 @@ WEEKEND_MS = 3 * DAY_MS  # for so long, a batch that fills may get no job
 
 @frozen
 class _Head:
-    """The first job of a line, and what its queue owes since then."""
+    """The first job of a line, and the backlog that begins with it."""
 
     found: JobStatus
     job: Job
-    debt: Debt
+    backlog: Backlog
     interval_ms: int = 0  # between two starts under its limits
 
 
-async def read_waiting_debts(
+async def read_waiting_backlogs(
     site: Site,
     overview: Overview,
     served_by: Mapping[str, Sequence[str]],
     runs: RunHealth,
     limits: Sequence[LimitView],
     successes: Successes,
-) -> list[Debt]:
-    """Return the overdue debts: of each queue and each gate, that of the oldest job."""
+) -> list[Backlog]:
+    """Return the overdue backlogs: of each queue and each gate, that of the oldest job."""
     pauses = await read_pauses(site, limits)
     reader = _Reader(site, overview, served_by, runs, limits, pauses, successes)
     heads = [(view, State.READY, kv) for view in overview.queues for kv in view.heads]
@@ -101,12 +101,12 @@ async def read_waiting_debts(
             reader.add(view, state, kv, job)
         elif other := instead[kv.key]:
             reader.add(view, state, other, decode_job(other.value) or Job(""))
-    return await reader.debts()
+    return await reader.backlogs()
 
 
 def _has_returned(job: Job, now_unix_ms: int) -> bool:
     """Tell whether an old job has taken its place after a snooze, a retry or a delay."""
-    return job.created_unix_ms < min(owed_since(job), now_unix_ms - PATIENCE_MS + 1)
+    return job.created_unix_ms < min(waiting_since(job), now_unix_ms - PATIENCE_MS + 1)
 
 
 async def _longest(site: Site, heads: Sequence[KeyValue]) -> list[KeyValue]:
@@ -143,11 +143,11 @@ class _Reader:
             self._running[job.id.partition(":")[0]].append(job)
         self._heads = list[_Head]()
         self._gated: dict[str, tuple[int, KeyValue]] = {}
-        self._final = list[Debt]()
+        self._final = list[Backlog]()
 
     def add(self, view: QueueView, state: State, kv: KeyValue, job: Job) -> None:
         """Note the first job of a line, if it is overdue."""
-        queue, told = view.name, owed_since(job)
+        queue, told = view.name, waiting_since(job)
         since = told or self._now_unix_ms
         is_new = not self._served_by[queue] and self._was_never_served(view, job)
         # A job without a time has no claim to patience, where nothing can take it.
@@ -157,36 +157,40 @@ class _Reader:
         count = view.counts[State.READY] + view.counts[State.PARKED]
         job_id = JobId(queue, kv.key.rpartition(b"/")[2].decode(errors="replace"))
         what, advice = waiting_text(count), f"{SEE}job show {job_id}"
-        debt = Debt(f"queue {queue}", "waiting", what, since, count=count, advice=advice)
+        backlog = Backlog(f"queue {queue}", "waiting", what, since, count=count, advice=advice)
         if pauses := sorted(why for why in view.shut if not why.startswith(GATE)):
-            advice = f"{MEND}queue resume {queue}" if PAUSE.decode() in pauses else ""
+            advice = f"{FIX}queue resume {queue}" if PAUSE.decode() in pauses else ""
             why, said = f"it is closed by {', '.join(pauses)}", view.shut[pauses[0]]
             patience_ms = 0 if is_timeless else HOUR_MS
-            debt = evolve(debt, patience_ms=patience_ms, why=why, advice=advice, detail=said)
-            self._final.append(evolve(debt, is_held=True))
+            backlog = evolve(backlog, patience_ms=patience_ms, why=why, advice=advice, detail=said)
+            self._final.append(evolve(backlog, is_held=True))
             return
         closing = set(view.shut)
         for gate, at in self._gates.get(queue, ()):
             if GATE + gate.name not in closing or Release.of(gate, at).covers(kv, job):
                 closing.discard(GATE + gate.name)
-                debt = evolve(debt, since_unix_ms=max(debt.since_unix_ms, at.since_unix_ms))
+                backlog = evolve(
+                    backlog, since_unix_ms=max(backlog.since_unix_ms, at.since_unix_ms)
+                )
             elif not at.is_open and since <= self._gated.get(gate.name, (since,))[0]:
                 self._gated[gate.name] = since, kv
         if not closing:
-            self._add_unheld(JobStatus(job_id, state, kv, job), job, debt, is_new=is_new)
+            self._add_unheld(JobStatus(job_id, state, kv, job), job, backlog, is_new=is_new)
 
-    def _add_unheld(self, found: JobStatus, job: Job, debt: Debt, *, is_new: bool) -> None:
+    def _add_unheld(self, found: JobStatus, job: Job, backlog: Backlog, *, is_new: bool) -> None:
         queue, interval_ms = found.id.queue, 0
         if found.state is State.PARKED:
-            debt = evolve(debt, awaits=("steward",))
+            backlog = evolve(backlog, awaits=("steward",))
         if not self._served_by[queue]:
             why = f"no living worker runs this queue{', and none has so far' * is_new}"
-            debt = evolve(debt, why=why, advice=f"{MEND}worker start -Q {queue}")
-            debt = evolve(debt, patience_ms=0) if is_new or not owed_since(job) else debt
-        elif found.state is State.PARKED and (unrun := self._unrun.get(debt.about)):
+            backlog = evolve(backlog, why=why, advice=f"{FIX}worker start -Q {queue}")
+            backlog = (
+                evolve(backlog, patience_ms=0) if is_new or not waiting_since(job) else backlog
+            )
+        elif found.state is State.PARKED and (unrun := self._unrun.get(backlog.about)):
             why = unrun_text(unrun.name, unrun.why)
-            debt = evolve(debt, problem="unrunnable", what=waiting_text(unrun.jobs), why=why)
-            self._final.append(debt)
+            backlog = evolve(backlog, problem="unrunnable", what=waiting_text(unrun.jobs), why=why)
+            self._final.append(backlog)
             return
         elif found.state is State.PARKED:
             rules = (rule for name in job.limits if (rule := self._rules.get(name)) and rule.rate)
@@ -194,9 +198,9 @@ class _Reader:
             interval_ms = max([pause_ms(job, self._pauses), *intervals])
             # The job before it in its order key may wait for a retry.
             patience_ms = HOUR_MS if order_limit(job) else PATIENCE_MS
-            debt = evolve(debt, patience_ms=patience_ms + interval_ms)
-        if debt.is_overdue(self._now_unix_ms):
-            self._heads.append(_Head(found, job, debt, interval_ms))
+            backlog = evolve(backlog, patience_ms=patience_ms + interval_ms)
+        if backlog.is_overdue(self._now_unix_ms):
+            self._heads.append(_Head(found, job, backlog, interval_ms))
 
     def _was_never_served(self, view: QueueView, job: Job) -> bool:
         """Tell whether workers live, and nothing suggests that one will come for a queue."""
@@ -205,42 +209,42 @@ class _Reader:
         is_known = has_run or job.was_started or job.name in self._successes.last
         return bool(workers) and not is_known and not any(it.runs(view.name) for it in workers)
 
-    async def debts(self) -> list[Debt]:
-        """Measure what was added, and explain the oldest that stand still."""
+    async def backlogs(self) -> list[Backlog]:
+        """Measure what was added, and explain the oldest that are stalled."""
         now = self._now_unix_ms
         await self._successes.read(max(map(self._window_ms, self._heads), default=0))
-        standing: dict[str, _Head] = {}
+        stalled: dict[str, _Head] = {}
         # Where nothing runs or has succeeded, there is nothing to measure.
         busy = self._running.keys() | self._successes.queues
         heads = [each for each in self._heads if each.found.id.queue not in busy]
         moving = [each for each in self._heads if each.found.id.queue in busy]
         for head in sorted(heads + await with_each(moving, self._measured), key=_since):
-            if head.debt.stands_still(now):
-                standing.setdefault(head.debt.about, head)
-        unexplained = (each for each in standing.values() if not each.debt.why)
+            if head.backlog.is_stalled(now):
+                stalled.setdefault(head.backlog.about, head)
+        unexplained = (each for each in stalled.values() if not each.backlog.why)
         oldest = nsmallest(EXPLAINED_MAX, unexplained, key=_since)
         for head in await with_each(oldest, self._explained):
-            standing[head.debt.about] = head
+            stalled[head.backlog.about] = head
         final = sorted(self._final, key=lambda each: -each.since_unix_ms)
-        debts = {about: each.debt for about, each in standing.items()}
-        debts |= {each.about: each for each in final if each.is_overdue(now)}
-        return [*debts.values(), *filter(None, await with_each([*self._gated], self._of_gate))]
+        backlogs = {about: each.backlog for about, each in stalled.items()}
+        backlogs |= {each.about: each for each in final if each.is_overdue(now)}
+        return [*backlogs.values(), *filter(None, await with_each([*self._gated], self._of_gate))]
 
     def _window_ms(self, head: _Head) -> int:
         return min(DAY_MS, max(self._successes.usual_ms(head.job.name), 4 * head.interval_ms))
 
     async def _measured(self, head: _Head) -> _Head:
-        debt, queue, now = head.debt, head.found.id.queue, self._now_unix_ms
+        backlog, queue, now = head.backlog, head.found.id.queue, self._now_unix_ms
         is_next = self._is_next(head)
         window_ms = self._window_ms(head)
-        within_ms = window_ms if is_next else debt.patience_ms
-        paid = self._successes.rate(queue, "", window_ms, within_ms, debt.since_unix_ms)
-        if paid:
-            added = await self._added(head.found.kv, now - debt.since_unix_ms)
-            debt = evolve(debt, paid=paid, added=added)
+        within_ms = window_ms if is_next else backlog.patience_ms
+        done = self._successes.rate(queue, "", window_ms, within_ms, backlog.since_unix_ms)
+        if done:
+            added = await self._added(head.found.kv, now - backlog.since_unix_ms)
+            backlog = evolve(backlog, done=done, added=added)
         elif is_next:
-            debt = evolve(debt, since_unix_ms=now, patience_ms=PATIENCE_MS)
-        return evolve(head, debt=debt)
+            backlog = evolve(backlog, since_unix_ms=now, patience_ms=PATIENCE_MS)
+        return evolve(head, backlog=backlog)
 
     async def _added(self, head: KeyValue, age_ms: int) -> float:
         """Return how many jobs have joined a line in each millisecond of the later half of a wait.
@@ -255,7 +259,7 @@ class _Reader:
         return max(0, min(last, both - last)) / quarter_ms
 
     def _is_next(self, head: _Head) -> bool:
-        """Tell whether an older job of its queue is at work; that is a debt of its own."""
+        """Tell whether an older job of its queue is at work; that is a backlog of its own."""
         own = enqueued_revision(head.found.id.item.encode())
         return any(
             job.attempt == 1 and job.started_unix_ms and not self._awaits(job.id)
@@ -304,35 +308,41 @@ class _Reader:
         ]
         if waits:
             why += f"; slots held by jobs that wait for others' results: {len(waits)}"
-        advice = next(_remedies(told, head.found, self._rules), head.debt.advice)
-        return evolve(head, debt=evolve(head.debt, why=why, advice=advice, detail="\n".join(waits)))
+        advice = next(_remedies(told, head.found, self._rules), head.backlog.advice)
+        return evolve(
+            head, backlog=evolve(head.backlog, why=why, advice=advice, detail="\n".join(waits))
+        )
 
-    async def _of_gate(self, name: str) -> Debt | None:
+    async def _of_gate(self, name: str) -> Backlog | None:
         shut, (since, head) = self._shut[name], self._gated[name]
         gate, state, now = shut.gate, shut.state, self._now_unix_ms
         since = max(since, state.since_unix_ms)
-        debt = Debt(
+        backlog = Backlog(
             f"gate {name}", "stalled", "has held jobs back", since, _declared_ms(shut, since),
-            advice=f"{MEND}gate open {name}", extent=(state.openings,), is_held=True,
+            advice=f"{FIX}gate open {name}", extent=(state.openings,), is_held=True,
             awaits=("steward",),
         )  # fmt: skip
-        if state.has_failed or not debt.is_overdue(now):
+        if state.has_failed or not backlog.is_overdue(now):
             return None
         parts = zip(leaves(gate.condition), shut.verdict.leaves(), strict=True)
         unmet = [(leaf, at) for leaf, at in parts if not at.holds]
-        debt = evolve(debt, why=f"it waits for {' and '.join(at.condition for _, at in unmet)}")
+        backlog = evolve(
+            backlog, why=f"it waits for {' and '.join(at.condition for _, at in unmet)}"
+        )
         if signals := shut.signals:
-            debt = evolve(debt, advice=f"{MEND}gate signal {name} {signals[0]}")
+            backlog = evolve(backlog, advice=f"{FIX}gate signal {name} {signals[0]}")
         filling = next((at for leaf, at in unmet if isinstance(leaf, QueueSize)), None)
         if filling and now - (await self._newest(head))[1] < WEEKEND_MS:
-            missing, paid = filling.target - filling.value, filling.value / (now - since)
-            if not evolve(debt, count=missing, paid=paid).stands_still(now):
+            missing, done = filling.target - filling.value, filling.value / (now - since)
+            if not evolve(backlog, count=missing, done=done).is_stalled(now):
                 return None
         site = self._site
         history = await GateStore(site.client, site.places, site.timer).history(name)
         events = pairwise(each for each in history if each.what in ("set", "opened"))
         cycles = [end.unix_ms - start.unix_ms for start, end in events if end.what == "opened"][-3:]
-        return evolve(debt, patience_ms=max(debt.patience_ms, max(cycles, default=0) + DAY_MS))
+        return evolve(
+            backlog, patience_ms=max(backlog.patience_ms, max(cycles, default=0) + DAY_MS)
+        )
 
 
 def _declared_ms(shut: GateExplanation, since_unix_ms: int) -> int:
@@ -351,12 +361,12 @@ def _remedies(
     for reason in reasons:
         if reason.what == "order":
             is_dead = reason.words.endswith("retry or delete it")
-            yield f"{MEND}job retry {reason.name}" if is_dead else f"{SEE}job show {reason.name}"
+            yield f"{FIX}job retry {reason.name}" if is_dead else f"{SEE}job show {reason.name}"
         elif reason.what == "limit" and ") is full" in reason.words:
             if rule := rules.get(reason.name):
-                yield f"{MEND}limit set {shlex.quote(reason.name)}{_options(rule)}"
+                yield f"{FIX}limit set {shlex.quote(reason.name)}{_options(rule)}"
         elif reason.what == "worker" and found.state is State.READY:
-            yield f"{MEND}worker start -Q {found.id.queue}"
+            yield f"{FIX}worker start -Q {found.id.queue}"
 
 
 def _options(rule: Limit) -> str:
@@ -368,10 +378,10 @@ def _options(rule: Limit) -> str:
 
 
 def _since(head: _Head) -> int:
-    return head.debt.since_unix_ms
+    return head.backlog.since_unix_ms
 
 
 def _arrival(kv: KeyValue | None) -> tuple[int, int]:
     if kv is None or (job := decode_job(kv.value)) is None:
         return 0, 0
-    return enqueued_revision(kv.key.rpartition(b"/")[2]), owed_since(job)
+    return enqueued_revision(kv.key.rpartition(b"/")[2]), waiting_since(job)

@@ -1,0 +1,86 @@
+"""Decides whether pending work is stalled. Pure functions.
+
+A backlog is stalled when its oldest item is overdue, and recent successes would not clear it. The
+rule does not depend on the cause, which a backlog only carries as text.
+"""
+
+from collections.abc import Iterable, Iterator
+
+from attrs import frozen
+
+from coord.diagnostics.finding import Finding, Severity
+from coord.durations import span_text
+from coord.workers.jobs.job import DAY_MS, Job
+
+PATIENCE_MS = 600_000  # outlasts a deployment, and the start of a machine
+HOUR_MS = 3_600_000
+HORIZON_MS = 14 * DAY_MS  # within which recent successes must clear a backlog
+SEE = "; see coord "
+FIX = "; to fix: coord "
+
+
+@frozen
+class Backlog:
+    """Pending work of a queue, a function, a schedule or another subject.
+
+    Attributes:
+        about, problem, extent, detail: as in its `Finding`.
+        what: a description, such as "3 jobs have waited".
+        since_unix_ms: since when the oldest item has been pending.
+        patience_ms: for how long that is normal.
+        count: the number of pending items.
+        done, added: how many items were recently completed and added, per millisecond.
+        why: what holds the oldest back, without user data.
+        advice: SEE or FIX, with the rest of a command.
+        is_held: whether a pause, a gate or a policy holds it back, so that it is only a warning.
+        awaits: the subjects whose problems would explain it, such as "steward".
+    """
+
+    about: str
+    problem: str
+    what: str
+    since_unix_ms: int
+    patience_ms: int = PATIENCE_MS
+    count: int = 1
+    done: float = 0.0
+    added: float = 0.0
+    why: str = ""
+    advice: str = ""
+    detail: str = ""
+    extent: tuple[int, ...] = ()
+    is_held: bool = False
+    awaits: tuple[str, ...] = ()
+
+    def is_overdue(self, now_unix_ms: int) -> bool:
+        """Tell whether its patience is used up."""
+        return now_unix_ms - self.since_unix_ms >= self.patience_ms
+
+    def is_stalled(self, now_unix_ms: int) -> bool:
+        """Tell whether it is a problem."""
+        return self.is_overdue(now_unix_ms) and (self.done - self.added) * HORIZON_MS < self.count
+
+
+def stall_findings(backlogs: Iterable[Backlog], now_unix_ms: int) -> Iterator[Finding]:
+    """Yield a finding for each backlog that is stalled; an error if nothing at all is done."""
+    for backlog in backlogs:
+        if backlog.is_stalled(now_unix_ms):
+            text = f"{backlog.what} for {span_text(max(0, now_unix_ms - backlog.since_unix_ms))}"
+            if backlog.done:
+                rates = (f"{each * HOUR_MS:,.1f}" for each in (backlog.done, backlog.added))
+                text += ", with {} done and {} added in an hour".format(*rates)
+            text += (f": {backlog.why}" if backlog.why else "") + backlog.advice
+            severity = Severity.WARNING if backlog.done or backlog.is_held else Severity.ERROR
+            yield Finding(
+                severity, backlog.about, text, backlog.detail, backlog.problem, backlog.extent
+            )
+
+
+def waiting_since(job: Job) -> int:
+    """Return since when a job in line could have run; 0 if it does not tell."""
+    interrupted = job.history[-1].ended_unix_ms if job.history else 0
+    return max(job.created_unix_ms, job.due_unix_ms, interrupted)
+
+
+def waiting_text(count: int, thing: str = "job") -> str:
+    """Return the beginning of a sentence that a duration ends."""
+    return f"1 {thing} has waited" if count == 1 else f"{count} {thing}s have waited, the oldest"
