@@ -728,6 +728,7 @@ MOVED = {
         "statuses_of=coord.diagnostics.members:statuses_of"
     ),
     "coord.workers.overview.network_findings": "coord.diagnostics.network_findings",
+    "coord.workers.overview.unrun": "coord.workers.overview.unrunnable",
     "coord.workers.pipelines.blocking": "coord.workers.blocking",
     "coord.workers.pipelines.cancelling": "coord.workers.pipelines.cancellation",
     "coord.workers.pipelines.codec": "coord.workers.pipelines.run",

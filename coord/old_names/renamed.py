@@ -158,7 +158,7 @@ RENAMED: dict[str, str] = {
         "WAITED_MS=coord.workers.retired.thresholds:WAITED_MS"
     ),
     "coord.workers.overview.reader": "look=read_overview",
-    "coord.workers.overview.unrun": "look_for_unrun=find_unrunnable",
+    "coord.workers.overview.unrunnable": "look_for_unrun=find_unrunnable",
     "coord.workers.pipelines.cache": "PipelineCache.look_again=mark_changed",
     "coord.workers.pipelines.chore": "PipelineChore.run(term)=tenure",
     "coord.workers.pipelines.cleanup": "forget_for_ever(term)=tenure",

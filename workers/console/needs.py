@@ -29,7 +29,7 @@ from coord.workers.jobs.states import State
 from coord.workers.overview.backlog import FIX, SEE
 from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.findings import findings
-from coord.workers.overview.lost_dues import LostDue
+from coord.workers.overview.missed_runs import LostDue
 from coord.workers.overview.run_health import RunHealth
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.run import RUN_ENDED, Run

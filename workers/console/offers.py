@@ -10,7 +10,7 @@ from coord.workers.jobs.fields.encoded import described_args
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.run_info import due_text
 from coord.workers.jobs.states import State
-from coord.workers.overview.lost_dues import LostDue
+from coord.workers.overview.missed_runs import LostDue
 from coord.workers.pipelines.run import Run
 from coord.workers.views.redaction import redacted
 

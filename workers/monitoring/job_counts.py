@@ -16,7 +16,7 @@ from coord.workers.overview.findings import findings
 from coord.workers.overview.reader import count_startable, read_job_overview
 from coord.workers.overview.relays import RelayReport
 from coord.workers.overview.run_health import RunHealth
-from coord.workers.overview.unrun import Unrun
+from coord.workers.overview.unrunnable import Unrun
 
 LATE_MS = 10_000
 
@@ -72,7 +72,7 @@ async def count_jobs(store: JobStore, last_runs: LastRuns | None = None) -> JobN
         facts.relays,
         facts.quotas,
         {one.name: one.counts[State.HELD] + await count_startable(store, one) for one in queues},
-        overview.unrun,
+        overview.unrunnable,
         tuple(each for each in found if each.severity is not Severity.NOTE),
         facts.builds.reports,
         {name: each.unix_ms for name, each in facts.successes.items()},

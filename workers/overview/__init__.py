@@ -1,10 +1,11 @@
 """The state and problems of jobs, for `coord top`, `coord doctor`, the console and the metrics.
 
 reader, values, text          the overview: reading it, its types, its tables
-facts, run_health, lost_dues  what is read in addition, to judge health
+facts, run_health             what is read in addition, to judge health
 backlog, *_backlogs           the rule for stalled work, and the readers of pending work
 successes                     the recent successes of each function
 declared_waits                finds the parked jobs whose wait is intended
+missed_runs, unrunnable       scheduled runs that did not happen, and jobs that no worker can run
 causes                        groups effects under their cause
 findings, *_findings          the judgement; `coord.diagnostics` has that of members
 acknowledgements, problems    what people say of problems, and the store for that

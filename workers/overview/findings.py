@@ -27,7 +27,7 @@ from coord.workers.overview.facts import Facts, QueueFacts, why_in_short
 from coord.workers.overview.relays import relay_findings
 from coord.workers.overview.run_findings import run_findings
 from coord.workers.overview.run_health import RunHealth
-from coord.workers.overview.unrun import Unrun
+from coord.workers.overview.unrunnable import Unrun
 from coord.workers.overview.values import Overview
 from coord.workers.schedules.starting.plan import is_settled_ahead
 
@@ -56,7 +56,9 @@ def findings(facts: Facts) -> list[Finding]:
         for queue in facts.queues:
             found += _queue(facts, queue, told)
             found += _dead(f"queue {queue.view.name}", queue, errors[queue.view.name])
-        found += (_unrun(it) for it in facts.overview.unrun if not it.jobs or it.about not in told)
+        found += (
+            _unrun(it) for it in facts.overview.unrunnable if not it.jobs or it.about not in told
+        )
         found += _expired(facts)
         found += _schedules(facts, facts.overview)
         found += run_findings(facts.runs, facts.unix_ms)

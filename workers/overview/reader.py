@@ -20,7 +20,7 @@ from coord.workers.jobs.queries.error_groups import error_groups
 from coord.workers.jobs.queries.queues import QueueView, views
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.unrun import find_unrunnable
+from coord.workers.overview.unrunnable import find_unrunnable
 from coord.workers.overview.values import (
     PIPELINES_MAX,
     Overview,

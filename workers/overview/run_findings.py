@@ -6,7 +6,7 @@ from coord.diagnostics.finding import Finding, error, note, warning
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import due_text, local_time
 from coord.workers.overview.backlog import FIX, SEE
-from coord.workers.overview.lost_dues import LostDue
+from coord.workers.overview.missed_runs import LostDue
 from coord.workers.overview.run_health import RunHealth, ScheduleHealth
 from coord.workers.reconcile.reconciler import conflict_text
 from coord.workers.views.run_text import backfill_text

@@ -23,7 +23,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
-from coord.workers.overview.lost_dues import LostDue, read_lost_dues
+from coord.workers.overview.missed_runs import LostDue, read_lost_dues
 from coord.workers.overview.values import SCHEDULES_MAX
 from coord.workers.pipelines import cleanup
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of

@@ -13,7 +13,7 @@ from coord.recipes.progress import Progress
 from coord.workers.jobs.queries.error_groups import ErrorGroup
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.states import State
-from coord.workers.overview.unrun import Unrun
+from coord.workers.overview.unrunnable import Unrun
 from coord.workers.pipelines.run import Run
 from coord.workers.schedules.store import Listed
 from coord.workers.worker_registry import WorkerEntry

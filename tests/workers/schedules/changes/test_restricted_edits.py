@@ -13,7 +13,7 @@ from coord.workers import roles
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.lost_dues import read_lost_dues
+from coord.workers.overview.missed_runs import read_lost_dues
 from coord.workers.schedules.schedule import Every, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.testing.hand_timer import HandTimer

@@ -17,7 +17,7 @@ from coord.workers.jobs.fleet.functions import (
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.lifecycle.transitions import announce_left
 from coord.workers.jobs.states import State
-from coord.workers.overview.unrun import find_unrunnable
+from coord.workers.overview.unrunnable import find_unrunnable
 from coord.workers.schedules.schedule import ScheduleState
 from coord.workers.schedules.store import Listed
 from coord.workers.worker_registry import WorkerEntry, living_workers
