@@ -12,8 +12,8 @@ from pathlib import Path
 from coord.testing.local_cluster import stop
 
 ROOT = Path(__file__).resolve().parents[2]
-PREVIOUS_COMMIT = "f23bd380"
-PREVIOUS = ROOT / "tests/golden/releases/0.6.0"
+PREVIOUS_COMMIT = "7b43b19d"
+PREVIOUS = ROOT / "tests/golden/releases/0.7.0"
 PATIENCE_S = 200
 _WITH_CHEAP_HASHES = """
 import runpy, coord.auth.scram

@@ -16,7 +16,7 @@ from tests.releases.record_data import SMALL
 from tests.releases.shop_site import PATIENCE_S, PREVIOUS, ROOT, ShopSite
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(900)]
-KEPT_LEVELS = {"member": ("--feature-level", "7"), "worker": ("--format-level", "2")}
+KEPT_LEVELS = {"member": ("--feature-level", "8"), "worker": ("--format-level", "3")}
 PLANTED = ('raise NameError("recipt")', 'raise ConnectionError("planted")', "raise NoRetry(")
 NAMES = ("n1", "n2", "n3")
 USERS = ("root", "viewer", "enqueuer", "signaller", "operator", "worker")
