@@ -21,10 +21,6 @@ CERTIFICATE_ERROR_MS = 2 * 24 * _HOUR_MS
 def backup_findings(statuses: Sequence[StatusReply]) -> Iterator[Finding]:
     """Yield findings about each continuous backup; there is at least one status."""
     newest = max(statuses, key=lambda it: (bool(it.backups), it.applied_index, it.backup_unix_ms))
-    if newest.backup_unix_ms and not newest.backups:  # members of 0.6.0 tell only the worst
-        saved_ms, faults = newest.backup_unix_ms, newest.backup_faults
-        worst = BackupStatus((), "", "", newest.unix_ms, saved_ms, faults=faults)
-        yield from _backup(worst, newest.unix_ms)
     for backup in newest.backups:
         yield from _backup(backup, newest.unix_ms)
 

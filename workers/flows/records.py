@@ -7,12 +7,10 @@ record belongs to is decided by its fields, in `replay.matching`.
 """
 
 from enum import IntEnum
-from typing import Annotated
 
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JournalLine
 
@@ -148,8 +146,8 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     cause: str = ""
     checkpoint: str = ""
     is_mistake: bool = False
-    attempts_max: Annotated[int, Since(3)] = 0
-    retry_until_unix_ms: Annotated[int, Since(3)] = 0
+    attempts_max: int = 0
+    retry_until_unix_ms: int = 0
 
     @property
     def is_legacy(self) -> bool:

@@ -281,7 +281,7 @@ class FlowStore:
             some, prefix = names[-FORGOTTEN_AT_ONCE:], self._records(view)
             changes: list[TxnOp] = [ops.delete(prefix + name.encode()) for name in some]
             changes += rewind_state(FlowKeys(self._places, view.found.id), view.records, some)
-            changes += await _replacing_children(self._jobs.site, view, some)
+            changes += _replacing_children(self._jobs.site, view, some)
             if SUSPENDED in some:
                 changes.append(ops.delete(FlowKeys(self._places, view.found.id).suspended))
             is_last = len(some) == len(names)
@@ -523,10 +523,10 @@ def _children_of(view: FlowView, names: Sequence[str]) -> list[JobId]:
     ]
 
 
-async def _replacing_children(site: Site, view: FlowView, gone: Sequence[str]) -> list[TxnOp]:
+def _replacing_children(site: Site, view: FlowView, gone: Sequence[str]) -> list[TxnOp]:
     """Return the operations that note that the children of some records are enqueued anew."""
     revisions = [enqueued_revision(child.item.encode()) for child in _children_of(view, gone)]
-    if not revisions or not await site.levels.is_reached(Restart.since):
+    if not revisions:
         return []
     first = min(revisions)
     return noting_restart(site, view.found.id, first, Restart(from_revision=first))

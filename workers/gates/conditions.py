@@ -9,7 +9,7 @@ serves to decide, to explain, and to find the time at which the clock alone can 
 import datetime
 from collections.abc import Callable, Iterator
 from datetime import timedelta
-from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias
+from typing import TYPE_CHECKING, Literal, TypeAlias
 
 import msgspec
 
@@ -23,7 +23,6 @@ from coord.recipes.gates.condition_tree import leaves as leaves
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.calls.checks import TIME_MS_MAX, UNIX_MS_MAX
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.job import JobId
 from coord.workers.timetable.relative_time import parse_relative, relative_text
 
@@ -133,7 +132,7 @@ class RunDone(
     schedule: str
     stage: str = ""
     if_failed: Literal["wait", "fail"] = "wait"
-    same_day: Annotated[bool, Since(3)] = True
+    same_day: bool = True
 
 
 class PipelineDone(

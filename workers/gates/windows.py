@@ -9,7 +9,7 @@ so every ended job counts for one opening.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import Annotated, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 from attrs import field, frozen
@@ -23,7 +23,6 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import ask
 from coord.workers.gates.conditions import Condition, Leaf, LeafState, NoneDead, QueueSize, leaves
 from coord.workers.gates.counts import counting, ended_since, read_totals
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
@@ -51,9 +50,9 @@ class Mark(msgspec.Struct, frozen=True, omit_defaults=True):
     done: dict[str, int] = {}
     number: int = 0
     before: "Mark | None" = None
-    lasted_ms: Annotated[int, Since(3)] = 0
-    carried_unix_ms: Annotated[int, Since(3)] = 0
-    guessed: Annotated[dict[str, int], Since(3)] = {}
+    lasted_ms: int = 0
+    carried_unix_ms: int = 0
+    guessed: dict[str, int] = {}
 
 
 class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -77,11 +76,11 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
     is_open: bool = False
     done: dict[str, int] = {}
     revisions: tuple[int, int] = (0, 0)
-    closes_unix_ms: Annotated[int, Since(3)] = 0
-    opened_revision: Annotated[int, Since(3)] = 0
-    is_overtaken: Annotated[bool, Since(3)] = False
-    used: Annotated[dict[str, int], Since(3)] = {}
-    unsure_unix_ms: Annotated[int, Since(3)] = 0
+    closes_unix_ms: int = 0
+    opened_revision: int = 0
+    is_overtaken: bool = False
+    used: dict[str, int] = {}
+    unsure_unix_ms: int = 0
 
     @property
     def ends_unix_ms(self) -> int:

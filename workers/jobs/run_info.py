@@ -6,7 +6,7 @@ Like the context of a trace, the run travels in a header, from a job to the jobs
 import hashlib
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
-from typing import Annotated, Any, Literal, TypeAlias, TypeVar
+from typing import Any, Literal, TypeAlias, TypeVar
 
 import msgspec
 
@@ -15,7 +15,6 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import TxnOp
 from coord.workers.jobs.fields.headers import RUN, SCHEDULE_RULE
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.fields.zones import in_zone
@@ -95,7 +94,7 @@ class RunOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     state: RunStatus
     ended_unix_ms: int = 0
     error: str = ""
-    stale_stage: Annotated[str, Since(3)] = ""
+    stale_stage: str = ""
 
     @classmethod
     def of_job(cls, ending: JobOutcome) -> "RunOutcome":

@@ -240,9 +240,8 @@ class JobStore:
         """Give a waiting job another queue or priority, and return the id that contains those.
 
         It keeps its age, attempts, checkpoint, due time and unique key. Its first id stays its
-        `ctx.id`, and each of its ids leads to it for as long as it or its result is kept. While a
-        worker is below format level 3, `ctx.id` becomes the new id, and the old one leads to it for
-        `result_ttl` after its due time. For `by`, see `cancel`.
+        `ctx.id`, and each of its ids leads to it for as long as it or its result is kept. For `by`,
+        see `cancel`.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.

@@ -159,7 +159,6 @@ async def prepare_retry(
     is_given, asked, renewed = definition is not None, request, set[str]()
     if definition is not None:
         check(definition)
-        definition = await start.fitted(site.client, site.places, definition)
         await start.check_gates(site.client, site.places, definition)
     while True:  # until no stage would run anew with jobs that the definition no longer has
         fit, request = Correction(old, run), asked
@@ -204,14 +203,13 @@ async def prepare_retry(
         after = with_new_jobs(after, spec, hooked=hooked)
     if current and after.info:  # a stage that was added may need a parameter that came with it
         after = replace(after, info=replace(after.info, params=current.params | after.info.params))
-    if await site.levels.is_reached(3):
-        after = _with_traces(after, plan, fit, left, has_definition=definition is not None)
-        is_adopted = definition is not None and asked.scope != "alone"
-        is_own = bool(run.schedule) and is_given if is_adopted else run.has_own_definition
-        after = replace(after, has_own_definition=is_own)
-        notes += await _notes(site, pipeline, spec, run, plan, left)
-        if redone:  # not only the durable ones: a deleted function may have left children
-            notes += noting_restart(site, pipeline, revision, Restart(tuple(sorted(redone))))
+    after = _with_traces(after, plan, fit, left, has_definition=definition is not None)
+    is_adopted = definition is not None and asked.scope != "alone"
+    is_own = bool(run.schedule) and is_given if is_adopted else run.has_own_definition
+    after = replace(after, has_own_definition=is_own)
+    notes += await _notes(site, pipeline, spec, run, plan, left)
+    if redone:  # not only the durable ones: a deleted function may have left children
+        notes += noting_restart(site, pipeline, revision, Restart(tuple(sorted(redone))))
     options = spec if definition is not None else current.pipeline if current else None
     after = await _with_current_options(site, after, old, options)
     return PreparedRetry(

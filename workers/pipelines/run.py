@@ -11,14 +11,13 @@ from enum import Enum
 from functools import cached_property
 from itertools import compress
 from operator import is_not
-from typing import Annotated, Any
+from typing import Any
 
 import msgspec
 from attrs import define, evolve
 
 from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten, decode_as
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo, RunOutcome
@@ -128,9 +127,9 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     changes: tuple[OptionChange, ...] = ()
     given_up: tuple[str, ...] = ()
     is_announced: bool = False
-    is_outworn: Annotated[bool, Since(3)] = False
-    has_run_before: Annotated[bool, Since(3)] = False
-    is_stale: Annotated[bool, Since(3)] = False
+    is_outworn: bool = False
+    has_run_before: bool = False
+    is_stale: bool = False
 
     @property
     def lacks(self) -> tuple[str, ...]:
@@ -202,7 +201,7 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
     overdue_unix_ms: int = 0
     declared: dict[str, str] = {}
     is_partial: bool = False
-    has_own_definition: Annotated[bool, Since(3)] = False
+    has_own_definition: bool = False
 
     @property
     def title(self) -> str:

@@ -48,7 +48,6 @@ from coord.workers.gates.windows import (
     success_queues,
 )
 from coord.workers.jobs.fields.unknown_fields import decode_as
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
@@ -190,7 +189,6 @@ class RunGates:
         self._places = places
         self._is_steward = is_steward
         self._rules = RuleVersions(client, places)
-        self._levels = FormatLevel(client, places)
 
     async def read(
         self, run: Run, stages: Sequence[Stage], now_unix_ms: int
@@ -304,8 +302,6 @@ class RunGates:
         it has waited for one, or has counted those of a due time without a run. The second half of
         an interval is always the next one's.
         """
-        if not await self._levels.is_reached(3):
-            return _CountEnd()
         since = _waits_since(run, stage)
         interval_ms = info.due_unix_ms - info.previous_unix_ms
         halfway = _halfway(info)

@@ -55,7 +55,7 @@ async def remembering_steps(site: Site, pipeline: str, run: Run) -> list[TxnOp]:
         return []
     steps = note_steps(site.places, run.info, has_steps=await _has_steps(site, pipeline, run))
     is_plain = run.state is RunState.DONE and not run.retries
-    if run.info is None or is_plain or not await site.levels.is_reached(3):
+    if run.info is None or is_plain:
         return steps
     return [*steps, noting_stages(site.places, run.info, msgspec.json.encode(run))]
 

@@ -13,7 +13,7 @@ from coord.protocol.requests import TxnOp
 from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.fields.fillings import digest_in, template_hash
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE
-from coord.workers.jobs.job import Job, decode_job, encode_job
+from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import inherit_run
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of, stage_of
@@ -55,17 +55,6 @@ def group_ends_in(group: str, stage: str) -> bool:
     """Tell whether a group belongs to a stage with this name."""
     family = stage_of(group)
     return family is not None and family[1] == stage
-
-
-def for_older_workers(own: Job, spawned: bytes) -> bytes:
-    """Return an encoded job from `joined` without a `retry_for` that its page would have.
-
-    Below `retry_time.LEVEL`, the steward may be unable to read such a page. The attempts remain.
-    """
-    job = decode_job(spawned)
-    if job is None or not job.retry_for_ms or job.group in ("", own.group):
-        return spawned
-    return encode_job(msgspec.structs.replace(job, retry_for_ms=0))
 
 
 def fed_pages(places: Places, job: Job) -> list[bytes]:

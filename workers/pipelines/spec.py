@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 from functools import cached_property
 from itertools import chain
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -33,7 +33,6 @@ from coord.workers.gates.conditions import (
 from coord.workers.jobs.calls.options import STORED, stored_job
 from coord.workers.jobs.calls.order import Order, skips_dead, split_order, with_order
 from coord.workers.jobs.fields.headers import tags_apart, tags_with
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
 
@@ -70,7 +69,7 @@ class JobTemplate(
     limits: tuple[str, ...] = ()
     total_limit_ms: int = 0
     order: Order | None = None
-    retry_for_ms: Annotated[int, Since(3)] = 0
+    retry_for_ms: int = 0
     if TYPE_CHECKING:
         retry_for: Duration = ALIAS
         max_attempts: int = ALIAS

@@ -28,7 +28,6 @@ from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo, plain_params
 from coord.workers.jobs.site import Site
@@ -41,7 +40,6 @@ from coord.workers.pipelines.spec import (
     JobTemplate,
     Pipeline,
     Stage,
-    changed_calls,
 )
 from coord.workers.timetable.relative_time import resolve_relative
 
@@ -66,7 +64,6 @@ async def start(
     check(pipeline)
     if once:
         check_name("once", once)
-    pipeline = await fitted(site.client, site.places, pipeline)
     await check_gates(site.client, site.places, pipeline)
     if info is not None:
         pipeline = fix_times(pipeline, info.due_unix_ms, info.zone)
@@ -115,14 +112,6 @@ async def _existing(site: Site, places: PipelinePlaces, answer: object) -> str:
                 time_text(run.ended_unix_ms + run.keep_ms),
             )
     return made
-
-
-async def fitted(client: KeyStore, places: Places, pipeline: Pipeline) -> Pipeline:
-    """Return a pipeline as the space can store it: beside older workers, attempts are counted."""
-    has_time = any(call.retry_for_ms for stage in pipeline.stages for call in stage.calls)
-    if not has_time or await FormatLevel(client, places).is_reached(retry_time.LEVEL):
-        return pipeline
-    return changed_calls(pipeline, lambda call, _: msgspec.structs.replace(call, retry_for_ms=0))
 
 
 async def check_gates(

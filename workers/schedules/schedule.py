@@ -9,7 +9,7 @@ if arguments contain bytes. The first byte distinguishes the two, as for jobs.
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias, TypeVar
 
 import msgspec
 
@@ -17,7 +17,6 @@ from coord.aliases import ALIAS, AliasedMeta, Aliases, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.calls.new_job import NewJob
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, is_json
 from coord.workers.jobs.run_info import RunOutcome
@@ -395,8 +394,8 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     restores: int | None = None
     user: str = ""
     action: str = ""
-    until_unix_ms: Annotated[int, Since(3, is_optional=True)] = 0
-    withdraws: Annotated[tuple[int, ...], Since(3, is_optional=True)] = ()
+    until_unix_ms: int = 0
+    withdraws: tuple[int, ...] = ()
 
 
 # --- encoding -------------------------------------------------------------------------------------

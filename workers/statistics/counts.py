@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Iterable
-from typing import ClassVar
 
 import msgspec
 
@@ -65,7 +64,6 @@ def total(some: Iterable[Counts]) -> Counts:
 class LastSuccess(msgspec.Struct, frozen=True):
     """When a job of a function last succeeded, and the longest run that its worker has seen."""
 
-    since: ClassVar[int] = 3  # under a key of its own, which earlier releases do not read
     unix_ms: int
     longest_ms: int
 

@@ -28,7 +28,6 @@ from coord.workers.jobs.states import State
 from coord.workers.steward.chore import LONG_AGO, EarliestDueWatch, Tenure, make_moves
 
 PAGE_ENTRIES = 256
-DIGEST_LEVEL = 3
 TRIES_MAX = 3  # in a row for one key; then the others have their turn
 STUCK_PAUSE_MS = 100  # if no spawn could be carried out
 CANCEL_PAUSE_MS = 1_000  # if all wait for holders to stop, which an undo can make long
@@ -134,9 +133,6 @@ async def _handle(tenure: Tenure, site: Site, spawns: Sequence[_Pending]) -> boo
         if number != at and each.new.when_taken is policy
     )
     await make_moves(tenure, [Move((*own.compare, *each.compare), each.ops) for each in covered])
-    if counting[at].job.key_filling:
-        # An older steward would miss the revision beside a digest, and drop later spawns.
-        own = replace(own, with_digest=await site.levels.is_reached(DIGEST_LEVEL))
     new = replace(counting[at], origin=replace(own, compare=(tenure.guard(), *own.compare)))
     for _ in range(TRIES_MAX):
         try:

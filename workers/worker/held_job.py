@@ -171,11 +171,9 @@ class HeldJob(msgspec.Struct, eq=False):
             job = job.with_run(Attempt(self.attempt, "", worker, started_unix_ms, now_unix_ms, log))
         self.job = job
 
-    def record_losses(self, *, trusts_records: bool = True, corrects: bool = True) -> None:
+    def record_losses(self, *, trusts_records: bool = True) -> None:
         """Count the attempts that were lost with their workers; see `attempts.claimed`."""
-        claimed = attempts.claimed(
-            self.job, self.kv.claims, trusts_records=trusts_records, corrects=corrects
-        )
+        claimed = attempts.claimed(self.job, self.kv.claims, trusts_records=trusts_records)
         self.job, self.attempt, self.losses = claimed.job, claimed.attempt, claimed.losses
 
     def regain(self, kv: KeyValue) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Coroutine, Mapping, Sequence
 from functools import partial
 
 import structlog
-from attrs import Factory, define, field
+from attrs import Factory, define
 
 from coord.client import ops
 from coord.client.concurrency.tasks import join
@@ -14,7 +14,6 @@ from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import retry_time
@@ -26,7 +25,6 @@ from coord.workers.worker.held_job import (
     HeldJob,
     claim_of,
 )
-from coord.workers.worker.outage_log import warn
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.shutdown import Shutdown
 from coord.workers.worker.telemetry import WorkerCounters
@@ -97,11 +95,6 @@ class SessionContext:
     shutdown: Shutdown = Factory(Shutdown)
     group: asyncio.TaskGroup | None = None
     _background: list[asyncio.Task[None]] = Factory(list)
-    _levels: FormatLevel = field(init=False)
-
-    @_levels.default
-    def _no_levels(self) -> FormatLevel:
-        return FormatLevel(self.client, self.places, self.timer)
 
     @property
     def places(self) -> Places:
@@ -111,11 +104,6 @@ class SessionContext:
     def with_retry_time(self, job: Job) -> Job:
         """Return a job with the `retry_for` that holds for it, if any."""
         return retry_time.as_declared(job, self.pool.known.functions)
-
-    async def corrects_attempts(self) -> bool:
-        """Tell whether all workers go by the time of `retry_for`; waits through an outage."""
-        asking = partial(self._levels.is_reached, retry_time.LEVEL)
-        return await until_answered(asking, warn("cluster unavailable", worker=self.settings.name))
 
     def spawn(self, work: Coroutine[object, object, None]) -> None:
         """Start work that ends by itself, and that the end of the session waits for."""

@@ -160,7 +160,7 @@ class Group:
         return free_bytes
 
     def _follow_space_alarms(self) -> None:
-        """Publish the leader's alarms; one of version 0.6.0 has them in the store."""
+        """Publish the leader's alarms, and any that version 0.6.0 left in the store."""
         directory, logged = self.directory, self._replica.applying.store.alarms
         before, short = directory.short_of_space, self.duties.short_of_space.union(logged)
         if not (before or short):

@@ -20,7 +20,6 @@ from coord.workers import (
     listed,
 )
 from coord.workers.flows.errors import NotMendable
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.overview.run_health import are_made_up
 from coord.workers.schedules.changes.retries import replay_unseen
@@ -248,19 +247,6 @@ def test_a_dead_child_does_not_hold_back_its_successor_by_an_order_key(kit: Kit)
     kit.pipelines.retry(bad_night(kit, "in order"), "bill", again=True)
     kit.run()
     assert sent == ["invoice"]
-
-
-def test_nothing_new_is_stored_beside_older_workers(kit: Kit, monkeypatch: Any) -> None:
-    async def is_reached(_: object, level: int) -> bool:
-        return level < 3
-
-    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
-    made = bad_night(kit, "undone")
-    for again in (False, True):
-        kit.pipelines.retry(made, "bill", again=again)
-        kit.run()
-    stored = kit.client.get("coord/", prefix=True).kvs
-    assert [kv.key for kv in stored if b"@restart" in kv.key or b"origins" in kv.value] == []
 
 
 @pytest.mark.parametrize("how", ["left", "left below", "left by a dead child", "left with a key"])

@@ -30,7 +30,6 @@ from coord.workers import (
 )
 from coord.workers.errors import NotEnded, NothingToRetry, Repetition, UnknownPipeline
 from coord.workers.gates.awaited_dues import awaited_dues
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo
 from coord.workers.overview.run_findings import run_findings
 from coord.workers.overview.run_health import read_run_health
@@ -592,15 +591,8 @@ def test_the_advice_for_a_changed_stage_runs_its_new_jobs(kit: Kit) -> None:
     assert (ran, app.pipelines.status(made).lacks) == (["new 1"], ())
 
 
-@pytest.mark.parametrize("level", [2, 3])
 @pytest.mark.parametrize("has_ended_well", [False, True])
-def test_a_changed_stage_that_runs_anew_takes_its_new_jobs(
-    kit: Kit, monkeypatch: pytest.MonkeyPatch, has_ended_well: bool, level: int
-) -> None:
-    async def is_reached(_: object, wanted: int) -> bool:
-        return wanted <= level
-
-    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
+def test_a_changed_stage_that_runs_anew_takes_its_new_jobs(kit: Kit, has_ended_well: bool) -> None:
     tolerant = replace(sending(), on_failure="continue")
     release(stage("scan"), tolerant, adding_up(), stage("end", after=("sum",)), last_day=DAY)
     broken.update(("bob 1", "end 1"))

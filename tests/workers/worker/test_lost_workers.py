@@ -266,20 +266,17 @@ async def test_a_short_job_with_two_attempts_is_dead_after_its_fourth_loss(
     assert not shop.breaches({job: 4})
 
 
-@pytest.mark.parametrize(("format_level", "attempts_max"), [(3, 5), (2, 17)])
 @in_loop
-async def test_a_loss_lowers_the_attempts_of_a_time_only_if_all_workers_know_that(
-    cluster: LocalCluster, format_level: int, attempts_max: int
-) -> None:
+async def test_a_loss_lowers_the_attempts_of_a_time(cluster: LocalCluster) -> None:
     shop = Shop(cluster)
     job = await shop.enqueue("a", attempts_max=17, retry_for_ms=3_600_000)
     for attempt in (1, 2):
-        async with shop.doomed(4, format_level=format_level):
+        async with shop.doomed(4):
             assert await shop.started() == [("a", attempt, None)]
     found = await shop.store.find(job)
     assert found
     assert found.job
-    assert found.job.attempts_max == attempts_max
+    assert found.job.attempts_max == 5
 
 
 @in_loop

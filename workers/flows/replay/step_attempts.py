@@ -102,7 +102,7 @@ class StepAttempts:
     def _corrected(self, step: Step, record: Record, *, has_crashed: bool) -> Record:
         """Correct the attempts of a step that is retried, by the rules for those of a job."""
         job = self._job
-        if step.options.attempts_max or not job.retry_for_ms or self._run.level < retry_time.LEVEL:
+        if step.options.attempts_max or not job.retry_for_ms:
             return replace(record, attempts_max=0, retry_until_unix_ms=0)
         most, attempt = self._attempts_max(step, record), record.attempts
         job = replace(job, attempts_max=most, retry_until_unix_ms=record.retry_until_unix_ms)

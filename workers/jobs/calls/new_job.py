@@ -32,14 +32,12 @@ class Origin(msgspec.Struct, frozen=True):
         compare: conditions of each transaction that enqueues it, or lets it join another job.
         ops: operations of that transaction, which delete it there.
         revision: when it was called. It gives way to calls with its unique key that came later.
-        with_digest: whether the entry of that key may have a digest beside this revision.
     """
 
     id: JobId
     compare: tuple[Compare, ...]
     ops: tuple[DeleteRange, ...]
     revision: int
-    with_digest: bool = True
 
 
 class NewJob(msgspec.Struct, frozen=True):

@@ -9,7 +9,7 @@ from typing import Annotated, Any, get_args, get_origin
 import msgspec
 from attrs import frozen
 
-RELEASES = {2: "0.6.0", 3: "0.7.0", 4: "0.8.0"}
+RELEASES = {3: "0.7.0", 4: "0.8.0"}
 """The first release of each level that can run beside this one."""
 OLDEST_LEVEL, NEWEST_LEVEL = min(RELEASES), max(RELEASES)
 

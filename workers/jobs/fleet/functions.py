@@ -7,7 +7,6 @@ it. If there is no record, or one of a later version, the worker may know any fu
 import hashlib
 from collections.abc import Collection
 from functools import cached_property
-from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
@@ -15,7 +14,6 @@ from msgspec.structs import replace
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.fields.encoded import MARK, SEAL, codecs_text
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.job import FLOW, FLOW_FORMAT, Job
 from coord.workers.jobs.keys import Places
 
@@ -57,7 +55,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     requires_seal: bool = False
     unprotected: tuple[str, ...] = ()
     schema: str = ""
-    queues: Annotated[tuple[str, ...], Since(3, is_optional=True)] = ()
+    queues: tuple[str, ...] = ()
 
     def fault(self, args: Collection[str]) -> str:
         """Return why it cannot be called with arguments of these names; "" if it can."""

@@ -120,9 +120,7 @@ def expiry_cause(job: Job, cause: str) -> str:
 # --- the events ---
 
 
-def claimed(
-    job: Job, claims: int, *, trusts_records: bool = True, corrects: bool = True
-) -> Claimed:
+def claimed(job: Job, claims: int, *, trusts_records: bool = True) -> Claimed:
     """Count what a job has lost before its claim number `claims`.
 
     The last of several attempts is repeated if it was lost in company.
@@ -131,7 +129,6 @@ def claimed(
         job: the value of the claimed key.
         claims: the store's count for that key, with this claim.
         trusts_records: whether a lost claim without a record is known not to have started.
-        corrects: whether losses lower the attempts of a job with `retry_for`; see `retry_time`.
     """
     job = lost(job, claims - 1, trusts_records=trusts_records)
     unstarted = len(job.lost_at) if trusts_records else 0
@@ -141,7 +138,7 @@ def claimed(
     for number in range(count - losses + 1, count + 1):
         cause = LOST_IN_COMPANY if is_spared and number == count else LOST
         job = job.with_run(Attempt(number, cause))
-    if losses and corrects:
+    if losses:
         job = retry_time.after_crash(job, count - losses + 1)
     count -= is_spared
     job = replace(

@@ -3,9 +3,6 @@
 Everything else asks only `attempts_max`, so a job knows its last attempt before that begins. It
 starts as the number of attempts that fill the time with the waits of the backoff. Each failure
 corrects it by the clock, and each crash lowers it, because crashes follow without any wait.
-
-Corrections need format level LEVEL. A worker below it would take a lowered number for the declared
-one, and would count anew without beginning the time anew.
 """
 
 from collections.abc import Mapping
@@ -19,7 +16,6 @@ from coord.workers.jobs.job import Job, attempts_within
 from coord.workers.jobs.run_info import run_of
 
 CRASHES_MAX = 5  # in a row
-LEVEL = 3
 EXTRA_WAIT_MS = 1_000
 
 

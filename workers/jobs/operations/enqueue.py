@@ -197,7 +197,7 @@ def _from_origin(places: Places, new: NewJob, move: Move) -> Move:
             key = op.key + number if op.sequence or op.same_sequence else op.key
             value = op.value
             if key.startswith(entry):
-                digest = b" " + value if value and origin.with_digest else b""
+                digest = b" " + value if value else b""
                 value = b"%d" % origin.revision + digest
             steps[at] = ops.put(key, value)
     written = {op.key for op in steps if type(op) is Put}

@@ -3,8 +3,6 @@
 Both are part of its key, so the job gets a further id. That keeps its number, and so its age. Its
 function still sees the first one. Under the old id stays an ending that names the new one, which
 those who wait, look or cancel follow. The steward deletes that once the job is no longer known.
-
-Below format level 3, the function sees the new id, and a lease deletes that ending.
 """
 
 import msgspec
@@ -51,7 +49,6 @@ async def move(site: Site, job_id: JobId, queue: str | None, priority: int | Non
     """Move a job; see `JobStore.move`."""
     queue = None if queue is None else check_name("queue", queue)
     digit = None if priority is None else rank(priority)
-    keeps_id = await site.levels.is_reached(3)
     for _ in range(TRIES_MAX):
         found = await find_moved(site, job_id)
         job_id = found.id
@@ -62,10 +59,9 @@ async def move(site: Site, job_id: JobId, queue: str | None, priority: int | Non
         if new_id.queue != job_id.queue:
             await _check_queue(site, job_id, job, new_id.queue)
         is_limited = bool((await site.client.get(site.places.queue(new_id.queue).limit)).kvs)
-        if keeps_id:
-            job = replace(job, first_id=job.first_id or str(job_id))
+        job = replace(job, first_id=job.first_id or str(job_id))
         step = _moving(site.places, found, job, new_id, queue_limited=is_limited)
-        pointing = await _pointing(site, found, new_id, is_reviewed=keeps_id)
+        pointing = _pointing(site, found, new_id)
         if await take(site, Move(step.compare, (*step.ops, *pointing))):
             return new_id
     raise Contended
@@ -166,9 +162,7 @@ def _passing_unique(places: Places, job: Job, old_id: JobId, new_id: JobId) -> T
     return ops.txn([ops.exists(old_key)], steps)
 
 
-async def _pointing(
-    site: Site, found: JobStatus, new_id: JobId, *, is_reviewed: bool
-) -> list[TxnOp]:
+def _pointing(site: Site, found: JobStatus, new_id: JobId) -> list[TxnOp]:
     """Return the operations that store the ending of the old id."""
     assert found.job is not None
     job, now_unix_ms = found.job, site.timer.now_unix_ms()
@@ -177,13 +171,8 @@ async def _pointing(
         ended_unix_ms=now_unix_ms, moved_to=str(new_id),
     )  # fmt: skip
     key = site.places.queue(found.id.queue).done + found.id.item.encode()
-    if is_reviewed:
-        review = due_put(site.places, now_unix_ms + REVIEW_MS, found.id, DueKind.FORGET_MOVE)
-        return [ops.put(key, encode_ending(ending)), review]
-    if not job.result_ttl_ms:
-        return []
-    lease = await site.leases.lease_for(job.result_ttl_ms + max(0, job.due_unix_ms - now_unix_ms))
-    return [ops.put(key, encode_ending(ending), lease=lease)]
+    review = due_put(site.places, now_unix_ms + REVIEW_MS, found.id, DueKind.FORGET_MOVE)
+    return [ops.put(key, encode_ending(ending)), review]
 
 
 async def review_record(site: Site, due: Due) -> Move:

@@ -8,7 +8,6 @@ periods before the last.
 
 from collections.abc import Iterable
 from itertools import pairwise
-from typing import ClassVar
 
 import msgspec
 
@@ -31,7 +30,6 @@ PERIOD_MS = 400 * DAY_MS
 class Restart(msgspec.Struct, frozen=True, omit_defaults=True):
     """What starts anew: stages of a pipeline, or what a function has enqueued from a revision."""
 
-    since: ClassVar[int] = 3
     stages: tuple[str, ...] = ()
     from_revision: int = 0
 
@@ -52,7 +50,7 @@ async def noting_retry(site: Site, job_id: JobId, job: Job, revision: int) -> li
         keys = FlowKeys(site.places, job_id)
         kept, undoing = await read_keys(site.client, [keys.prefix + DEAD.encode(), keys.undoing])
         is_anew = is_undone(undoing.value) if undoing else not kept
-        if is_anew and await site.levels.is_reached(Restart.since):
+        if is_anew:
             return noting_restart(site, job_id, revision, Restart())
     return []
 

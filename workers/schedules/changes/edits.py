@@ -34,7 +34,7 @@ from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.run_gates import counting_for
-from coord.workers.pipelines.start import check_gates, fitted
+from coord.workers.pipelines.start import check_gates
 from coord.workers.schedules.changes.history import read_history
 from coord.workers.schedules.changes.long_waits import long_waits
 from coord.workers.schedules.checks import as_editor, as_meant, check_schedule, decode_schedule
@@ -176,16 +176,13 @@ class EditContext:
         return await self._edited(name, await self.with_user(signed), (spec, state), old, new)
 
     async def fitted(self, schedule: Schedule, declared: JobOptions | None = None) -> Schedule:
-        """Return a schedule without a `retry_for` that would keep older programs from editing it.
+        """Return a schedule without a `retry_for` that its job function already declares.
 
-        Its attempts remain, and its worker knows the time among the `declared` options.
+        Its attempts remain, and its worker finds the time among the `declared` options.
         """
-        job, space = schedule.job, self.places.space
-        if schedule.pipeline is not None:
-            pipeline = await fitted(self.client, space, schedule.pipeline)
-            return msgspec.structs.replace(schedule, pipeline=pipeline)
+        job = schedule.job
         is_own = job.retry_for_ms not in (0, declared and declared.retry_for_ms)
-        if is_own and await FormatLevel(self.client, space).is_reached(retry_time.LEVEL):
+        if is_own or schedule.pipeline is not None:
             return schedule
         return msgspec.structs.replace(schedule, job=retry_time.with_time(job, 0))
 

@@ -8,7 +8,6 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NoBackfill, UnknownSchedule
 from coord.workers.jobs.activity import is_person
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.purge import newest_first, order_limits
 from coord.workers.jobs.role_fallback import if_permitted
@@ -29,7 +28,6 @@ from coord.workers.schedules.starting.unended import (
 )
 
 IDS_TOLD = 3
-_UP_TO_LEVEL = 3  # from this format level on, the steward knows `runs_up_to`
 
 
 async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, StoppedRuns]:
@@ -51,9 +49,7 @@ async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, 
             denied.add(name)
 
     async def request(name: str) -> None:
-        is_known = await FormatLevel(site.client, site.places).is_reached(_UP_TO_LEVEL)
-        which = wanted[name] if is_known else max(wanted[name], ALL_RUNS)
-        done = await request_stop(site, name, which, reason)
+        done = await request_stop(site, name, wanted[name], reason)
         stopped[name] = stopped.get(name, StoppedRuns()) + done
 
     stopped: dict[str, StoppedRuns] = {}

@@ -8,7 +8,6 @@ the last miss, in a key of its own, which is still read.
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Set
 from contextlib import suppress
-from typing import ClassVar
 
 import msgspec
 from attrs import Factory, define
@@ -37,8 +36,6 @@ KEPT_MS = 365 * DAY_MS  # at least; as long as an acknowledgement
 
 class Misses(msgspec.Struct, frozen=True):
     """The `count` due times of a rule after one time, up to the last, which all were missed."""
-
-    since: ClassVar[int] = 3
 
     rule: Rule
     after_unix_ms: int

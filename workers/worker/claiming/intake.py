@@ -141,7 +141,7 @@ class Intake:
 
     def _count_losses(self, jobs: list[HeldJob], lost: list[HeldJob]) -> list[HeldJob]:
         """Return the jobs that can go on now; the others follow once the store has answered."""
-        unproven = {each: None for each in lost if _needs_proof(each) or self._has_time(each)}
+        unproven = {each: None for each in lost if _needs_proof(each)}
         for held in lost:
             if held not in unproven:
                 self._record_losses(held, is_trusted=attempts.has_room_for_record(held.kv))
@@ -151,28 +151,21 @@ class Intake:
 
     async def _prove_losses(self, jobs: list[HeldJob]) -> None:
         proofs = await asyncio.gather(*map(self._trusts_records, jobs))
-        corrects = any(map(self._has_time, jobs)) and await self._context.corrects_attempts()
         for held, is_trusted in zip(jobs, proofs, strict=True):
-            self._record_losses(held, is_trusted=is_trusted, corrects=corrects)
+            self._record_losses(held, is_trusted=is_trusted)
         self._admit(jobs)
         self._runner.queue_all(())
         self.claimer.update_soon()
 
-    def _has_time(self, held: HeldJob) -> bool:
-        return self._context.with_retry_time(held.job).retry_for_ms > 0
-
     async def _trusts_records(self, held: HeldJob) -> bool:
-        if not _needs_proof(held):
-            return attempts.has_room_for_record(held.kv)
         asking = partial(
             trusts_records, self._context.client, self._context.places, held.id, held.kv, held.job
         )
         return await until_answered(asking, warn("cluster unavailable", worker=self._name))
 
-    def _record_losses(self, held: HeldJob, *, is_trusted: bool, corrects: bool = False) -> None:
-        if corrects:
-            held.job = self._context.with_retry_time(held.job)
-        held.record_losses(trusts_records=is_trusted, corrects=corrects)
+    def _record_losses(self, held: HeldJob, *, is_trusted: bool) -> None:
+        held.job = self._context.with_retry_time(held.job)
+        held.record_losses(trusts_records=is_trusted)
         if held.losses > 0 and held.job.name != NO_JOB:  # earlier ones were told when they happened
             is_fatal = held.attempt > held.job.attempts_max
             self._pool.report_loss(held, held.job.history[-1].number, LOST, is_fatal=is_fatal)

@@ -4,8 +4,6 @@ import asyncio
 import contextlib
 from collections.abc import Sequence
 
-from msgspec.structs import replace
-
 from coord.errors import CoordError
 from coord.workers.child_protocol import (
     TERM_SPREAD_S,
@@ -16,11 +14,9 @@ from coord.workers.child_protocol import (
     Stopped,
 )
 from coord.workers.flows.recorder import Recorder
-from coord.workers.jobs.job import Job
 from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.states import State
 from coord.workers.limits.pauses import pause_limit
-from coord.workers.pipelines.spawns import for_older_workers
 from coord.workers.worker.claiming.intake import Intake
 from coord.workers.worker.committing.runaway_guard import RunawayGuard
 from coord.workers.worker.committing.verdicts import Verdicts
@@ -80,11 +76,7 @@ class Outcomes:
                 verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
                 if outcome.spawned:
                     self._runaways.add(held, outcome.spawned)
-                if held.job.feeds and (older := _for_older_workers(held, verdict)) != verdict:
-                    held.verdict = older  # a next session would send it at once
-                    self._context.spawn(self._settle_by_level(held, verdict, older))
-                else:
-                    verdicts.append((held, verdict))
+                verdicts.append((held, verdict))
                 continue
             self._settle_all(verdicts)  # in order
             verdicts = []
@@ -134,14 +126,12 @@ class Outcomes:
             verdict = spared(held, outcome, self._name, now_unix_ms) or verdict
         job = self._context.with_retry_time(held.job)
         if isinstance(outcome, Failed) and isinstance(verdict, RetryLater) and job.retry_for_ms:
-            uncorrected, held.verdict = held.job, verdict  # a next session would send it at once
             held.job = (
                 retry_time.after_crash(job, held.attempt)
                 if outcome.has_crashed
                 else retry_time.after_failure(job, held.attempt, now_unix_ms, verdict.due_unix_ms)
             )
-            self._context.spawn(self._settle_corrected(held, verdict, uncorrected))
-        elif isinstance(outcome, Snoozed) and outcome.pause:
+        if isinstance(outcome, Snoozed) and outcome.pause:
             held.verdict = verdict
             self._context.spawn(self._pause_and_settle(held, outcome, verdict))
         else:
@@ -151,15 +141,6 @@ class Outcomes:
             if is_fatal or isinstance(verdict, RetryLater):
                 self._pool.report_loss(held, held.attempt, outcome.cause, is_fatal=is_fatal)
 
-    async def _settle_corrected(self, held: HeldJob, verdict: Verdict, uncorrected: Job) -> None:
-        """Send a verdict, without the correction of attempts if an older worker may get the job."""
-        if not await self._context.corrects_attempts():
-            held.job = uncorrected
-        self._settle(held, verdict)
-
-    async def _settle_by_level(self, held: HeldJob, verdict: Verdict, older: Verdict) -> None:
-        self._settle(held, verdict if await self._context.corrects_attempts() else older)
-
     async def _pause_and_settle(self, held: HeldJob, asked: Snoozed, verdict: Verdict) -> None:
         """Pause a limit before the verdict frees a slot of it."""
         context = self._context
@@ -168,13 +149,6 @@ class Outcomes:
         except CoordError as error:
             context.log.warning("cannot pause a limit", limit=asked.pause, error=str(error))
         self._settle(held, verdict)
-
-
-def _for_older_workers(held: HeldJob, verdict: Verdict) -> Verdict:
-    if not isinstance(verdict, End):
-        return verdict
-    jobs = (replace(it, value=for_older_workers(held.job, it.value)) for it in verdict.spawned)
-    return replace(verdict, spawned=tuple(jobs))
 
 
 def _may_be_our_fault(held: HeldJob, failure: Failed) -> bool:

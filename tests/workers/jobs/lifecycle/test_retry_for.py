@@ -102,8 +102,7 @@ def failing(app: App, runs: list[int]) -> JobType[[str], None]:
 @pytest.mark.parametrize(
     "way", ["schedule", "edited schedule", "stage", "template", "nightly", "spawn"]
 )
-@pytest.mark.parametrize("is_beside_older", [False, True])
-def test_the_time_that_a_schedule_or_stage_gives_is_a_time(way: str, is_beside_older: bool) -> None:
+def test_the_time_that_a_schedule_or_stage_gives_is_a_time(way: str) -> None:
     app, runs = App(), list[int]()
     send = failing(app, runs).options(retry_for=300)
     calls = (template(send, to="a"),) if way == "template" else listed(send.call("a"))
@@ -117,8 +116,6 @@ def test_the_time_that_a_schedule_or_stage_gives_is_a_time(way: str, is_beside_o
         feeding = Stage("first", listed(feed.call()), feeds=("s",))
         pipeline = Pipeline("p", (feeding, Stage("s", after=("first",))))
     with Kit(app) as kit:
-        if is_beside_older:
-            kit.client.put(Places().workers + b"old", b"")
         if way in ("stage", "template", "spawn"):
             kit.pipelines.start(pipeline)
         else:
@@ -128,9 +125,9 @@ def test_the_time_that_a_schedule_or_stage_gives_is_a_time(way: str, is_beside_o
             app.schedule("s", "2 0 * * *", send.call("a"))  # which is merged with the edit
         kit.advance(minutes=20)
         stored = kit.client.get(Places().space, prefix=True).kvs
-    assert len(runs) == (send.default_options.attempts_max if is_beside_older else 31)
+    assert len(runs) == 31
     has_time = [kv.key for kv in stored if b'"retry_for_ms":300000' in kv.value]
-    assert bool(has_time) is not is_beside_older
+    assert has_time
 
 
 @pytest.mark.parametrize(
@@ -246,23 +243,6 @@ def test_the_time_of_a_step_begins_at_its_first_failure_and_ends_it(
             order.enqueue()
         kit.advance(hours=5)
         assert (len(runs), kit.counts()[State.DEAD]) == (2 + 900 // after_s, 1)
-
-
-def test_beside_an_older_worker_a_job_keeps_the_attempts_that_it_was_enqueued_with() -> None:
-    app = App()
-
-    @app.job(retry_for=900)
-    def send() -> None:
-        raise Retry("busy", after=1000)
-
-    with Kit(app) as kit:
-        kit.client.put(Places().workers + b"old", b"")
-        handle = send.enqueue()
-        kit.advance(seconds=3500)
-        job = handle.status().job
-        assert job
-        assert (attempts.used(job), level_of(job)) == (4, OLDEST_LEVEL)
-        assert job.attempts_max == send.default_options.attempts_max
 
 
 def test_a_crash_begins_the_time_anew_that_an_older_program_has_left_in_a_replayed_job() -> None:

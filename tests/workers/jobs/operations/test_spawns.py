@@ -390,17 +390,14 @@ async def test_a_steward_that_dies_neither_loses_nor_doubles_a_spawn(
     assert rules.leftovers() == []
 
 
-@pytest.mark.parametrize("level", [2, 3])
 @in_loop
-async def test_a_digest_stands_beside_a_revision_only_if_every_steward_reads_it(level: int) -> None:
+async def test_a_digest_stands_beside_a_revision_as_in_the_golden_file() -> None:
     golden = msgspec.json.decode(GOLDEN.with_name("key-filling-level-3.json").read_bytes())
     world = _World()
-    if level == 2:
-        await world.client.put(world.places.workers + b"older", b"")
     for n in range(2):
         await world.spawn(n, WhenTaken.REPLACE, filling=golden["digest"])
     (pending,) = (await world.client.get(world.places.spawns, prefix=True)).kvs
     async with at_work(world, SpawnChore):
         await settle()
     (entry,) = (await world.client.get(world.places.uniques, prefix=True)).kvs
-    assert entry.value.decode() == golden[f"entry at level {level}"] % pending.create_revision
+    assert entry.value.decode() == golden["entry at level 3"] % pending.create_revision
