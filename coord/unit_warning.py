@@ -45,9 +45,14 @@ def warn_of_bare_ms(called: str, keyword: str, value: object, caller: FrameType)
     _warned.add(place)  # only now, so that a filter which raises does so every time
 
 
+def looks_like_months(text: str) -> bool:
+    """Tell whether a duration has an "M" that other programs read as months."""
+    return bool(_LIKE_MONTHS.fullmatch(text.strip()))
+
+
 def warn_of_months(text: str) -> None:
     """Log a warning if a duration is written as other programs write months."""
-    if _LIKE_MONTHS.fullmatch(text.strip()):
+    if looks_like_months(text):
         logging.getLogger("coord").warning(
             "the M of the duration %r means minutes, not months; write m for minutes", text
         )

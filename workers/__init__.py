@@ -87,7 +87,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.schedules.starting.runs": "RunRecord",
         "coord.workers.timetable.calendar": "Calendar",
         "coord.workers.schedules.schedule": (
-            "Backfill CatchUp Cron Every Once Overlap Schedule ScheduleRule schedule_for"
+            "Backfill CatchUp Cron Every Once Overlap Recurring Schedule ScheduleRule schedule_for"
         ),
         "coord.workers.schedules.store": "ScheduleStore",
         "coord.workers.jobs.keys": "KeyLayout Places",

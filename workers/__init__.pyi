@@ -149,6 +149,7 @@ from coord.workers.schedules.schedule import Cron as Cron
 from coord.workers.schedules.schedule import Every as Every
 from coord.workers.schedules.schedule import Once as Once
 from coord.workers.schedules.schedule import Overlap as Overlap
+from coord.workers.schedules.schedule import Recurring as Recurring
 from coord.workers.schedules.schedule import Schedule as Schedule
 from coord.workers.schedules.schedule import ScheduleRule as ScheduleRule
 from coord.workers.schedules.schedule import schedule_for as schedule_for

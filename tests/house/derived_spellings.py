@@ -17,7 +17,19 @@ from tests.house.blocking_types import ROOT, tidied
 QUALIFIED = re.compile(r"([\w.]+)\.(\w+)")
 SETTING_TYPES_PATH = ROOT / "workers" / "schedules" / "setting_types.py"
 # When it is due and what it starts are arguments of their own; `skip` and `pause` make gaps.
-GIVEN_OTHERWISE = {"cron", "every_ms", "at", "zone", "job", "args", "pipeline", "days_off", "gaps"}
+GIVEN_OTHERWISE = {
+    "cron",
+    "every_ms",
+    "repeat",
+    "start",
+    "at",
+    "zone",
+    "job",
+    "args",
+    "pipeline",
+    "days_off",
+    "gaps",
+}
 _DAY, _DEADLINE = "datetime.date | str", "coord.aliases.Duration | datetime.time | str"
 GIVEN_AS = {
     "anchor": "datetime.datetime | str",

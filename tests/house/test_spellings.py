@@ -111,7 +111,18 @@ def test_milliseconds_by_position_without_a_warning_are_found() -> None:
 
 
 def test_type_checkers_know_every_setting_of_a_schedule() -> None:
-    given_otherwise = {"cron", "every_ms", "at", "zone", "job", "args", "pipeline", "days_off"}
+    given_otherwise = {
+        "cron",
+        "every_ms",
+        "repeat",
+        "start",
+        "at",
+        "zone",
+        "job",
+        "args",
+        "pipeline",
+        "days_off",
+    }
     names = set(SETTINGS) - given_otherwise - {"gaps"}  # made by `skip` and `pause`
     spellings = names | {alias_of(name) or name for name in names}
     assert ScheduleSettings.__annotations__.keys() == spellings | {"calendar", "expires_ms", "note"}

@@ -193,7 +193,7 @@ def with_stated(
     stated = checked_settings(
         {each: value for each, value in settings.items() if each not in OF_THE_EDIT}
     )
-    if again := stated.keys() & {"cron", "every_ms", "at", "job", "args", "pipeline"}:
+    if again := stated.keys() & {"cron", "every_ms", "repeat", "at", "job", "args", "pipeline"}:
         detail = f"schedule {schedule.name}: {min(again)} is given by `when` or `call` already"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return with_settings(schedule.name, schedule, stated, catalog), stated

@@ -26,9 +26,19 @@ from coord.workers.pipelines.run import encode_run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.start import first_run
 from coord.workers.schedules.keys import FIRINGS_KEPT
-from coord.workers.schedules.schedule import Cron, Every, Once, Overlap, Rule, Schedule, decode
+from coord.workers.schedules.schedule import (
+    Cron,
+    Every,
+    Once,
+    Overlap,
+    Recurring,
+    Rule,
+    Schedule,
+    decode,
+)
 from coord.workers.timetable.calendar import as_stored, check_calendar
 from coord.workers.timetable.intervals import KEPT_RUNS_MAX
+from coord.workers.timetable.recurrence import check_start
 from coord.workers.timetable.relative_time import parse_relative
 from coord.workers.timetable.times import CRON_FIELDS, check_line, find_zone, misplaced_seconds
 
@@ -43,6 +53,7 @@ KEEP_RUNS_MAX = KEPT_RUNS_MAX
 REMEMBERED = 65_536  # reports go through all schedules in turn, so fewer than all would not help
 LARGE_REMEMBERED = 256
 
+_UNITS_IN_TEN_YEARS = {"days": 3_650, "weeks": 520, "months": 120}
 _OF_THE_MACHINE = frozenset({"localtime", "posixrules"})
 _MACHINE_ZONE = Path("/etc/localtime")
 _STEP = re.compile(r"(?:\*|(\d+)(?:-(\d+))?)/(\d+)")
@@ -125,6 +136,12 @@ def check_rule(rule: Rule) -> None:
             _within("anchor_unix_ms", rule.anchor_unix_ms, 0, UNIX_MS_MAX)
         case Once():
             _within("at_unix_ms", rule.at_unix_ms, 1, UNIX_MS_MAX)
+        case Recurring():
+            if rule.unit not in _UNITS_IN_TEN_YEARS:
+                detail = f"unit {rule.unit!r}: use days, weeks or months"
+                raise error_from(ErrorCode.INVALID_OPTION, detail)
+            _within(f"number of {rule.unit}", rule.interval, 1, _UNITS_IN_TEN_YEARS[rule.unit])
+            check_start(rule.start)
 
 
 def decode_schedule(value: bytes) -> Schedule | None:

@@ -30,6 +30,7 @@ from coord.workers.timetable.relative_time import relative_text
 from coord.workers.timetable.rules import Cron as Cron
 from coord.workers.timetable.rules import Every as Every
 from coord.workers.timetable.rules import Once as Once
+from coord.workers.timetable.rules import Recurring as Recurring
 from coord.workers.timetable.rules import Rule as Rule
 from coord.workers.timetable.rules import ScheduleRule as ScheduleRule
 
@@ -67,7 +68,7 @@ def rule_of(when: object, zone: str = "UTC") -> Rule:
             raise Misuse(f"at {when}: the time zone is missing", ErrorCode.INVALID_OPTION)
         case datetime():
             return Once(round(when.timestamp() * 1000), zone)
-        case Cron() | Every() | Once():
+        case Cron() | Every() | Once() | Recurring():
             if zone in ("UTC", when.zone):
                 return when
             if when.zone == "UTC":

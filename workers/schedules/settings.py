@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from coord.aliases import alias_of, from_data, milliseconds, resolved_names
-from coord.durations import exact_text
+from coord.durations import exact_text, parse_ms
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.catalog import Catalog
@@ -30,14 +30,17 @@ from coord.workers.schedules.schedule import (
     Every,
     Once,
     Overlap,
+    Recurring,
     Rule,
     Schedule,
 )
 from coord.workers.timetable.calendar import Calendar
+from coord.workers.timetable.recurrence import parse_step, step_text
 from coord.workers.timetable.relative_time import relative_text
 from coord.workers.timetable.times import iso, parse_time, zone_name
 
-WHEN = ("cron", "every_ms", "anchor", "at")
+RULE_KINDS = ("cron", "every_ms", "repeat", "at")  # a schedule has exactly one of these
+WHEN = (*RULE_KINDS, "anchor", "start")
 RETRY_FOR = "retry_for"  # files have the time of a call in place of its `max_attempts`
 _OF_THE_JOB = ("job", "queue", "priority", "expires_ms")
 OF_THE_EDIT = ("note", "edited_by", "edited_unix_ms", "edited_user")
@@ -47,7 +50,8 @@ _OWN = {
     if each.name not in ("name", "rule", "pipeline", *OF_THE_EDIT, *_OF_THE_JOB)
 }
 _TYPES: dict[str, Any] = {
-    **{"cron": str, "every_ms": int, "anchor": str, "at": str, "zone": str},
+    **{"cron": str, "every_ms": int, "anchor": str, "repeat": str, "start": str},
+    **{"at": str, "zone": str},
     **{each.name: each.type for each in msgspec.structs.fields(Calendar)},
     **{"job": str, "args": dict[str, object], "pipeline": object},
     **{name: attrs.fields_dict(JobOptions)[name].type for name in JOB_OPTIONS},
@@ -81,6 +85,7 @@ def checked_settings(given: Mapping[str, object]) -> dict[str, Any]:
         Misuse: a setting is unknown, is given twice, or has another type.
     """
     rest = dict(given)
+    check_fixed_interval(rest.get("every"))
     parts = _parts("calendar", rest.pop("calendar")) if "calendar" in rest else {}
     if "rule" in rest:
         parts = _parts("rule", rest.pop("rule")) | parts
@@ -88,6 +93,15 @@ def checked_settings(given: Mapping[str, object]) -> dict[str, Any]:
         parts["expires_after_ms"] = rest.pop("expires_ms")
     named = resolved_names(parts, SETTINGS) | resolved_names(rest, SETTINGS)
     return {name: _typed(name, value) for name, value in named.items()}
+
+
+def check_fixed_interval(every: object) -> None:
+    """Raise Misuse with a pointer to `repeat` if `every` is a text such as "2 weeks"."""
+    if isinstance(every, str) and parse_ms(every) is None and parse_step(every):
+        raise _invalid(
+            f"every is for fixed durations such as 90m; for {every!r}, use repeat, "
+            "and give the date and time of the first run as start"
+        )
 
 
 def with_entries(old: Schedule, settings: dict[str, Any], unset: Collection[str]) -> dict[str, Any]:
@@ -189,6 +203,8 @@ def _rule_settings(rule: Rule) -> dict[str, Any]:
             when = {"every_ms": rule.interval_ms, "anchor": iso(anchor) if anchor else ""}
         case Once():
             when = {"at": iso(rule.at_unix_ms)}
+        case Recurring():
+            when = {"repeat": step_text(rule), "start": rule.start}
     return when | {"zone": rule.zone} | asdict(rule.calendar or Calendar())
 
 
@@ -205,7 +221,7 @@ def _parts(name: str, given: object) -> dict[str, Any]:
     if not isinstance(given, dict):
         return parts
     stated = {str(each).lower().removesuffix("_unix_ms") for each in given}
-    kept = {each: parts[each] for each in parts if each in {"cron", "every_ms", *stated}}
+    kept = {each: parts[each] for each in parts if each in {*RULE_KINDS, *stated}}
     return kept | (_parts("calendar", given["calendar"]) if "calendar" in given else {})
 
 
@@ -232,11 +248,11 @@ def _typed(name: str, value: Any) -> Any:
 
 
 def _rule(old: Schedule | None, settings: Mapping[str, Any]) -> Rule:
-    kinds = [each for each in ("cron", "every_ms", "at") if each in settings]
+    kinds = [each for each in RULE_KINDS if each in settings]
     if len(kinds) > 1:
-        raise _invalid("cron, every and at are mutually exclusive")
+        raise _invalid("repeat, cron, every and at are mutually exclusive")
     if old is None and not kinds:
-        raise _invalid("a new schedule needs one of cron, every and at")
+        raise _invalid("a new schedule needs one of cron, every and at, or repeat")
     rule = (old or _BLANK).rule
     zone = zone_name(settings["zone"]) if "zone" in settings else rule.zone
     if "cron" in settings:
@@ -244,8 +260,14 @@ def _rule(old: Schedule | None, settings: Mapping[str, Any]) -> Rule:
         new: Rule = Cron(line.lower() if line.startswith("@") else line)
     elif "every_ms" in settings:
         new = Every(settings["every_ms"], rule.anchor_unix_ms if isinstance(rule, Every) else 0)
+    elif "repeat" in settings:
+        new = _recurring(settings, rule)
     else:
         new = Once(parse_time(settings["at"], zone)) if kinds else rule
+    if "start" in settings:
+        if not isinstance(new, Recurring):
+            raise _invalid("start needs repeat, such as '2 weeks'")
+        new = Recurring(new.interval, new.unit, settings["start"])
     if (anchor := settings.get("anchor")) is not None:
         if not isinstance(new, Every):
             raise _invalid("anchor needs every")
@@ -255,6 +277,19 @@ def _rule(old: Schedule | None, settings: Mapping[str, Any]) -> Rule:
         days.setdefault("days_off", "")  # naming the region again looks its holidays up again
     calendar = replace(rule.calendar or Calendar(), **days)
     return replace(new, zone=zone, calendar=None if calendar == Calendar() else calendar)
+
+
+def _recurring(settings: Mapping[str, Any], old: Rule) -> Recurring:
+    step = parse_step(settings["repeat"])
+    if step is None:
+        raise _invalid(
+            f"repeat {settings['repeat']!r:.100}: write a whole number and its unit, "
+            "such as 14 days, 2 weeks or 1 month"
+        )
+    start = settings.get("start", old.start if isinstance(old, Recurring) else "")
+    if not start:
+        raise _invalid("repeat needs start, the time of the first run, such as 2027-03-02T18:00")
+    return Recurring(*step, start)
 
 
 def _within(setting: str, error: Exception) -> Misuse:

@@ -4,6 +4,7 @@ Schedules fire by these, and pipelines find out with them which runs they wait f
 
 rules, calendar   what a rule is
 times             its due times
+recurrence        the local times of rules such as "every two weeks"
 days              the days of a time zone, and the due times in them
 timeline          those of a schedule whose rule was edited
 relative_time     times that count from the due time of a run

@@ -1,13 +1,16 @@
 """The rules for due times, as they are stored."""
 
-from datetime import timedelta
-from typing import TYPE_CHECKING
+from contextlib import suppress
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, ClassVar, Literal, TypeAlias
 
 import msgspec
 
 from coord.aliases import AliasedMeta, Duration
 from coord.workers.jobs.fields.unknown_fields import Rewritten
 from coord.workers.timetable.calendar import Calendar
+
+CalendarUnit: TypeAlias = Literal["days", "weeks", "months"]
 
 
 class Cron(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, tag="cron"):
@@ -64,5 +67,46 @@ class Once(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, tag="once
     calendar: Calendar | None = None
 
 
-ScheduleRule = Cron | Every | Once
+class Recurring(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, tag="recurring"):
+    """Due every few days, weeks or months, always at the same local time.
+
+    For example, ``Recurring(2, "weeks", "2027-03-02T18:00", "Europe/London")`` is due on every
+    second Tuesday at 18:00, in summer and in winter. A monthly rule that starts on the 29th, 30th
+    or 31st is due on the last day of shorter months. If daylight saving time skips the local time,
+    the rule is due when the clock changes. If the time occurs twice, only the first one is due.
+
+    Attributes:
+        interval: the number of units between two runs; at most ten years.
+        unit: "days", "weeks" or "months".
+        start: the local date and time of the first run, in ISO 8601 without an offset. A naive
+            datetime is also accepted. It may be in the past.
+        zone: a name in the IANA database, such as "Europe/Berlin".
+        calendar: the days on which it may be due; None for all.
+    """
+
+    since: ClassVar[int] = 4
+    interval: int
+    unit: CalendarUnit
+    start: str
+    zone: str = "UTC"
+    calendar: Calendar | None = None
+    if TYPE_CHECKING:
+
+        def __init__(
+            self,
+            interval: int,
+            unit: CalendarUnit,
+            start: str | datetime,
+            zone: str = ...,
+            calendar: Calendar | None = ...,
+        ) -> None: ...
+
+    def __post_init__(self) -> None:
+        # Equal times must compare equal. `check_rule` reports an invalid one.
+        with suppress(ValueError):
+            start = datetime.fromisoformat(str(self.start).strip())
+            msgspec.structs.force_setattr(self, "start", start.isoformat())
+
+
+ScheduleRule = Cron | Every | Once | Recurring
 Rule = ScheduleRule  # the same, by another name

@@ -14,6 +14,7 @@ them to moments, which are Unix seconds.
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta
 from functools import lru_cache
 from hashlib import blake2b
@@ -28,7 +29,8 @@ from msgspec.structs import replace
 from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.fields.zones import newest_zone
 from coord.workers.timetable.calendar import Calendar
-from coord.workers.timetable.rules import Cron, Every, Once, Rule
+from coord.workers.timetable.recurrence import local_times
+from coord.workers.timetable.rules import Cron, Every, Once, Recurring, Rule
 
 LINE_CHARS_MAX = 200
 COUNT_MAX = 100  # due times of a cron line are counted one by one, up to this number
@@ -177,6 +179,18 @@ def _next_on_any_day(rule: Rule, after_unix_ms: int) -> int | None:
         case Cron():
             due_s = _next_second(rule.line, rule.zone, after_unix_ms // 1000)
             return None if due_s is None else due_s * 1000
+        case Recurring():
+            return _next_recurrence(rule, after_unix_ms)
+
+
+def _next_recurrence(rule: Recurring, after_unix_ms: int) -> int | None:
+    zone = find_zone(rule.zone)
+    with suppress(OverflowError, ValueError):  # beyond the year 9999
+        after_s = after_unix_ms // 1000
+        for wall in local_times(rule, wall_at(after_s, offset_at(zone, after_s))):
+            if (due_s := first_shown(zone, wall)) > after_s:
+                return due_s * 1000
+    return None
 
 
 def dues(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> Iterator[int]:

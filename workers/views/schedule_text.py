@@ -3,6 +3,7 @@
 import json
 import zlib
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 from typing import Any
 
 from coord.durations import seconds_text, span_text
@@ -13,9 +14,10 @@ from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.changes.history import Version
 from coord.workers.schedules.pauses.gaps import gaps_of, with_gaps
-from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
+from coord.workers.schedules.schedule import Cron, Every, Once, Recurring, Rule, Schedule
 from coord.workers.schedules.store import Fired, Listed
 from coord.workers.timetable.calendar import Calendar, Gap
+from coord.workers.timetable.recurrence import step_text
 from coord.workers.timetable.times import iso, line_in_words, next_due
 from coord.workers.views.redaction import redacted
 
@@ -41,6 +43,8 @@ def rule_text(rule: Rule) -> str:
             return f"every {seconds_text(rule.interval_ms)}s{after}{zone}{days}"
         case Once():
             return f"once {iso(rule.at_unix_ms)}{days}"
+        case Recurring():
+            return f"every {step_text(rule)} from {rule.start} {rule.zone}{days}"
 
 
 def rule_words(rule: Rule) -> str:
@@ -63,7 +67,18 @@ def rule_words(rule: Rule) -> str:
             words = f"Every {span}{after}"
         case Once():
             words = f"Once, at {_time_words(rule.at_unix_ms, rule.zone)}"
+        case Recurring():
+            words = _recurring_words(rule)
     return f"{words}, {rule.zone}" + _days_text(rule)
+
+
+def _recurring_words(rule: Recurring) -> str:
+    start = datetime.fromisoformat(rule.start)
+    day = {"days": "", "weeks": f" on {start:%A}", "months": f" on day {start.day}"}[rule.unit]
+    if rule.unit == "months" and start.day > 28:
+        day += " (or the last day of a shorter month)"
+    clock = start.time().isoformat().removesuffix(":00")
+    return f"Every {step_text(rule).removeprefix('1 ')}{day} at {clock}, from {start.date()}"
 
 
 def _time_words(unix_ms: int, zone: str) -> str:

@@ -8,7 +8,13 @@ import { parseTyped, toJson } from "./json.js";
 export const UNITS_MS = { weeks: 604_800_000, days: 86_400_000, hours: 3_600_000, minutes: 60_000, seconds: 1000 };
 
 const NEW_RULE = { type: "cron", line: "0 8 * * MON-FRI", zone: browserZone };
-const WHEN = { cron: ["line"], every: ["every", "unit", "anchor"], once: ["at"], now: [] };
+const WHEN = {
+  cron: ["line"],
+  every: ["every", "unit", "anchor"],
+  recurring: ["interval", "step", "start"],
+  once: ["at"],
+  now: [],
+};
 const CALENDAR = ["zone", "first_day", "last_day", "exclude", "holidays", "days"];
 const OTHERS = [
   "job",
@@ -45,6 +51,7 @@ const KEPT = [
 ];
 
 const interval = (_, { every, unit }) => ({ every_ms: Math.round(every * UNITS_MS[unit]) });
+const repeat = (_, { interval, step }) => ({ repeat: `${interval} ${step}` });
 
 /** The settings for those fields that are not sent as they are. */
 const SETTINGS = {
@@ -55,11 +62,25 @@ const SETTINGS = {
   line: (text) => ({ cron: text }),
   every: interval,
   unit: interval,
+  interval: repeat,
+  step: repeat,
+  start_by: (text) => ({ start_by: withUnit(text) }),
+  finish_by: (text) => ({ finish_by: withUnit(text) }),
   args: (text) => ({ args: parseObject(text) }),
   params: (text) => ({ params: parseObject(text) }),
   forget: (text) => ({ forget_after_ms: Math.round(Number(text) * UNITS_MS.days) }),
   cancel: (text) => ({ hard_cancel: text === "hard" }),
 };
+
+/** A typed deadline. Throws if its unit is missing or ambiguous. */
+function withUnit(typed) {
+  const text = typed.trim();
+  if (/^\d+\s*M?$/.test(text))
+    throw new Error(
+      `Which unit does "${text}" have? Write it in full, as in "90 minutes", or give a time such as 07:00.`,
+    );
+  return text;
+}
 
 /** Arguments or parameters from JSON. Throws if the text is not an object. */
 export function parseObject(text) {
@@ -267,6 +288,9 @@ export class Draft {
       line: rule.line ?? NEW_RULE.line,
       every: String(intervalMs / UNITS_MS[unit]),
       unit,
+      interval: String(rule.interval ?? 2),
+      step: rule.unit ?? "weeks",
+      start: rule.start?.replace(/:00$/, "") ?? "",
       anchor: this.#timeField(rule.anchor_unix_ms),
       at: this.#timeField(rule.at_unix_ms),
       zone: rule.zone,

@@ -10,6 +10,7 @@ import { UNITS_MS } from "./schedule_draft.js";
 const TYPES = {
   weekly: "on days of the week",
   monthly: "on days of the month",
+  recurring: "every few days, weeks or months",
   every: "at a fixed interval",
   once: "once, at a time",
   cron: "by a cron expression",
@@ -195,12 +196,32 @@ function when(draft, { field, choice }, onChange) {
   const time = { type: "datetime-local", step: "any" };
   if (draft.kind === "now") return null;
   if (draft.kind === "once") return row(field("Date and time", "at", { ...time, required: true }));
+  if (draft.kind === "recurring")
+    return [
+      row(
+        field("Every", "interval", { type: "number", min: 1, step: 1, required: true }),
+        choice("Unit", "step", { days: "days", weeks: "weeks", months: "months" }),
+        field("First run", "start", { ...time, required: true }),
+      ),
+      h(
+        "small",
+        null,
+        "It runs at the same local time all year. In a month without that day, it runs on the last day.",
+      ),
+    ];
   if (draft.kind === "every")
-    return row(
-      field("Every", "every", { type: "number", min: "0.001", step: "any", required: true }),
-      choice("Unit", "unit", Object.fromEntries(Object.keys(UNITS_MS).map((each) => [each, each]))),
-      field("Counted from", "anchor", time),
-    );
+    return [
+      row(
+        field("Every", "every", { type: "number", min: "0.001", step: "any", required: true }),
+        choice("Unit", "unit", Object.fromEntries(Object.keys(UNITS_MS).map((each) => [each, each]))),
+        field("Counted from", "anchor", time),
+      ),
+      h(
+        "small",
+        null,
+        `A fixed interval ignores daylight saving time. To keep the local time, choose "${TYPES.recurring}".`,
+      ),
+    ];
   const pick = (change) => {
     draft.pick(change);
     onChange();

@@ -9,7 +9,7 @@ import { formatClock, formatDuration, formatNumber, formatWeekday, plural, zone 
 import { isEncoded, toJson } from "./json.js";
 import { OVERLAP } from "./schedule_form.js";
 
-const IN_RULE_WORDS = ["cron", "every_ms", "anchor", "at", "zone"];
+const IN_RULE_WORDS = ["cron", "every_ms", "anchor", "repeat", "start", "at", "zone"];
 const WORDS = { overlap: (each) => OVERLAP[each], forget_after_ms: (ms) => (ms ? formatDuration(ms) : "never") };
 const LABELS = { title: "Title of the schedule" }; // the message may have a title too
 const QUOTED_MAX = 120;

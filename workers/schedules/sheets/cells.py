@@ -8,10 +8,11 @@ import re
 import unicodedata
 from collections.abc import Iterable
 from contextlib import suppress
-from datetime import date, time
+from datetime import date, datetime, time
 from typing import Literal, TypeAlias
 
 from coord.errors import ErrorCode, Misuse
+from coord.unit_warning import looks_like_months
 
 DateOrder: TypeAlias = Literal["", "dmy", "mdy"]
 DAILY = "daily"
@@ -40,6 +41,9 @@ _NAMED_MONTH = re.compile(r"(\d\d?)?[-. ]*([^\W\d]{3,})[-. ]*(?(1)|(\d\d?),? )(\
 _MIDNIGHT = re.compile(r"[ t](00?:00(:00)?|12:00(:00)? am)\Z")
 _CLOCK = re.compile(
     r"(上午|下午)? ?(\d\d?)(?:[:时点](\d\d)分?(?::?(\d\d)秒?)?)? ?(am|pm|上午|下午|uhr)?"
+)
+_DATE_AND_TIME = re.compile(
+    r"(.+?[\d日])(?:,? |t|(?<=日))((?:[上下]午 ?)?\d\d?(?:[:时点]\d\d.*| ?(?:am|pm|uhr)))"
 )
 _GROUPED = r"[-+]?[1-9]\d{0,2}(?:%s\d{3})+"
 
@@ -91,6 +95,26 @@ def read_time(cell: str) -> str:
         with suppress(ValueError):
             return time_text(time(hour, int(found[3] or 0), int(found[4] or 0)))
     raise _invalid(f"{cell!r:.50} is no time of day; write it like 09:00")
+
+
+def read_date_time(cell: str, order: DateOrder) -> str:
+    """Return ISO 8601 for any date that `read_date` accepts, with an optional time after it."""
+    with suppress(ValueError):
+        datetime.fromisoformat(cell)
+        return cell  # it may have an offset or a fraction
+    found = _DATE_AND_TIME.fullmatch(_plain(cell))
+    if found is None:
+        return read_date(cell, order)
+    return f"{read_date(found[1], order)}T{read_time(found[2])}"
+
+
+def check_unit(cell: str) -> None:
+    """Reject a duration whose unit is missing, as in "14", or ambiguous, as in "1M"."""
+    text = unicodedata.normalize("NFKC", cell).strip()
+    if re.fullmatch(r"[\d.,]+", text) and text.strip("0.,"):
+        raise _invalid(f"{text:.50} has no unit; add one, such as seconds, minutes, hours or days")
+    if looks_like_months(text):
+        raise _invalid(f"{text:.50} could mean minutes or months; write the unit in full")
 
 
 def time_text(at: time) -> str:

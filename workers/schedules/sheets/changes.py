@@ -26,7 +26,7 @@ from coord.workers.schedules.message import has_secret
 from coord.workers.schedules.pauses.gaps import with_gaps
 from coord.workers.schedules.pauses.stops import has_same_settings
 from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.sheets.cells import DateOrder, date_order
+from coord.workers.schedules.sheets.cells import DateOrder
 from coord.workers.schedules.sheets.csv_file import (
     Table,
     cell_text,
@@ -38,11 +38,11 @@ from coord.workers.schedules.sheets.encodings import decoded
 from coord.workers.schedules.sheets.exported_rows import Origin, merged_row, replaced_edit
 from coord.workers.schedules.sheets.rows import (
     ARGS,
-    DATE_COLUMNS,
     REVISION,
     Style,
     cells_of,
     column_of,
+    date_order_of,
     in_order,
     with_cells,
 )
@@ -180,8 +180,7 @@ class SheetPlanner:
         if recognized:
             request.warnings.append(f"the file is not UTF-8, and was read as {recognized}")
         rows = _rows(table, request)
-        days = (row.get(each, "") for row in rows.values() for each in DATE_COLUMNS)
-        style = Style(zone, dates or date_order(days), decimal_mark_of(table.separator))
+        style = Style(zone, dates or date_order_of(rows.values()), decimal_mark_of(table.separator))
         signed = await self.actions.context.with_user(self.actions.signed)
         origin = await origin_of(self.actions.context)
         undated = {name for name, row in rows.items() if not cell_text(row.get(REVISION, ""))}

@@ -6,9 +6,9 @@ for the default.
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from datetime import time
+from datetime import datetime, time
 from difflib import get_close_matches
 from typing import Any, get_origin
 
@@ -38,7 +38,10 @@ from coord.workers.schedules.settings import (
 )
 from coord.workers.schedules.sheets.cells import (
     DateOrder,
+    check_unit,
+    date_order,
     read_date,
+    read_date_time,
     read_days,
     read_number,
     read_time,
@@ -50,14 +53,19 @@ from coord.workers.schedules.sheets.times import WHEN_COLUMNS, when_cells, when_
 ARGS = "args."
 REVISION = "revision"  # the column that tells which version a row was exported from
 DATE_COLUMNS = ("date", "first_day", "last_day")
+_DATE_TIME_COLUMNS = ("at", "anchor")
 FIRST_COLUMNS = ("name", "title", "job", "date", "days", "time", "zone", "paused")
-_NO_CELLS = ("args", "pipeline", "days_off", "gaps")
+_NO_CELLS = ("args", "pipeline", "days_off", "gaps", "repeat", "start")
 _SETTINGS = {alias_of(each) or each: each for each in SETTING_TYPES if each not in _NO_CELLS}
 _COLUMNS = (
     *FIRST_COLUMNS,
     *(each for each in _SETTINGS if each not in FIRST_COLUMNS),
     RETRY_FOR,
     REVISION,
+)
+_DURATION_COLUMNS = (
+    *(column for column, setting in _SETTINGS.items() if unit_of(setting) == "ms"),
+    *(RETRY_FOR, "start_by", "finish_by"),
 )
 _FAILED_FORMULA = re.compile(r"#(NAME\?|(VALUE|WERT|REF|BEZUG|NUM|ZAHL|DIV/0)!|N/A|NV)|Err:\d{3}")
 _ROUNDED = re.compile(r"\d([.,]\d+)?E\+\d\d")
@@ -94,6 +102,18 @@ def column_of(heading: str) -> str:
         f"unknown column {text!r:.100}; write {like}{ARGS}{column:.100} for an argument of the "
         f"job, or x-{column:.100} for remarks"
     )
+
+
+def date_order_of(rows: Iterable[Mapping[str, str]]) -> DateOrder:
+    """Return the order of day and month that the date columns of some rows reveal, if any."""
+    columns = (*DATE_COLUMNS, *_DATE_TIME_COLUMNS, "exclude")
+    cells = (cell_text(row[column]) for row in rows for column in columns if row.get(column))
+    return date_order(day for cell in cells for day in _split_dates(cell))
+
+
+def _split_dates(text: str) -> list[str]:
+    """Split a list of dates, but not at the comma of "Mar 1, 2027"."""
+    return re.split(r"[,;]?\s*\n|;|,(?! ?(?:\d\d){1,2} *(?:[,;\n]|$))", text)
 
 
 def in_order(columns: set[str]) -> list[str]:
@@ -190,6 +210,10 @@ def _tidied(column: str, cell: str, style: Style) -> str:
         raise _invalid(f"{HIDDEN} stands for a value that this schedule does not have; enter it")
     if column in DATE_COLUMNS:
         return read_date(cell_text(cell), style.dates)
+    if column in _DATE_TIME_COLUMNS:
+        return read_date_time(cell_text(cell), style.dates)
+    if column in _DURATION_COLUMNS:
+        check_unit(cell_text(cell))
     if column in ("time", "days"):
         return (read_time if column == "time" else read_days)(cell_text(cell))
     if SETTING_TYPES.get(column) is bool:
@@ -206,9 +230,10 @@ def _settings(changed: Mapping[str, str], style: Style) -> dict[str, Any]:
             with _in_column(column):
                 value = text if kind is str else guess(read_number(text, style.decimal_mark))
                 if get_origin(kind) is tuple and not isinstance(value, list):
-                    value = [each.strip() for each in re.split("[,;]", text)]
                     if column == "exclude":
-                        value = [read_date(each, style.dates) for each in value]
+                        value = [read_date(day, style.dates) for day in _split_dates(text)]
+                    else:
+                        value = [part.strip() for part in re.split("[,;]", text)]
                 settings |= checked_settings({column: value})
     return settings
 
@@ -265,6 +290,8 @@ def _argument(
             raise _invalid(f"{text} is no number")
     elif "bool" in kinds:
         text = read_truth(text)
+    elif "datetime" in kinds:
+        text = datetime.fromisoformat(read_date_time(text, style.dates)).isoformat()
     elif "date" in kinds:
         text = read_date(text, style.dates)
     elif "time" in kinds:

@@ -1,21 +1,24 @@
 """The columns that say when a schedule is due. Pure functions.
 
-Most rows have a `time` with `days` or a `date`. Any other rule has `cron`, `every` or `at`.
+Most rows have a `time` with `days` or a `date`. A row with `every`, `date` and `time` repeats in
+local time. Any other rule has only `cron`, `every` or `at`.
 """
 
 import re
 from collections.abc import Mapping
-from datetime import time
+from datetime import datetime, time
 
-from coord.durations import exact_text
+from coord.durations import exact_text, parse_ms
 from coord.errors import ErrorCode, Misuse
 from coord.workers.jobs.run_info import local_time
-from coord.workers.schedules.schedule import Cron, Every, Once, Rule
+from coord.workers.schedules.schedule import Cron, Every, Once, Recurring, Rule
 from coord.workers.schedules.sheets.cells import DAILY, WEEKDAYS, read_days, time_text
+from coord.workers.timetable.recurrence import parse_step, step_text
 from coord.workers.timetable.times import iso, parse_time
 
 KINDS = ("date", "days", "cron", "every", "at")  # a row has one of these
 WHEN_COLUMNS = ("date", "days", "time", "cron", "every", "at")
+_RECURRING = ("every", "date", "time")
 _DAY = f"(?:[0-6]|{'|'.join(WEEKDAYS)})"
 _SPAN = f"{_DAY}(?:-{_DAY})?"
 _WEEKLY = re.compile(rf"(\d\d?) (\d\d?) \* \* (\*|{_SPAN}(?:,{_SPAN})*)", re.IGNORECASE)
@@ -26,6 +29,13 @@ def when_cells(rule: Rule) -> dict[str, str]:
     match rule:
         case Every():
             return {"every": exact_text(rule.interval_ms)}
+        case Recurring():
+            start = datetime.fromisoformat(rule.start)
+            return {
+                "every": step_text(rule),
+                "date": start.date().isoformat(),
+                "time": time_text(start.time()),
+            }
         case Once():
             at = local_time(rule.at_unix_ms, rule.zone)
             day, clock = at.date().isoformat(), time_text(at.time())
@@ -49,6 +59,12 @@ def when_settings(stored: Mapping[str, str], given: Mapping[str, str]) -> dict[s
     cells = {each: given[each] for each in WHEN_COLUMNS if given.get(each)}
     if not cells.keys() & KINDS:
         cells |= {each: stored[each] for each in KINDS if each in stored and each not in given}
+    if {"every", "date"} <= stored.keys() and not cells.keys() & {"days", "cron", "at"}:
+        cells |= {column: stored[column] for column in _RECURRING if column not in given}
+    if "every" in cells and not cells.keys() & {"cron", "at"}:
+        is_calendar_step = parse_ms(cells["every"]) is None and parse_step(cells["every"])
+        if is_calendar_step or "date" in cells:
+            return _recurring_settings(cells)
     kinds = [each for each in KINDS if each in cells]
     if len(kinds) != 1:
         has = " and ".join(kinds) or "no days"
@@ -64,6 +80,20 @@ def when_settings(stored: Mapping[str, str], given: Mapping[str, str]) -> dict[s
     numbers = (str(int(each)) for each in reversed(clock.split(":")))
     days = "*" if cells["days"] == DAILY else cells["days"].upper().replace(" ", ",")
     return {"cron": " ".join((*numbers, "* *", days))}
+
+
+def _recurring_settings(cells: Mapping[str, str]) -> dict[str, str]:
+    every = cells["every"]
+    if parse_step(every) is None:
+        raise _invalid(
+            f"every {every!r:.50} with a date must be whole days, weeks or months, such as "
+            "2 weeks; for a fixed interval, leave date and time empty"
+        )
+    if cells.keys() != {*_RECURRING}:
+        raise _invalid(
+            f"every {every!r:.50} needs its first run in the columns date and time, and no days"
+        )
+    return {"repeat": every, "start": f"{cells['date']}T{cells['time']}"}
 
 
 def _invalid(detail: str) -> Misuse:

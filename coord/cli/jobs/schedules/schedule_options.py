@@ -12,6 +12,7 @@ from coord.cli.jobs.parts.job_flags import SPAN, job_flags
 from coord.cli.jobs.parts.job_flags import SpanType as SpanType
 from coord.cli.jobs.parts.job_options import option_changes, split_pairs, typed_args
 from coord.cli.jobs.parts.pipeline_source import find_pipeline
+from coord.errors import Misuse
 from coord.workers.app.catalog import Catalog, guess
 from coord.workers.codecs.params import readable_params
 from coord.workers.facade.load import load_app
@@ -22,6 +23,8 @@ from coord.workers.schedules.schedule import (
     Schedule,
 )
 from coord.workers.schedules.settings import (
+    RULE_KINDS,
+    check_fixed_interval,
     checked_settings,
     settings_of,
     with_entries,
@@ -40,13 +43,30 @@ def _one_of(kind: type[Overlap] | type[CatchUp]) -> dict[str, Any]:
     }
 
 
+class _FixedInterval(click.ParamType):
+    """A duration; the error for "2 weeks" points to --repeat."""
+
+    name = SECONDS.name
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            check_fixed_interval(value)
+        except Misuse:
+            self.fail(f"use --repeat {value!r} with --start, the time of the first run", param, ctx)
+        return SECONDS.convert(value, param, ctx)
+
+
 _OPTIONS = (
     _option("--title", metavar="TEXT", help="What people call it, in any script."),
     _option("--description", metavar="TEXT", help="A longer text for people."),
     _option("--cron", metavar="LINE", help="Due times as a cron expression: '*/5 * * * *'."),
     _option("--zone", help="Time zone, such as Europe/Berlin. Default: UTC."),
-    _option("--every", "every_ms", type=SECONDS, help="Interval between due times: 30, 5m, 2h."),
+    _option(
+        "--every", "every_ms", type=_FixedInterval(), help="Fixed time between runs: 30s, 5m, 2h."
+    ),
     _option("--anchor", metavar="TIME", help="With --every: the first due time, as for --at."),
+    _option("--repeat", metavar="STEP", help="Repeat at the same local time: '2 weeks', monthly."),
+    _option("--start", metavar="TIME", help="With --repeat: the first run, 2027-03-02T18:00."),
     _option("--at", metavar="TIME", help="Due once: 2026-12-31T23:00, in --zone, or with +01:00."),
     _option("--first-day", metavar="DAY", help="Not due before this day: 2027-01-04; '' for none."),
     _option("--last-day", metavar="DAY", help="Not due after this day; '' for none."),
@@ -144,13 +164,13 @@ class Said:
 
 
 def _check_usage(given: Mapping[str, Any], *, is_new: bool) -> None:
-    rules = given.keys() & {"cron", "every_ms", "at"}
+    rules = given.keys() & RULE_KINDS
     if len(rules) > 1:
-        raise click.UsageError("--cron, --every and --at are mutually exclusive")
+        raise click.UsageError("--repeat, --cron, --every and --at are mutually exclusive")
     if "anchor" in given and rules - {"every_ms"}:
         raise click.UsageError("--anchor needs --every")
     if is_new and not rules:
-        raise click.UsageError("one of --cron, --every and --at is required")
+        raise click.UsageError("one of --cron, --every and --at is required, or --repeat")
     if is_new and not given.keys() & {"job", "pipeline"}:
         raise click.UsageError("--job is missing")
     if is_new and "unset" in given:
