@@ -31,7 +31,9 @@ def celery() -> None:
 @write_out()
 @with_aio_client
 async def queues(client: SessionStore, form: Format, space: str | None) -> None:
-    """Print how many tasks each queue has: ready, held by workers, and scheduled for later.
+    """Count the tasks in each Celery queue.
+
+    Shows how many tasks are ready, held by workers, and scheduled for later.
 
     `idle` is the number of connections that wait for tasks of the queue.
 
@@ -59,7 +61,9 @@ async def queues(client: SessionStore, form: Format, space: str | None) -> None:
 @write_out()
 @with_aio_client
 async def tasks(client: SessionStore, form: Format, queue: str, space: str, limit: int) -> None:
-    """Print the tasks of QUEUE that have not ended: held by workers, ready, and for later.
+    """List the unfinished tasks in QUEUE.
+
+    Includes tasks that are held by workers, ready, and scheduled for later.
 
     \b
     Example:

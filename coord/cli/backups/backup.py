@@ -167,7 +167,9 @@ def _keep_saving(
 @click.argument("place")
 @write_out()
 def status(place: str, form: Format) -> None:
-    """Print the times and revisions that PLACE covers, its retention, its writer and its gaps.
+    """Show what a continuous backup covers.
+
+    Prints the times and revisions in PLACE, its retention period, its writer and any gaps.
 
     Only the names of the objects are read, so neither a cluster nor the key is needed.
 
@@ -201,7 +203,9 @@ def verify(
     endpoints: str | None,
     timeout_ms: int,
 ) -> None:
-    """Replay PLACE, and name every gap, damaged object and second writer.
+    """Check a continuous backup for damage.
+
+    Replays PLACE and reports every gap, damaged object and second writer.
 
     The exit code is 1 if there is any. With --until or --revision, only that point is checked, and
     the hash of its keys is printed. Only --publish needs the cluster.
@@ -284,7 +288,9 @@ def copy(
     dry_run: bool,
     form: Format,
 ) -> None:
-    """Copy the missing keys of a prefix from PLACE into the running cluster.
+    """Copy missing keys from a backup.
+
+    Copies the missing keys under a prefix from PLACE into the running cluster.
 
     To undo a delete, choose a point before it with --until or --revision. The keys get new
     revisions, and only --rewind deletes any. An interrupted copy can be repeated.
@@ -352,7 +358,9 @@ def copy(
 @click.option("--force", is_flag=True, help="Also end the hold of a copy that has not finished.")
 @with_client
 def release(client: coord.Client, space: bytes, force: bool) -> None:
-    """Let workers enter a job space that `coord snapshot restore --hold` has held.
+    """Let workers run in a restored job space.
+
+    Removes the hold that `coord snapshot restore --hold` placed on the space.
 
     \b
     Example:

@@ -83,7 +83,9 @@ def stop() -> None:
 )
 @point_options
 def restore(source: str | None, salvage: bool, **options: Any) -> None:
-    """Replace the data of the embedded store by a backup, or salvage them.
+    """Restore or salvage the embedded store.
+
+    Replaces the store's data with a backup, or recovers what is still readable.
 
     SOURCE is a file of `coord snapshot save`, or the place of `coord backup follow`. Stop the
     programs that use the store first. The old data are kept beside the new ones, and stay in place

@@ -112,7 +112,9 @@ def save(client: coord.Client, form: Format, file: Path) -> None:
 @click.argument("file", type=click.Path(path_type=Path, exists=True, allow_dash=True))
 @write_out()
 def status(file: Path, form: Format) -> None:
-    """Verify FILE, and print its hash, revision, number of keys and size.
+    """Verify a snapshot file.
+
+    Prints the hash, revision, number of keys and size of FILE.
 
     FILE may also be the data folder of a stopped member. Then this prints the end of its log, to
     compare it with that of others. The folder is not changed, and no cluster is needed. The exit

@@ -32,7 +32,9 @@ from coord.cli.output import print_bytes, warn_cut
     help="Output format.",
 )
 def search(place: Path, words: tuple[str, ...], limit: int, form: str) -> int:
-    """Search the index of `coord demo index --keep DIR` for files that contain all WORDS.
+    """Search the demo index.
+
+    Lists the files that contain all WORDS, using the index from `coord demo index --keep DIR`.
 
     Prints the file, the number of its best line, and that line; the best match first. Case, accents
     and full-width forms are ignored. Words in quotes must be adjacent. The exit code is 1 if

@@ -10,7 +10,9 @@ from coord.cli.demo.texts import PICTURE, TEXTS
 @click.command(name="texts")
 @click.argument("folder", metavar="DIR", type=click.Path(path_type=Path, file_okay=False))
 def texts(folder: Path) -> None:
-    """Write a picture and some poems to DIR, each in its own language and encoding.
+    """Write sample files for the demo to DIR.
+
+    The files are a picture and some poems, each in a different language and encoding.
 
     \b
     Example:

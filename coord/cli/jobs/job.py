@@ -73,7 +73,9 @@ job.add_command(wait)
 @write_out()
 @with_job_store
 async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) -> None:
-    """Print all details of a job: state, arguments, attempts, progress, result.
+    """Show a job's details.
+
+    Prints its state, arguments, attempts, progress and result.
 
     For a durable function also its journal, and what it waits for. With the application, its
     codecs decode arguments, result and errors.
@@ -116,7 +118,9 @@ async def cancel(
     now: bool,
     yes: bool,
 ) -> None:
-    """Cancel jobs: waiting jobs at once, running jobs by a request to their workers.
+    """Cancel jobs.
+
+    Waiting jobs are cancelled immediately. For a running job, coord asks its worker to stop it.
 
     Prints each id with its state: cancelled, running (its worker was asked to stop it), or its
     earlier final state. A durable function first undoes its work.
@@ -153,7 +157,9 @@ async def cancel(
 async def retry(
     store: JobStore, form: Format, job_ids: Sequence[JobId], undo: bool, force: bool
 ) -> None:
-    """Run dead jobs again, at their old place in the queue, with the attempts reset to 0.
+    """Run dead jobs again.
+
+    Each job returns to its original position in the queue, and its attempt count is reset to 0.
 
     A durable function continues at the step that failed; its finished steps are not repeated,
     unless they were undone. Deploy the fix first.
@@ -178,7 +184,9 @@ async def retry(
 @write_out()
 @with_job_store
 async def delete(store: JobStore, form: Format, job_ids: Sequence[JobId], yes: bool) -> None:
-    """Delete dead jobs for good; the jobs behind them in an order key go on.
+    """Permanently delete dead jobs.
+
+    Later jobs with the same order key can then run.
 
     If one of them is not dead, none is deleted. For a job that has not ended see
     `coord job cancel`, and for all jobs of a state `coord queue purge`.

@@ -47,7 +47,9 @@ class Group(msgspec.Struct):
 async def check(
     store: JobStore, form: Format, queue: str | None, name: str | None, ids: bool
 ) -> None:
-    """Replay the unfinished durable jobs against the code in -A, before you deploy it.
+    """Check new code against unfinished durable jobs.
+
+    Replays the jobs against the code given with -A. Run this before you deploy.
 
     It checks QUEUE or all queues. No step runs, and nothing is written. The bodies do run, so give
     the command the settings of the new workers.

@@ -88,7 +88,9 @@ async def signal(
     plaintext: bool,
     only_known: bool,
 ) -> None:
-    """Send a signal to a durable function, for its next `flow.wait(NAME)`.
+    """Send a signal to a durable function.
+
+    The function receives it in its next `flow.wait(NAME)`.
 
     VALUE is JSON, or else text; without one, it is null. The command warns if the function is
     dead or waits for something else, and the signal is kept. With --known, it refuses a name for
@@ -133,7 +135,9 @@ async def wake(store: JobStore, form: Format, job_ids: Sequence[JobId], by: str)
 @write_out()
 @with_job_store
 async def redo(store: JobStore, form: Format, job_id: JobId, step: str, by: str, yes: bool) -> None:
-    """Forget the records of a durable function from a step on, and continue there.
+    """Run a durable function again from a step.
+
+    Discards the records from that step onwards, and continues at that step.
 
     These steps run again, and nothing is undone. Without a count, STEP is the first of its name.
     A job that is done runs again under its id, for as long as its result is kept.
@@ -166,7 +170,9 @@ async def answer(
     by: str,
     plaintext: bool,
 ) -> None:
-    """Set the result of a step, wait or sleep of a durable function, and continue after it.
+    """Supply a result to a durable function.
+
+    Sets the result of a step, wait or sleep. The function continues from there.
 
     VALUE is JSON, or else text; without one, it is null. Without a count, STEP is the last of its
     name.
@@ -197,7 +203,9 @@ async def resolve(
     by: str,
     alike: bool,
 ) -> None:
-    """Decide about a durable function that is suspended; `show` tells why, and what it accepts.
+    """Resolve a suspended durable function.
+
+    `coord job show` explains why the function is suspended and which choices you have.
 
     If its code has left its journal, `same` gives the call the recorded result. With `new`, the job
     follows the code: the call runs, or the records that it has missed are passed over. `again`

@@ -37,7 +37,9 @@ from coord.workers.views.flow_text import journal_json, journal_lines, published
 async def find(
     store: JobStore, form: Format, name: str, key: str, scope: Scope | None, queue: str | None
 ) -> None:
-    """Print the id of the job of function NAME that has the unique key KEY.
+    """Find a job by its unique key.
+
+    Prints the ID of the NAME job whose unique key is KEY.
 
     KEY is the filled-in template: 17 for "{order}". Without such a job, it is the newest durable
     function that had the key. For encryption or a key per queue, name the application in -A.
@@ -64,7 +66,9 @@ async def find(
 @write_out()
 @with_job_store
 async def history(store: JobStore, form: Format, job_id: JobId) -> None:
-    """Print all calls of a durable function, with arguments, whole results and durations.
+    """Show the calls that a durable function made.
+
+    Prints each call's arguments, full result and duration.
 
     The history is kept as long as the result. With -A, the application's codecs decode it.
 
@@ -98,7 +102,9 @@ async def state(
     until: str | None,
     wait_ms: int | None,
 ) -> None:
-    """Print what a durable function has published with `flow.set_state`: one value, or all.
+    """Print a durable function's published state.
+
+    Shows one or all of the values set with `flow.set_state`.
 
     \b
     Example:
@@ -135,7 +141,9 @@ async def state(
 @write_out()
 @with_job_store
 async def stream(store: JobStore, form: Format, job_id: JobId, name: str, offset: int) -> None:
-    """Print what the steps of a durable function emit, until it has ended.
+    """Follow a durable function's output.
+
+    Prints what its steps emit until the function ends.
 
     Texts are printed as they are, one after the other; any other item as a line of JSON. With
     -w json, each item is a line with its offset. It fails if the job does not succeed.

@@ -90,7 +90,9 @@ async def list_(
     ids: bool,
     watch: bool,
 ) -> None:
-    """List the jobs of QUEUE or of all queues: running jobs first, finished jobs last.
+    """List the jobs in QUEUE or in all queues.
+
+    Running jobs come first and finished jobs last.
 
     Beyond --limit, the oldest finished jobs are left out first, and dead ones last of those.
 

@@ -25,7 +25,9 @@ from coord.workers.views.job_text import attempts_of, when
 async def logs(
     store: JobStore, form: Format, job_id: JobId, attempt: int | None, follow: bool, app: str | None
 ) -> None:
-    """Print the logs of a job's attempts, oldest first, including the running one.
+    """Print a job's logs.
+
+    Shows every attempt, oldest first, including one that is still running.
 
     For each attempt, the end of its log and the cause of its failure are kept. With the
     application, its codecs decode those of ended attempts.

@@ -34,7 +34,9 @@ _ONCE_AND_NOW = OptionChanges(
 )
 @partial(app_flag, required=True)
 def run(name: str, arguments: Sequence[str], given: str | None, app: str) -> None:
-    """Run the job NAME once in the foreground, where breakpoint() works, and print its result.
+    """Run the job NAME once in the foreground.
+
+    Prints the result. You can use breakpoint() in the job.
 
     It uses no cluster and no worker, and no time limit, gate or limit applies. The jobs that it
     enqueues run here too, as far as they are due now. If it fails, the exit code is 1.

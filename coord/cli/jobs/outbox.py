@@ -122,7 +122,9 @@ def create(relays: list[Relay]) -> int:
 @click.option("--parent-pid", type=int, hidden=True)
 @_with_relay
 def relay_(relays: list[Relay], once: bool, parent_pid: int | None) -> int:
-    """Enqueue the rows in DATABASE and delete them, until TERM or Ctrl-C.
+    """Enqueue the jobs in a database's outbox.
+
+    Enqueues and deletes the rows in DATABASE. Runs until SIGTERM or Ctrl-C.
 
     It outlasts outages of the database and the cluster. Several relays may run at once.
 

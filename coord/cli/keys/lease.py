@@ -66,7 +66,10 @@ def grant(client: coord.Client, form: Format, ttl: int, wanted: int) -> None:
 @write_out()
 @with_client
 def revoke(client: coord.Client, form: Format, lease_id: int) -> None:
-    """Revoke LEASE_ID: its keys are deleted, and claimed keys return to their old place.
+    """Revoke a lease.
+
+    The keys attached to LEASE_ID are deleted, and keys claimed with it move back to their original
+    names.
 
     \b
     Example:

@@ -166,7 +166,9 @@ _add("mixed", "Four reads per write, on the same keys.", 1000, 100_000)
 )  # fmt: skip
 @_load_options(clients=100, total=1000)
 def watch(plan: LoadPlan, processes: int, writes: int) -> Report:
-    """Watch a prefix with many watchers while another process writes to it.
+    """Measure watches under a write load.
+
+    Many watchers follow a prefix while another process writes to it.
 
     The rate counts events delivered to all watchers. The latency is the time from the start of the
     put until a watcher has the event. A duplicate event counts as a failure; a missing one stops

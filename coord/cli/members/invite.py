@@ -61,7 +61,9 @@ def invite(
     certs: Path | None,
     form: Format,
 ) -> None:
-    """Let the machine HOST become the member NAME, and print the command to run there.
+    """Invite a machine to join the cluster.
+
+    Allows the machine HOST to become the member NAME, and prints the command to run there.
 
     Run it on a member, as root of the cluster. The new machine gets a certificate of its own and
     this member's settings, and uses the same ports unless PORT names another for members.

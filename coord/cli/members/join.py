@@ -52,7 +52,9 @@ _TEXT_MAX = 16_384
 @wait_option
 @root_option
 def join(machine: Machine, text: str, services: dict[str, Any], wait_ms: int) -> None:
-    """Make this machine a member, with an invitation of `coord member invite`.
+    """Join a cluster with an invitation.
+
+    Makes this machine a member. Create the invitation with `coord member invite`.
 
     The command writes certificates, settings and units, starts them, and waits until the member
     votes. If the inviting machine was made by `coord server set-up`, this one becomes its equal,

@@ -168,7 +168,9 @@ def move(client: coord.Client, form: Format, name: str, address: str) -> None:
 @write_out()
 @with_client
 def replace(client: coord.Client, form: Format, name: str, address: str) -> None:
-    """Replace the member NAME after its disk was lost; ADDRESS is its new address, if it changed.
+    """Replace the member NAME after losing its disk.
+
+    Pass ADDRESS if the member's address has changed.
 
     Then start it as before, with an empty data folder. It votes once it has caught up. The command
     is refused while NAME is running.

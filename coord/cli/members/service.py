@@ -44,7 +44,9 @@ def start(
     initial_cluster: str | None,
     wait_ms: int,
 ) -> None:
-    """Start this machine's member with settings and certificates of your own.
+    """Start this machine's member with custom settings.
+
+    You supply the settings and certificates.
 
     The member joins the cluster of --endpoints, and root approves it by running this. In its
     settings, only the addresses change. `coord member invite` also brings the certificates.
@@ -131,7 +133,9 @@ def rejoin(operator: Operator, via: str | None, delete: bool, wait_ms: int) -> N
 @click.command(name="leave")
 @as_operator
 def leave(operator: Operator) -> None:
-    """Remove this machine's member from its cluster, and delete its data and settings.
+    """Remove this machine's member from its cluster.
+
+    Also deletes the member's data and settings.
 
     It is refused if too few of the other members would answer. On a server of `coord server
     set-up`, workers, console, backup and timers stop too; running jobs get their grace period.

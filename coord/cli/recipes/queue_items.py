@@ -103,7 +103,9 @@ async def put(
     lines: bool,
     prefix: str,
 ) -> None:
-    """Add items to the queue NAME and print their ids, which sort in order of arrival.
+    """Add items to the queue NAME.
+
+    Prints the IDs of the items, which sort in order of arrival.
 
     Without BODY, the item is read from stdin. Several items are added together, or none of them.
 

@@ -94,7 +94,9 @@ async def register(
 @write_out()
 @with_aio_client
 async def list_(client: SessionStore, form: Format, name: str | None, prefix: str) -> None:
-    """List the running instances of NAME, or of all services, by address.
+    """List running service instances.
+
+    Shows the instances of NAME, or of all services, sorted by address.
 
     \b
     Example:
@@ -122,7 +124,9 @@ async def list_(client: SessionStore, form: Format, name: str | None, prefix: st
 @write_out()
 @with_aio_client
 async def follow(client: SessionStore, form: Format, name: str, prefix: str) -> None:
-    """Print the running instances of NAME, and again after each change, until Ctrl-C.
+    """Follow the running instances of NAME.
+
+    Prints the instances now and after each change, until Ctrl-C.
 
     Each list is one line of addresses.
 

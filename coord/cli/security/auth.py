@@ -26,7 +26,9 @@ auth.add_command(set_up)
 @auth.command(name="enable")
 @with_client
 def enable(client: coord.Client) -> None:
-    """Require all clients to log in, including those that are connected.
+    """Require all clients to log in.
+
+    This also applies to clients that are already connected.
 
     A user root with the role root must exist. This command must itself log in as root, or as
     another user with that role, so that you cannot lock yourself out.
@@ -43,7 +45,9 @@ def enable(client: coord.Client) -> None:
 @auth.command(name="disable")
 @with_client
 def disable(client: coord.Client) -> None:
-    """Stop requiring log-ins: everybody may do everything. Users and roles are kept.
+    """Stop requiring login.
+
+    Every client then has full access. Users and roles are kept.
 
     \b
     Example:
@@ -57,7 +61,9 @@ def disable(client: coord.Client) -> None:
 @write_out()
 @with_client
 def status(client: coord.Client, form: Format) -> None:
-    """Print whether log-ins are required, the revision of the last change, and your user name.
+    """Show whether login is required.
+
+    Also prints the revision of the last change and your user name.
 
     \b
     Example:

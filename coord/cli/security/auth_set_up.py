@@ -26,7 +26,9 @@ Connect = Callable[..., coord.Client]
 @click.option("--space", default="coord/", show_default=True, help="Job space of the roles.")
 @cluster_options
 def set_up(folder: Path, space: str, endpoints: str | None, timeout_ms: int) -> None:
-    """Create a user for each file in FOLDER, with the password in it, and require log-ins.
+    """Create users from files and require login.
+
+    Creates one user for each file in FOLDER. The file contains the user's password.
 
     One file must be named root, the others after ready-made roles, which their users get. Running
     it again sets the passwords that have changed, except that of root, with which it logs in.

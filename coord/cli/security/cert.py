@@ -148,7 +148,9 @@ def issue(
     help="Days until it expires. Default: the same lifetime as before.",
 )
 def renew(names: tuple[str, ...], path: Path, days: int | None) -> None:
-    """Renew certificates; without NAMES, those with less than a third of their lifetime left.
+    """Renew certificates.
+
+    Without NAMES, renews the certificates that have less than a third of their lifetime left.
 
     Without NAMES, a certificate of another authority is left as it is.
 

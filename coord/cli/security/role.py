@@ -90,7 +90,9 @@ def add(
     schedules: tuple[str, ...] = (),
     isolated: bool = False,
 ) -> None:
-    """Create the role NAME, without permissions or with those of a ready-made role (--like).
+    """Create the role NAME.
+
+    The role has no permissions, unless you use --like to copy them from a built-in role.
 
     \b
     worker    runs jobs
@@ -129,7 +131,9 @@ def add(
 def renew(
     client: coord.Client, form: Format, names: tuple[str, ...], dry_run: bool, **options: Any
 ) -> None:
-    """Give all ready-made roles, or those in NAMES, the permissions that this version needs.
+    """Update the permissions of built-in roles.
+
+    Gives all built-in roles, or only NAMES, the permissions that this version needs.
 
     Run it as root after each upgrade. What you have granted or revoked stays so, and roles of your
     own are left alone. With --like, the roles in NAMES follow that recipe from now on; what you
@@ -253,7 +257,9 @@ def _range_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @_range_options
 @with_client
 def grant(client: coord.Client, name: str, access: str, key: bytes, **keys: Any) -> None:
-    """Allow the role NAME to read or write KEY, or the keys of [KEY, RANGE_END).
+    """Give a role access to keys.
+
+    Allows the role NAME to read or write KEY, or the keys in [KEY, RANGE_END).
 
     Replaces an earlier permission for the same key or range. An empty KEY with --prefix means all
     keys.
@@ -276,7 +282,9 @@ def grant(client: coord.Client, name: str, access: str, key: bytes, **keys: Any)
 @_range_options
 @with_client
 def revoke(client: coord.Client, name: str, key: bytes, **keys: Any) -> None:
-    """Revoke a permission of the role NAME; give the same key or range as when it was granted.
+    """Revoke a permission from the role NAME.
+
+    Pass the same key or range that you used to grant it.
 
     \b
     Example:

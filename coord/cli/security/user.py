@@ -164,7 +164,9 @@ def _set_password(
 )
 @click.option("--follow", is_flag=True, help="Go on until stopped, as the service does.")
 def sync(folder: Path, follow: bool) -> None:
-    """Write the passwords that were changed on other servers into the connection files in FOLDER.
+    """Update the passwords in connection files.
+
+    Writes passwords that were changed on other servers into the files in FOLDER.
 
     On a machine of `coord server set-up`, the service coord-passwords does this. FOLDER is
     /etc/coord by default.
@@ -239,7 +241,9 @@ def grant(client: coord.Client, name: str, role: str) -> None:
 @click.argument("role")
 @with_client
 def revoke(client: coord.Client, name: str, role: str) -> None:
-    """Revoke ROLE from the user NAME, with immediate effect, also on open connections and watches.
+    """Revoke ROLE from the user NAME.
+
+    This takes effect immediately, including on open connections and watches.
 
     \b
     Example:

@@ -78,7 +78,9 @@ def set_up(
     dry_run: bool,
     **point: Any,
 ) -> None:
-    """Make this machine a server with TLS, log-ins, a backup, the console and a worker.
+    """Set up this machine as a secure server.
+
+    Configures TLS, login, a backup, the console and a worker.
 
     The command writes certificates, a connection file for each user, settings and the units of
     systemd, and starts the services. Log-ins are required before the member first listens. It

@@ -30,7 +30,9 @@ _TIMEOUT_MS = 5_000
 def connection(
     machine: Machine, user: str, out: Path | None, only_password: bool, form: Format
 ) -> None:
-    """Print the one value that connects a program as USER, for its COORD_ENDPOINTS.
+    """Print the connection string for USER.
+
+    Set it as COORD_ENDPOINTS to connect a program as that user.
 
     It has the addresses of all present members, the user's password, and the authority to trust.
     Keep it as secret as a password.

@@ -98,7 +98,9 @@ def index(
     queries: tuple[str, ...],
     console: bool,
 ) -> int:
-    """Build a search index on a cluster while some of its processes are killed.
+    """Build a search index while processes are killed.
+
+    The demo runs on its own cluster.
 
     This starts nodes, workers and a pipeline. The pipeline scans the corpus and parses it in
     batches, in a queue with a concurrency limit. When that queue is drained, a gate opens, and the

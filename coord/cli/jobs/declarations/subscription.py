@@ -25,7 +25,9 @@ def subscription() -> None:
 @write_out(Format.TABLE)
 @with_job_store
 async def list_(store: JobStore, form: Format) -> None:
-    """List all handlers, with their event types and the queue of their jobs.
+    """List all event handlers.
+
+    Shows each handler's event types and the queue for its jobs.
 
     \b
     Example:
@@ -52,7 +54,9 @@ async def list_(store: JobStore, form: Format) -> None:
 @click.argument("handler")
 @with_job_store
 async def remove(store: JobStore, handler: str) -> None:
-    """End the subscription of HANDLER, after it was deleted from the application.
+    """Remove the subscription of HANDLER.
+
+    Use this after you delete the handler from the application.
 
     Its waiting jobs stay. A worker that still declares the handler subscribes again. The exit code
     is 1 if there is no such subscription.

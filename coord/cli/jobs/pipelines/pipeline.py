@@ -69,7 +69,9 @@ async def start(
     zone: str | None,
     params: Sequence[str],
 ) -> None:
-    """Start a pipeline from a file, from stdin (-) or from module:attribute; print its id.
+    """Start a pipeline and print its ID.
+
+    Reads the pipeline from a file, from stdin (-) or from module:attribute.
 
     The file is JSON, YAML or TOML. The attribute is a Pipeline or a function that returns one.
     Invalid pipelines, such as stages that wait for each other in a circle, are refused with the
@@ -110,7 +112,9 @@ async def start(
 async def list_(
     store: JobStore, form: Format, ended: bool, limit: int, after: str, watch: bool
 ) -> None:
-    """List active pipelines, oldest first, with their finished and running stages.
+    """List active pipelines, oldest first.
+
+    Shows the finished and running stages of each pipeline.
 
     \b
     Example:
@@ -142,7 +146,9 @@ async def list_(
 @write_out()
 @with_job_store
 async def explain(store: JobStore, form: Format, job: JobId) -> None:
-    """Explain why JOB is not running: its time, limits, queue, stage and pipeline.
+    """Explain why JOB is not running.
+
+    Checks its start time, limits, queue, stage and pipeline.
 
     \b
     Example:
@@ -189,7 +195,9 @@ async def signal(
 @YES
 @with_job_store
 async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) -> None:
-    """Cancel a pipeline: waiting jobs are cancelled, running jobs are asked to stop.
+    """Cancel a pipeline.
+
+    Waiting jobs are cancelled, and running jobs are asked to stop.
 
     Stages with `when: always` still run, unless --hard is given, now or in a second call. Asks for
     confirmation with the number of jobs.
@@ -225,7 +233,9 @@ async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) 
 async def retry(
     store: JobStore, form: Format, id_: str, stage: str, again: bool, **options: Any
 ) -> None:
-    """Run the failed jobs of a pipeline again, and whatever has taken their data.
+    """Run a pipeline's failed jobs again.
+
+    Work that has used their data also runs again.
 
     They get their current options, and other branches may still be running. The run of a schedule
     takes its current definition. It first says what it will run. With --again, the
@@ -266,7 +276,9 @@ async def retry(
 @write_out()
 @with_job_store
 async def give_up(store: JobStore, form: Format, job: JobId, reason: str) -> None:
-    """Let a pipeline do without its failed JOB; the run then says that it has lacked it.
+    """Skip a failed JOB and continue the pipeline.
+
+    The run records that the job was skipped.
 
     The stages behind it run once its stage has no other failed job. It first says what it will run.
 
@@ -292,7 +304,9 @@ async def give_up(store: JobStore, form: Format, job: JobId, reason: str) -> Non
 async def mark_done(
     store: JobStore, form: Format, id_: str, stage: str, reason: str, **options: Any
 ) -> None:
-    """Let a failed or waiting STAGE count as done, so that the stages after it run.
+    """Mark a failed or waiting STAGE as done.
+
+    The stages that depend on it can then run.
 
     It first says what it will run.
 

@@ -30,7 +30,9 @@ LINES_APART_S = 1.0
 @write_out()
 @with_job_store
 async def show(store: JobStore, form: Format, id_: str, watch: bool) -> None:
-    """Show the progress of each stage, and its conditions with their values and targets.
+    """Show the progress of each stage.
+
+    Includes each stage's conditions, with their current values and targets.
 
     With --watch, print it again after each change until the pipeline has ended.
 

@@ -117,7 +117,9 @@ async def set_(
 @write_out(Format.TABLE)
 @with_job_store
 async def list_(store: JobStore, form: Format, watch: bool) -> None:
-    """List all gates with their state, its time and reason, and their queue.
+    """List all gates.
+
+    Shows each gate's queue and state, and when and why it entered that state.
 
     \b
     Example:
@@ -145,7 +147,9 @@ async def list_(store: JobStore, form: Format, watch: bool) -> None:
 @write_out()
 @with_job_store
 async def show(store: JobStore, form: Format, name: str, history: bool) -> None:
-    """Show the conditions of a gate: state, value, target, and who satisfied each.
+    """Show a gate's conditions.
+
+    Prints each condition's state, current value and target, and who satisfied it.
 
     \b
     Example:

@@ -128,7 +128,9 @@ async def remove(store: JobStore, name: str) -> None:
 @write_out(Format.TABLE)
 @with_job_store
 async def list_(store: JobStore, form: Format) -> None:
-    """List all limits that are set or have jobs: rule, admitted jobs, waiting jobs.
+    """List the limits that are set or have jobs.
+
+    Shows each limit's rule, admitted jobs and waiting jobs.
 
     A limit without a rule admits all jobs.
 
@@ -145,7 +147,9 @@ async def list_(store: JobStore, form: Format) -> None:
 @write_out()
 @with_job_store
 async def explain(store: JobStore, form: Format, job_id: JobId) -> None:
-    """Show what a parked job waits for: the state of each of its limits.
+    """Show which limits a parked job is waiting for.
+
+    Prints the state of each of the job's limits.
 
     The exit code is 1 if it does not wait for a limit.
 

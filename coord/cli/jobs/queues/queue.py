@@ -52,7 +52,9 @@ for _name, _former in (("put", "put"), ("take", "take"), ("list", "items"), ("ga
 @write_out(Format.TABLE)
 @with_job_store
 async def list_(store: JobStore, form: Format, watch: bool) -> None:
-    """List all queues with their jobs by state, their limit, and what closes them.
+    """List all queues.
+
+    Shows each queue's job counts by state, its limit, and why it is closed, if it is.
 
     "done" includes cancelled and expired jobs whose record is still kept, but not dead jobs.
     "suspended" are those of the later jobs that are durable functions and wait for a fix.
@@ -149,7 +151,9 @@ async def resume(store: JobStore, name: str) -> None:
 @YES
 @with_job_store
 async def purge(store: JobStore, name: str, states: Sequence[str], yes: bool) -> None:
-    """Clear a queue: cancel waiting jobs, and delete dead and finished ones.
+    """Clear a queue.
+
+    Cancels waiting jobs, and deletes dead and finished jobs.
 
     Asks for confirmation with the number of jobs. Running jobs continue; see `coord job cancel`.
     Durable functions do not run their undos; a warning names those that have planned any.
@@ -218,7 +222,9 @@ async def dead(store: JobStore, form: Format, name: str, limit: int, watch: bool
 async def replay(
     store: JobStore, name: str, job_ids: Sequence[JobId], all_: bool, force: bool, yes: bool
 ) -> None:
-    """Run dead jobs again, at their old places in the queue, with the attempts reset to 0.
+    """Run a queue's dead jobs again.
+
+    Each job returns to its original position in the queue, and its attempt count is reset to 0.
 
     \b
     Example:

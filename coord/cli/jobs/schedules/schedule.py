@@ -114,7 +114,7 @@ async def list_(
 @write_out()
 @with_schedules
 async def show(store: ScheduleStore, form: Format, name: str) -> None:
-    """Print all details of a schedule, with the last jobs it enqueued.
+    """Show a schedule's details and recent jobs.
 
     \b
     Example:
@@ -145,7 +145,9 @@ async def show(store: ScheduleStore, form: Format, name: str) -> None:
 @write_out()
 @with_schedules
 async def next_(store: ScheduleStore, form: Format, name: str, count: int) -> None:
-    """Print the next due times of a schedule, as if it were not paused.
+    """Print a schedule's upcoming times.
+
+    The times are calculated as if the schedule were not paused.
 
     \b
     Example:
@@ -169,7 +171,9 @@ async def next_(store: ScheduleStore, form: Format, name: str, count: int) -> No
 @write_out()
 @with_schedules
 async def history(store: ScheduleStore, form: Format, name: str) -> None:
-    """Print all edits of a schedule, oldest first, with author, time, reason and changes.
+    """Show a schedule's edits, oldest first.
+
+    Prints the author, time, reason and changes of each edit.
 
     The exit code is 1 if the schedule never existed.
 

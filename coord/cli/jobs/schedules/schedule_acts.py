@@ -33,7 +33,9 @@ async def pause(
     by: str,
     why: str,
 ) -> None:
-    """Let schedules start no further run. Unended runs go on, with a warning, unless --stop-runs.
+    """Pause schedules.
+
+    Unfinished runs continue, with a warning, unless you pass --stop-runs.
 
     A time without an offset is in the schedule's zone, and a day stands for its beginning. A longer
     pause stays as it is.
@@ -63,7 +65,9 @@ async def pause(
 @write_out()
 @with_schedules
 async def stop_runs_(store: ScheduleStore, form: Format, name: str) -> None:
-    """Cancel a schedule's unended and dead runs, and the jobs they spawned; pause its backfill.
+    """Cancel a schedule's unfinished and dead runs.
+
+    Also cancels the jobs that they spawned, and pauses the schedule's backfill.
 
     A job that is running is asked to end. The schedule may have been removed.
 
@@ -96,7 +100,9 @@ async def skip(
     by: str,
     why: str,
 ) -> None:
-    """Leave out the next due time of a schedule. Repeated, it leaves out one more.
+    """Skip a schedule's next run.
+
+    Repeat the command to skip one more run.
 
     \b
     Example:
@@ -124,7 +130,9 @@ async def skip(
 @write_out()
 @with_schedules
 async def expire(store: ScheduleStore, form: Format) -> None:
-    """Delete the schedules whose --forget-after has passed, and print their names.
+    """Delete expired schedules.
+
+    Deletes the schedules whose --forget-after has passed, and prints their names.
 
     The steward does this by itself, unless its role may not edit schedules.
 
@@ -190,7 +198,9 @@ async def remove(
     by: str,
     why: str,
 ) -> None:
-    """Remove schedules; `undo` restores them. Unended runs go on, unless --stop-runs.
+    """Remove schedules.
+
+    `coord schedule undo` restores them. Unfinished runs continue unless you pass --stop-runs.
 
     \b
     Example:

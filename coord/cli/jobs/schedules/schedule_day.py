@@ -32,7 +32,9 @@ LATE_MS = 60_000  # the line of a run that ended later says when
 @write_out()
 @with_schedules
 async def day(store: ScheduleStore, form: Format, day: str, zone: str, **filters: Any) -> None:
-    """List the due times of all schedules on a day, with outcome, title and text.
+    """List the scheduled runs of one day.
+
+    Covers all schedules, and shows each run's outcome, title and text.
 
     DAY is a date, yesterday, today or tomorrow. Each line has the text that was sent, even if the
     schedule was edited or removed since. What the list leaves out is named on standard error.

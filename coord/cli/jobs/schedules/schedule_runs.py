@@ -68,7 +68,9 @@ async def run(
     idempotency_key: str | None,
     **options: Any,
 ) -> None:
-    """Start the job or pipeline of a schedule now, paused or not, and print its id.
+    """Run a schedule now.
+
+    Starts its job or pipeline, even if the schedule is paused, and prints the ID.
 
     The exit code is 1 if the previous run has not ended, unless --overlap is given. The next due
     times do not change. If the pipeline of --due has failed or still waits, it continues by the
@@ -110,7 +112,9 @@ async def run(
 @write_out(Format.TABLE)
 @with_schedules
 async def runs(store: ScheduleStore, form: Format, name: str, limit: int) -> None:
-    """List the last runs of a schedule with their due times and states, and its backfill.
+    """List a schedule's recent runs.
+
+    Shows each run's scheduled time and state, and the schedule's backfill.
 
     \b
     Example:
@@ -143,7 +147,9 @@ async def runs(store: ScheduleStore, form: Format, name: str, limit: int) -> Non
 async def intervals(
     store: ScheduleStore, form: Format, name: str, first: str | None, last: str | None, **only: bool
 ) -> None:
-    """List each interval of a schedule with the state of its last run, or as owed or missing.
+    """List a schedule's intervals and their states.
+
+    Shows the state of each interval's last run, or `owed` (pending) or `missing`.
 
     \b
     Example:
@@ -187,7 +193,9 @@ async def intervals(
 async def backfill(
     store: ScheduleStore, form: Format, name: str, yes: bool, **options: Any
 ) -> None:
-    """Run a schedule for each due time of a past period, oldest first.
+    """Run a schedule for a past period.
+
+    Starts one run for each scheduled time in the period, oldest first.
 
     This includes due times that have already run, unless --failed, --missing or --outdated is
     given. Days and times without an offset are in the schedule's zone. More than a hundred runs
@@ -220,7 +228,9 @@ async def backfill(
 async def signal(
     store: ScheduleStore, form: Format, name: str, signal_name: str, due: str, message: str
 ) -> None:
-    """Give a SIGNAL to the stages of a schedule's runs for one day, started or not.
+    """Send SIGNAL to a schedule's runs for one day.
+
+    The stages of those runs receive it, whether or not the runs have started.
 
     \b
     Example:
@@ -243,7 +253,9 @@ async def signal(
 async def mark_done(
     store: ScheduleStore, form: Format, name: str, due: str, last: str | None, reason: str
 ) -> None:
-    """Let failed and missing due times count as done, so that what waits for them goes on.
+    """Mark failed and missing runs as done.
+
+    Work that is waiting for these scheduled times can then continue.
 
     \b
     Example:

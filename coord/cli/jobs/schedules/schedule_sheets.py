@@ -52,7 +52,9 @@ def _plan_options(command: Callable[..., Any]) -> Callable[..., Any]:
 async def export(
     store: ScheduleStore, file: str, search: Search, separator: Separator, yes: bool
 ) -> None:
-    """Print or save schedules as CSV, for a spreadsheet and `coord schedule import`.
+    """Export schedules as CSV.
+
+    Prints or saves a file that you can edit in a spreadsheet and pass to `coord schedule import`.
 
     Secrets and pipelines are left out, and stay as they are in an import. For a complete copy, use
     `coord export`.
@@ -88,7 +90,9 @@ async def import_(
     next_period: bool,
     **given: Any,
 ) -> None:
-    """Create and change schedules from the rows of a CSV file, all or none.
+    """Create and change schedules from a CSV file.
+
+    Either all rows are applied or none is.
 
     It shows the changes and asks first. If a row is bad, it names each such row, changes nothing,
     and the exit code is 2. An import removes no schedule and ends no pause. An exported row keeps
@@ -127,7 +131,9 @@ async def edit(
     next_period: bool,
     **given: Any,
 ) -> None:
-    """Change many schedules, all or none: those that are named, or all that match.
+    """Change several schedules together.
+
+    Changes the schedules that you name, or all that match. Either all change or none does.
 
     The columns are those of `coord schedule export`. It shows the changes and asks first.
 

@@ -43,7 +43,9 @@ async def undo(
     by: str,
     why: str,
 ) -> None:
-    """Restore the previous settings of a schedule, or take back an action on many.
+    """Undo a schedule edit or a bulk action.
+
+    Restores the previous settings.
 
     The pause and the skips of the schedule stay. Repeated, it goes back further. The undo of an
     action leaves alone what others have done since.
@@ -101,7 +103,9 @@ async def _show_plans(
 @write_out()
 @with_schedules
 async def actions(store: ScheduleStore, form: Format) -> None:
-    """List the actions on many schedules of the last 30 days, newest first.
+    """List the bulk actions of the last 30 days.
+
+    The newest action comes first.
 
     `coord schedule undo --action ID` takes one back.
 

@@ -48,7 +48,7 @@ worker.add_command(start)
 @write_out(Format.TABLE)
 @with_job_store
 async def list_(store: JobStore, form: Format) -> None:
-    """List living workers by name.
+    """List live workers by name.
 
     \b
     Example:
@@ -127,7 +127,9 @@ def _telling(order: WorkerCommand) -> Any:
 
 drain = worker.command(
     name="drain",
-    help="""Let workers finish their jobs without taking new ones, and then exit.
+    help="""Let workers finish their jobs and exit.
+
+    The workers accept no new jobs.
 
     \b
     Example:
@@ -137,7 +139,9 @@ drain = worker.command(
 
 stop = worker.command(
     name="stop",
-    help="""Stop workers, as with TERM: unfinished jobs return to the queue after the grace period.
+    help="""Stop workers, as SIGTERM does.
+
+    Jobs that are unfinished after the grace period return to the queue.
 
     \b
     Example:
