@@ -7,11 +7,11 @@ api` generates.
 
 from coord.lazy_names import public_dir
 from coord.recipes.balancer import Balancer as Balancer
-from coord.recipes.face import BlockingProxy as BlockingProxy
-from coord.recipes.face import Face as Face
-from coord.recipes.face import face as face
-from coord.recipes.face import faces
-from coord.recipes.face import transact as transact
+from coord.recipes.blocking_proxy import BlockingProxy as BlockingProxy
+from coord.recipes.blocking_proxy import Face as Face
+from coord.recipes.blocking_proxy import face as face
+from coord.recipes.blocking_proxy import faces
+from coord.recipes.blocking_proxy import transact as transact
 
 RECIPES = {
     "Barrier": "barrier",

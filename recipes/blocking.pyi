@@ -14,6 +14,8 @@ from coord.protocol.model import Event, KeyValue
 from coord.protocol.requests import Claim, Compare, DeleteRange, Put, TxnOp
 from coord.recipes.balancer import Balancer as Balancer
 from coord.recipes.blobs import BlobStore
+from coord.recipes.blocking_proxy import BlockingProxy as BlockingProxy
+from coord.recipes.blocking_proxy import Face as Face
 from coord.recipes.board import Notice
 from coord.recipes.builds.builder import Result
 from coord.recipes.builds.versions import Built
@@ -21,8 +23,6 @@ from coord.recipes.config import Change, Setting
 from coord.recipes.consumer import Marker
 from coord.recipes.counter import Versioned
 from coord.recipes.election import Leader
-from coord.recipes.face import BlockingProxy as BlockingProxy
-from coord.recipes.face import Face as Face
 from coord.recipes.gates.conditions import Condition
 from coord.recipes.gates.gate import Guards, Opening
 from coord.recipes.gates.records import Explanation

@@ -35,7 +35,7 @@ from coord.recipes.builds.versions import Built as Built
 from coord.recipes.builds.versions import VersionLost, Versions
 from coord.recipes.builds.view import BuildView
 from coord.recipes.election import Leadership
-from coord.recipes.parts.duty import Duty
+from coord.recipes.parts.background_loop import Duty
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.threads import calls_in_thread
 from coord.recipes.parts.waits import through_outages

@@ -28,7 +28,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, RangeReply, Txn, TxnOp
 from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader, SessionLost
-from coord.recipes.parts.duty import Duty
+from coord.recipes.parts.background_loop import Duty
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.recipes.queue import FIRST, Queue, QueueSettings, id_bytes

@@ -34,7 +34,7 @@ from coord.protocol.requests import Compare, PutReply, RangeReply
 from coord.recipes.division import Division
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import Mirror
-from coord.recipes.parts.duty import Duty
+from coord.recipes.parts.background_loop import Duty
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
 from coord.recipes.parts.line import lease_name
 from coord.recipes.parts.waits import while_kept

@@ -25,7 +25,7 @@ from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
 from coord.protocol.requests import RangeReply
 from coord.recipes.errors import SessionLost, session_ends, session_lost
 from coord.recipes.mirror import FIRST_READ_S
-from coord.recipes.parts.duty import Duty
+from coord.recipes.parts.background_loop import Duty
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
 from coord.recipes.parts.liveness import liveness_session
 from coord.recipes.parts.waits import until_gone, while_kept

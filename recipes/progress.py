@@ -31,8 +31,8 @@ from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, Txn
 from coord.recipes.errors import SessionLost, session_ends
+from coord.recipes.parts.background_loop import Duty
 from coord.recipes.parts.decoding import UNREADABLE, encoded
-from coord.recipes.parts.duty import Duty
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, SessionStore
 from coord.recipes.parts.threads import thread_safe
 from coord.recipes.parts.waits import while_kept

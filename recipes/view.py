@@ -2,7 +2,8 @@
 
 The invariant: a view is current, or its `error` says why not and the log has said so. Nothing but
 the end of its client stops it: no outage, no value, no callback and no fork. Following the keys is
-its first duty; a kind of view may add others, which run on the same loop (`parts/duty.py`).
+its first duty; a kind of view may add others, which run on the same loop
+(`parts/background_loop.py`).
 
 In a forked child, every view of a blocking client follows again at once. It stands for election
 there only from its first use, because most children, such as those of a pool, must never lead. A
@@ -30,7 +31,7 @@ from coord.process import forks as process
 from coord.protocol.model import Event, KeyValue
 from coord.recipes.mirror import FIRST_READ_S as FIRST_READ_S
 from coord.recipes.mirror import Mirror
-from coord.recipes.parts.duty import Duty
+from coord.recipes.parts.background_loop import Duty
 from coord.recipes.parts.handlers import Handlers
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.threads import is_computing

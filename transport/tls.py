@@ -12,7 +12,7 @@ import ssl
 from collections.abc import Callable, Iterable
 from typing import TypeAlias, cast
 
-from coord.transport.tls_faults import StreamFault, fault_of
+from coord.transport.tls_errors import StreamFault, fault_of
 from coord.transport.tls_identity import common_name, is_for_members, is_for_pages
 from coord.transport.zmtp_wire import GREETING, refusal
 

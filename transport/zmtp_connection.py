@@ -15,7 +15,7 @@ from coord.old_names.renamed import add_old_names
 from coord.transport.settings import LinkSettings
 from coord.transport.tcp_counts import TcpCounts, tcp_counts
 from coord.transport.tls import Incomplete, TlsStream
-from coord.transport.tls_faults import StreamFault
+from coord.transport.tls_errors import StreamFault
 from coord.transport.traffic import Traffic
 from coord.transport.zmtp_wire import (
     GREETING,

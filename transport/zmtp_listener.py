@@ -32,7 +32,7 @@ from coord.transport.send_buffers import LARGE_BYTES, SendBuffers
 from coord.transport.settings import LinkSettings
 from coord.transport.tls import SCRATCH_BYTES, TlsStream
 from coord.transport.tls_context import TlsContext
-from coord.transport.tls_faults import WITHDRAWN
+from coord.transport.tls_errors import WITHDRAWN
 from coord.transport.tls_handshakes import PATIENCE, Handshakes
 from coord.transport.traffic import Traffic
 from coord.transport.zmtp_connection import READ_BYTES, Connection, ConnectionEnded, Interest

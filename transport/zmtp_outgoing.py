@@ -16,7 +16,7 @@ from coord.transport.settings import LinkSettings
 from coord.transport.tcp_counts import TcpCounts
 from coord.transport.tls import SCRATCH_BYTES, TlsStream
 from coord.transport.tls_context import TlsContext
-from coord.transport.tls_faults import WITHDRAWN
+from coord.transport.tls_errors import WITHDRAWN
 from coord.transport.tls_handshakes import PATIENCE
 from coord.transport.traffic import Traffic
 from coord.transport.unpatched import start_daemon, unpatched

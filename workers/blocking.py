@@ -5,9 +5,9 @@ Type checkers and editors use `blocking.pyi`, which `make api` creates.
 """
 
 from coord.lazy_names import public_dir
-from coord.recipes.face import BlockingProxy as BlockingProxy
-from coord.recipes.face import Face as Face
-from coord.recipes.face import faces
+from coord.recipes.blocking_proxy import BlockingProxy as BlockingProxy
+from coord.recipes.blocking_proxy import Face as Face
+from coord.recipes.blocking_proxy import faces
 
 STORES = {
     "FlowStore": "flows.store",

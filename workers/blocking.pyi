@@ -7,7 +7,7 @@ from typing import Any
 
 from coord.aliases import Duration
 from coord.client.blocking import Client
-from coord.recipes.face import BlockingProxy as BlockingProxy
+from coord.recipes.blocking_proxy import BlockingProxy as BlockingProxy
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.catalog import Application
 from coord.workers.codecs.chain import Codecs

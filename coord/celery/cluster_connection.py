@@ -13,7 +13,7 @@ from typing import Any, TypeVar, cast
 
 import coord
 from coord.celery.address import Address
-from coord.celery.patience import RECORDING_S, PatientClient, patience_s, patiently, recording
+from coord.celery.outage_retries import RECORDING_S, PatientClient, patience_s, patiently, recording
 from coord.client.client import Client
 from coord.client.retrying import RETRY_S as RETRY_S
 from coord.errors import CoordError, ErrorCode, Unavailable

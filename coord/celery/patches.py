@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import wraps
 from typing import Any
 
-from coord.process.foreign_names import foreign
+from coord.process.private_apis import foreign
 
 
 def wrap_once(module: str, path: str, wrapper: Callable[..., Any]) -> None:

@@ -15,8 +15,8 @@ from coord.celery.address import Address
 from coord.celery.batch import collecting, current_batch
 from coord.celery.broker import Broker, Publication
 from coord.celery.cluster_connection import ClusterConnection
+from coord.celery.outage_retries import patience_s, patiently
 from coord.celery.patches import wrap_once
-from coord.celery.patience import patience_s, patiently
 from coord.errors import CoordError, MaybeDone, Misuse
 
 MESSAGES_MAX = 256

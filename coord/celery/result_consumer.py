@@ -20,7 +20,7 @@ from celery.backends.asynchronous import BaseResultConsumer
 from celery.exceptions import TimeoutError as CeleryTimeoutError
 
 from coord.celery.cluster_connection import ClusterConnection
-from coord.celery.patience import waiting
+from coord.celery.outage_retries import waiting
 from coord.celery.result_watches import ResultWatches
 from coord.client.concurrency.greenlets import Signal
 from coord.process import forks as process

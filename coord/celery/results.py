@@ -22,8 +22,8 @@ from kombu.utils.encoding import bytes_to_str
 from coord.celery.address import address_of
 from coord.celery.chords import Chords
 from coord.celery.cluster_connection import ClusterConnection
+from coord.celery.outage_retries import recording
 from coord.celery.passwords import hide_passwords
-from coord.celery.patience import recording
 from coord.celery.pipeline import send_groups_at_once
 from coord.celery.result_consumer import ResultConsumer, tasks_of
 from coord.celery.result_store import ResultStore

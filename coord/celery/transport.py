@@ -15,8 +15,8 @@ from coord.celery.channel import Channel
 from coord.celery.cluster_connection import ClusterConnection
 from coord.celery.consumer import Delivery
 from coord.celery.keys import Keys
+from coord.celery.outage_retries import outage_s
 from coord.celery.passwords import hide_passwords
-from coord.celery.patience import outage_s
 from coord.celery.pipeline import send_groups_at_once
 from coord.celery.successors import note_successors
 from coord.celery.unsupported import EXCHANGE_TYPES, check_options

@@ -7,11 +7,12 @@ nodes/, members/               run and inspect members; change who is a member
 servers/, backups/             prepare a machine for production; save and restore its data
 security/                      users, roles, tokens and certificates
 load/, demo/, version          `coord bench`, `coord demo` and `coord version`
-connection, access, own_store  how commands connect and log in
+connection, access             how commands connect and log in
+embedded_warning               warns when a command changes the embedded store
 arguments, moments             parameter types for keys, leases and times
 settings, settings_file        options from the environment and from a file
 output, rich_console           plain lines, JSON and tables
-option_help, other_names       help that leads with the usual options; etcdctl's names
+option_help, etcdctl_aliases   help that leads with the usual options; etcdctl's names
 """
 
 from coord.cli.main import main

@@ -19,8 +19,8 @@ import click
 import coord
 from coord.cli.access import access, access_options, endpoints_option
 from coord.cli.arguments import SECONDS
+from coord.cli.embedded_warning import warn_own_store
 from coord.cli.exits import ExitCode
-from coord.cli.own_store import warn_own_store
 
 R = TypeVar("R")
 Command = Callable[..., int | None]

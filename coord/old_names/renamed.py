@@ -19,7 +19,7 @@ RENAMED: dict[str, str] = {
         "tell_unknown=warn_unknown tell_if_nobody_runs=warn_if_unrunnable"
     ),
     "coord.cli.jobs.workers.reload": "LOOK_S=POLL_S",
-    "coord.cli.own_store": "tell_own_store=warn_own_store",
+    "coord.cli.embedded_warning": "tell_own_store=warn_own_store",
     "coord.cli.recipes.command_runner": "say=write_lines",
     "coord.cli.recipes.connection": "until_told=until_signalled",
     "coord.cli.recipes.queue_consumer": "Taking=ItemConsumer Tell=Reporter",

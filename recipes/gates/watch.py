@@ -27,7 +27,7 @@ from coord.recipes.gates.batch_gate import BatchGate
 from coord.recipes.gates.gate import Gate, Guards, Opening
 from coord.recipes.gates.records import Declared, decoded
 from coord.recipes.mirror import Mirror
-from coord.recipes.parts.duty import Duty
+from coord.recipes.parts.background_loop import Duty
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.recipes.queue import Queue

@@ -11,7 +11,7 @@ import pytest
 from celery import Celery
 from celery._state import _task_stack
 
-from coord.celery import patience
+from coord.celery import outage_retries
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
 from coord.testing.local_cluster import wait_for
 from tests.celery.canvases import ALL_TASKS, FIRST_TASKS, UNDISTURBED, Site, send_all
@@ -51,37 +51,37 @@ def test_canvases_end_as_usual_if_their_first_tasks_end_while_the_store_is_away(
 @pytest.mark.parametrize(("options", "wait_s"), [({}, math.inf), ({"outage_seconds": "5"}, 5)])
 def test_only_the_task_of_a_worker_waits(options, wait_s):
     with Celery(set_as_current=False, broker_transport_options=options) as app:
-        task = app.task(name="wait", shared=False, lazy=False)(patience.patience_s)
+        task = app.task(name="wait", shared=False, lazy=False)(outage_retries.patience_s)
         task.push_request(called_directly=False)
         with ExitStack() as stack:
             _task_stack.push(task)  # as a worker does
             stack.callback(_task_stack.pop)
-            assert patience.patience_s() == wait_s
-        assert (task.apply().result, patience.patience_s()) == (0, 0)
-        with patience.recording():
-            assert patience.patience_s() == 60
+            assert outage_retries.patience_s() == wait_s
+        assert (task.apply().result, outage_retries.patience_s()) == (0, 0)
+        with outage_retries.recording():
+            assert outage_retries.patience_s() == 60
 
 
 @pytest.mark.parametrize(("left_s", "wait_s"), [(-1, 0), (0.01, 0), (50, 50), (math.inf, math.inf)])
 def test_the_rest_of_a_timeout_never_shortens_a_request(left_s, wait_s):
-    with patience.waiting(left_s):
-        assert patience.patience_s() == wait_s
+    with outage_retries.waiting(left_s):
+        assert outage_retries.patience_s() == wait_s
 
 
 @pytest.mark.parametrize("given", [-1, "soon", math.nan])
 def test_a_wrong_limit_is_named(given):
     with pytest.raises(Misuse, match="outage_seconds"):
-        patience.outage_s({"outage_seconds": given})
+        outage_retries.outage_s({"outage_seconds": given})
 
 
 def test_a_request_is_repeated_until_the_client_is_closed_or_the_time_is_over():
     def get(*answers, wait_s=math.inf):
-        client = patience.PatientClient(Mock(get=AsyncMock(side_effect=answers)))
+        client = outage_retries.PatientClient(Mock(get=AsyncMock(side_effect=answers)))
 
         async def ask():
             return await client.get(b"key")
 
-        return asyncio.run(patience.patiently(ask(), wait_s))
+        return asyncio.run(outage_retries.patiently(ask(), wait_s))
 
     assert get(Unavailable(), MaybeDone(), "value") == "value"
     with pytest.raises(Unavailable, match="closed"):

@@ -17,12 +17,12 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from coord.recipes import blocking as recipes
-from coord.recipes.face import has_waits
+from coord.recipes.blocking_proxy import has_waits
 from coord.workers import blocking as stores
 
 ROOT = Path(__file__).resolve().parents[2]
 BLOCKING = "coord.client.blocking"
-FACE = "coord.recipes.face"
+FACE = "coord.recipes.blocking_proxy"
 CLIENTS = {"Client", "KeyStore", "SessionStore", "JobClient"}
 SESSIONS = {"KeptLease", "Session"}
 ITERATORS = {"AsyncGenerator", "AsyncIterator"}

@@ -16,9 +16,9 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGES = ROOT / "docs" / "commands"
 # What the recipes are made with.
 NOT_RECIPES = {
-    "__init__", "decoding", "division", "errors", "expiry", "face", "gate_cycles", "gate_leaves",
+    "__init__", "decoding", "division", "errors", "expiry", "gate_cycles", "gate_leaves",
     "gate_records", "hold", "line", "partition_view", "port", "timer", "waiting", "block_lock",
-    "view", "object_store",
+    "view", "object_store", "blocking_proxy",
 }  # fmt: skip
 OLDER_RECIPES = {"sharded_queue"}
 _COMMAND_LINE = re.compile(r"(?:^ *|`|\$[ (])coord ([^\n`|&#$)]+)", re.MULTILINE)

@@ -189,7 +189,8 @@ assert threading.active_count() == 1, threading.enumerate()
 
 _DECLARING = "from coord.workers import App; App().job(name='f')(lambda: None)"
 _NEEDLESS_FOR_DECLARING = (
-    "structlog rich click coord.client.client coord.recipes.face coord.workers.worker.worker "
+    "structlog rich click coord.client.client coord.recipes.blocking_proxy "
+    "coord.workers.worker.worker "
     "coord.workers.flows.flow coord.workers.pipelines.store coord.workers.schedules.store"
 )
 _COMMAND = "from coord.cli import main; main(['{}', '--help'], standalone_mode=False)"

@@ -10,7 +10,7 @@ import pytest
 from coord.transport.settings import TlsFiles
 from coord.transport.tls import SCRATCH_BYTES, Incomplete, TlsStream
 from coord.transport.tls_context import TlsContext
-from coord.transport.tls_faults import StreamFault
+from coord.transport.tls_errors import StreamFault
 from tests.transport.certificates import Authority
 
 

@@ -12,5 +12,7 @@ publications         the state and streams that a running job publishes
 context, log_fields  what a running job can use
 hooks, runnable      code around jobs, and a function ready to run within it
 lazy                 attributes that are created on first use
-plumbing             hides internal methods from `dir` and `help`
+hidden_methods       hides internal methods from `dir` and `help`
+migration_hints      suggests the equivalent when code uses the API of another job queue
+name_conflicts       detects job functions of different modules with the same name
 """

@@ -18,8 +18,8 @@ from coord.errors import ErrorCode, Misuse
 from coord.old_names.renamed import add_old_names
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.call import Call, EnqueueHook, Sending
+from coord.workers.app.hidden_methods import HidesPlumbing
 from coord.workers.app.lazy import lazy
-from coord.workers.app.plumbing import HidesPlumbing
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
 from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_whole

@@ -24,8 +24,8 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Signature, signature_of
 from coord.workers.app.call import Call, key_filling, unique_hash
 from coord.workers.app.context import refuse_in_body
-from coord.workers.app.habits import OF_FUNCTION, missing_attribute, refuse_foreign_options
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
+from coord.workers.app.migration_hints import OF_FUNCTION, missing_attribute, refuse_foreign_options
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.calls.checks import check_whole
 from coord.workers.jobs.calls.option_types import OptionChanges

@@ -26,7 +26,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.workers.app.arguments import from_plain, to_plain
 from coord.workers.app.context import body_here, refuse_in_body, report_wait
-from coord.workers.app.habits import OF_HANDLE, missing_attribute
+from coord.workers.app.migration_hints import OF_HANDLE, missing_attribute
 from coord.workers.app.timeouts import explained
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.sealing import unseal_async

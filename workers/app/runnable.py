@@ -39,7 +39,7 @@ from coord.workers.app.context import (
 )
 from coord.workers.app.function import queue_fault
 from coord.workers.app.hooks import Hooks, as_blocking, seeing_calls
-from coord.workers.app.namesakes import namesake_fault
+from coord.workers.app.name_conflicts import namesake_fault
 from coord.workers.app.published import with_declaration
 from coord.workers.app.pydantic_types import validator_of
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking

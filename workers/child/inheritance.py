@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 from weakref import WeakValueDictionary
 
-from coord.process.foreign_names import foreign
+from coord.process.private_apis import foreign
 
 _SEED_BITS_MAX = 96  # numpy takes 128 bits from the system, and does not record that it has
 # Pools that are not made anew in a fork. Those of OpenBLAS, jemalloc and others are.

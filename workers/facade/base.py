@@ -43,9 +43,9 @@ from coord.workers.app.function import (
     JobType,
     Origin,
 )
-from coord.workers.app.habits import OF_APP, missing_attribute, refuse_unknown_settings
+from coord.workers.app.hidden_methods import HidesPlumbing
 from coord.workers.app.hooks import Hooks, checked_hooks
-from coord.workers.app.plumbing import HidesPlumbing
+from coord.workers.app.migration_hints import OF_APP, missing_attribute, refuse_unknown_settings
 from coord.workers.app.runnable import Runnable
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.codec import Codec

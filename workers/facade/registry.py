@@ -35,7 +35,7 @@ from coord.workers.app.function import (
     place_of,
     version_of,
 )
-from coord.workers.app.habits import refuse_foreign_options
+from coord.workers.app.migration_hints import refuse_foreign_options
 from coord.workers.app.runnable import Runnable, conducted
 from coord.workers.errors import UnknownFunction
 from coord.workers.facade.importing import import_all, imported

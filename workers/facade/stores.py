@@ -26,7 +26,7 @@ from coord.workers.facade.body_guard import changing_methods
 from coord.workers.pipelines.spec import Pipeline
 
 if TYPE_CHECKING:
-    from coord.recipes.face import BlockingProxy
+    from coord.recipes.blocking_proxy import BlockingProxy
     from coord.workers import blocking
 
 
@@ -107,7 +107,7 @@ class Stores(AppBase):
         return self._face(self.wait(made()))
 
     def _face(self, store: object) -> "BlockingProxy":
-        from coord.recipes.face import wrap
+        from coord.recipes.blocking_proxy import wrap
 
         kind: type = type(store)
         made = wrap(self._connections.portal, store, _guarded(kind))
@@ -129,7 +129,7 @@ def _guarded(store: type) -> "type[BlockingProxy]":
 
     One of the application's own cluster also refuses to work while that is in a test kit.
     """
-    from coord.recipes.face import face
+    from coord.recipes.blocking_proxy import face
 
     plain, kind = face(store), store.__name__
 

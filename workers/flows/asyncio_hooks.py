@@ -16,7 +16,7 @@ from typing import Any
 
 from attrs import frozen
 
-from coord.process.foreign_names import foreign
+from coord.process.private_apis import foreign
 from coord.workers.app.context import body_here
 from coord.workers.flows.base import strand_here
 from coord.workers.flows.errors import Cancelled, Suspended, misuse

@@ -7,7 +7,7 @@ import sys
 from contextlib import suppress
 from typing import Any
 
-from coord.process.foreign_names import foreign
+from coord.process.private_apis import foreign
 
 _LIBRARIES = ("httpx", "httpx2", "requests")
 _LEFT_OUT = ("set-cookie", "content-encoding", "content-length", "transfer-encoding")

@@ -13,7 +13,7 @@ from enum import Enum, auto
 from types import FrameType
 from typing import Any, Protocol, TypeVar
 
-from coord.process.foreign_names import foreign
+from coord.process.private_apis import foreign
 from coord.workers.app.context import body_here
 from coord.workers.flows.base import strand_here
 from coord.workers.flows.errors import Cancelled

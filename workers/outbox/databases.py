@@ -15,7 +15,7 @@ from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
 from coord.client.concurrency.portal import Portal
 from coord.errors import ErrorCode, Misuse
-from coord.process.foreign_names import foreign
+from coord.process.private_apis import foreign
 
 Connect = Callable[[], Any]
 DIALECTS = ("postgresql", "mysql", "sqlite")

@@ -22,7 +22,7 @@ from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contex
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 from coord.aliases import Duration, milliseconds, to_seconds
-from coord.recipes.face import BlockingProxy, wrap
+from coord.recipes.blocking_proxy import BlockingProxy, wrap
 from coord.recipes.parts.timer import Timer
 from coord.testing.local import LocalClient
 from coord.workers.app.hooks import enter_process

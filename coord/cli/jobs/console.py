@@ -13,10 +13,10 @@ from coord import aio
 from coord.certificates.port import PortTls
 from coord.cli.access import access, endpoints_option, tls_access_options
 from coord.cli.arguments import SECONDS
+from coord.cli.embedded_warning import warn_own_store
 from coord.cli.jobs.parts.application import app_flag, load_for, places_for, space_option
 from coord.cli.nodes.console_process import check_installed
 from coord.cli.option_help import CommonFirstCommand
-from coord.cli.own_store import warn_own_store
 from coord.cli.recipes.connection import until_signalled
 from coord.cli.security.page_certificate import hosts_of, reported
 from coord.client.config.credentials import Access

@@ -9,9 +9,9 @@ import click
 
 from coord.certificates.port import PortTls
 from coord.cli.access import access, endpoints_option, hand_on
+from coord.cli.embedded_warning import warn_own_store
 from coord.cli.nodes.gateway_address import host_and_port, named_url
 from coord.cli.nodes.gateway_process import EXTRA, MODULES, kept_running
-from coord.cli.own_store import warn_own_store
 from coord.client.config.credentials import read_password
 from coord.errors import Misuse
 from coord.process.parent_death import die_with_parent

@@ -10,7 +10,7 @@ import click
 from coord import aio
 from coord.cli.access import access, access_options, endpoints_option
 from coord.cli.arguments import BYTES, SECONDS
-from coord.cli.own_store import warn_own_store
+from coord.cli.embedded_warning import warn_own_store
 from coord.cli.recipes.command_runner import Stage, lost, write_lines
 from coord.errors import NotDone, Unavailable
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld

@@ -10,8 +10,8 @@ import coord
 from coord.auth.records import ROOT, Access, Permission, RoleRecipe
 from coord.cli.arguments import BYTES
 from coord.cli.connection import with_client
+from coord.cli.etcdctl_aliases import GroupWithOtherNames
 from coord.cli.exits import ExitCode
-from coord.cli.other_names import GroupWithOtherNames
 from coord.cli.output import Format, bytes_json, print_json, print_table, readable, write_out
 from coord.cli.security.near_names import near_names
 from coord.cli.security.ready_made_roles import add_ready_made, kinds

@@ -12,7 +12,7 @@ import coord
 from coord.auth.names import normal_name
 from coord.cli.access import access
 from coord.cli.connection import with_client
-from coord.cli.other_names import GroupWithOtherNames
+from coord.cli.etcdctl_aliases import GroupWithOtherNames
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.cli.security.near_names import near_names
 from coord.cli.security.new_password import new_password, new_password_options

@@ -177,7 +177,7 @@ class Broker:
             raise error_from(code)
 
         with ExitStack() as stack:
-            stack.enter_context(patch("coord.celery.patience.RECORDING_S", 0))
+            stack.enter_context(patch("coord.celery.outage_retries.RECORDING_S", 0))
             stack.enter_context(patch("coord.celery.prefix_reads.PAGE_KEYS", 2))
             stack.enter_context(patch("coord.recipes.parts.paging.READS_MAX", 2))
             if code is not None:

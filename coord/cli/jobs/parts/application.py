@@ -13,8 +13,8 @@ from attrs import frozen
 from click.core import ParameterSource
 
 from coord.cli.access import own_connection, use_connection
+from coord.cli.embedded_warning import is_helper
 from coord.cli.jobs.parts.app_name import checked_app_name
-from coord.cli.own_store import is_helper
 from coord.client.config.connection import split_warning
 from coord.client.config.settings import ENDPOINTS_VARIABLE
 from coord.client.ops import key_bytes

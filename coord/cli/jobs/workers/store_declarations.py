@@ -6,11 +6,11 @@ import sys
 import click
 import structlog
 
+from coord.cli.embedded_warning import HELPER
 from coord.cli.exits import exit_code
 from coord.cli.jobs.parts.application import named_app
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.jobs.workers.declaration_keeper import HELD_UP
-from coord.cli.own_store import HELPER
 from coord.errors import CoordError, ErrorCode
 from coord.process.parent_death import die_with_parent
 from coord.workers.app.catalog import Catalog

@@ -20,6 +20,7 @@ import structlog
 
 from coord import aio
 from coord.cli.access import access_options, endpoints_option, hand_on
+from coord.cli.embedded_warning import own_store
 from coord.cli.exits import ExitCode
 from coord.cli.jobs.parts.app_name import checked_app_name
 from coord.cli.jobs.workers.declaration_keeper import DeclarationKeeper, TaggedWorker
@@ -29,7 +30,6 @@ from coord.cli.jobs.workers.reload import call_on_change, times
 from coord.cli.jobs.workers.ruleless_limits import warn_of_limits
 from coord.cli.jobs.workers.until_empty import end_when_empty
 from coord.cli.option_help import OlderOption
-from coord.cli.own_store import own_store
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.client.channel import allow_many_connections
 from coord.client.concurrency.event_loop import run

@@ -10,9 +10,9 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from coord.cli.embedded_warning import warn_own_store
 from coord.cli.jobs.workers.store_declarations import store_declarations
 from coord.cli.main import main
-from coord.cli.own_store import warn_own_store
 from coord.workers import Job, NewJob
 
 SHOP = """
