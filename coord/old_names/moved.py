@@ -923,7 +923,7 @@ MOVED = {
     "coord.workers.store.new_job": "coord.workers.jobs.calls.new_job",
     "coord.workers.store.purging": "coord.workers.jobs.operations.cancellation",
     "coord.workers.store.queues": "coord.workers.jobs.queries.queues",
-    "coord.workers.store.replaying": "coord.workers.jobs.operations.enqueue",
+    "coord.workers.store.replaying": "coord.workers.job_retry",
     "coord.workers.store.searching": "coord.workers.jobs.queries.listing",
     "coord.workers.store.shared_waiting": "coord.workers.jobs.queries.waits",
     "coord.workers.store.site": "coord.workers.jobs.site",

@@ -353,7 +353,10 @@ class JobStore:
         if undo:
             await cancellation.undo_dead(self.site, job_id, by)
         else:
-            await enqueue.replay(self.site, job_id, by, force=force)
+            # This released method only forwards upward; the import contracts list the exception.
+            from coord.workers import job_retry
+
+            await job_retry.replay(self.site, job_id, by, force=force)
 
     async def list(
         self, queue: str, state: State | str, limit: int = LIST_JOBS, after: str = ""

@@ -5,7 +5,6 @@ which of the two is the case, so that the next attempt can take it into account.
 """
 
 import asyncio
-import importlib
 from collections import deque
 from collections.abc import Awaitable, Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -39,12 +38,10 @@ from coord.workers.jobs.calls.checks import check_job
 from coord.workers.jobs.calls.isolation import explain_denial
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.calls.order import check_order, order_limit
-from coord.workers.jobs.errors import BeingCancelled, DuplicateJob, NotReplayable, QuotaExceeded
-from coord.workers.jobs.fields.headers import RUN
+from coord.workers.jobs.errors import BeingCancelled, DuplicateJob, QuotaExceeded
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId, encode_job, rank
 from coord.workers.jobs.keys import Places, QueueKeys
-from coord.workers.jobs.lifecycle.durable import DEAD, FlowKeys
 from coord.workers.jobs.lifecycle.transitions import DueKind, Move, due_delete, queue_limit
 from coord.workers.jobs.lifecycle.transitions import enqueue as enqueue_step
 from coord.workers.jobs.operations.cancellation import WAITING, cancelled
@@ -58,8 +55,7 @@ from coord.workers.jobs.operations.debounce import (
     may_cost_more,
 )
 from coord.workers.jobs.operations.filling import CallMarks
-from coord.workers.jobs.operations.wakeup import act, resuming
-from coord.workers.jobs.queries.lookup import JobStatus, find, find_moved, range_replies
+from coord.workers.jobs.queries.lookup import JobStatus, find, range_replies
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
@@ -661,53 +657,3 @@ class _Batch:
 
     async def _enqueue_alone(self, placed: _Placed) -> None:
         self.ids[placed.at] = await enqueue(self._site, placed.new)
-
-
-async def replay(site: Site, job_id: JobId, by: str = "", *, force: bool = False) -> None:
-    """Put a dead job back into its queue; see `JobStore.replay`."""
-    for _ in range(TRIES_MAX):
-        found = await find_moved(site, job_id)
-        job_id = found.id
-        keys = FlowKeys(site.places, job_id)
-        is_later = found.state is State.LATER
-        suspensions = (await site.client.get(keys.suspension)).kvs if is_later else ()
-        if not (found.state is State.DEAD or suspensions) or found.job is None:
-            hint = "; `coord job wake` runs it now" if found.state is State.LATER else ""
-            raise NotReplayable(
-                f"job {job_id} is {found.state.label}; only dead jobs can be replayed{hint}"
-            )
-        noted = [keys.noting(act(site, "retry", by))] if found.job.is_durable else []
-        if suspensions:  # like a dead function, it forgets the failure at which it has stopped
-            # Journals are built on jobs, so their part is loaded by name.
-            flows = importlib.import_module("coord.workers.flows.suspensions")
-            flows.check_retry(job_id, suspensions[0].value)
-            noted.append(ops.put(keys.prefix + DEAD.encode()))
-        is_done = None
-        if found.job.is_staged and found.state is State.DEAD:
-            # Pipelines are built on jobs, so their part is loaded by name.
-            repair = importlib.import_module("coord.workers.pipelines.job_repair")
-            is_done = await repair.retry_job(site, found, tuple(noted))
-        if is_done is None:
-            guards = [] if force or suspensions else await _still_wanted(site, found)
-            # A run may wait for a worker again. A durable function must be able to finish.
-            keeps_expiry = bool(guards) and not found.job.is_durable
-            expires_unix_ms = found.job.expires_unix_ms if keeps_expiry else 0
-            move = await resuming(site, found, expires_unix_ms=expires_unix_ms)
-            compare = (*move.compare, *guards)
-            reply = await send(site.client, site.places, compare, (*move.ops, *noted))
-            is_done = reply.succeeded
-        if is_done:
-            return
-    raise Contended
-
-
-async def _still_wanted(site: Site, found: JobStatus) -> list[Compare]:
-    """Return the conditions that the origins and the schedule of a dead job allow its retry."""
-    if found.job is None or not (found.job.origins or RUN in found.job.headers):
-        return []
-    # Schedules are built on jobs, so their part is loaded by name.
-    retries = importlib.import_module("coord.workers.schedules.changes.retries")
-    why, guards = await retries.objection(site, found)
-    if why:
-        raise NotReplayable(f"job {found.id} is not retried, unless you force it: {why}")
-    return list(guards)
