@@ -19,6 +19,7 @@ from coord.workers.jobs.fields.names import PIPELINE_GROUPS, check_name
 from coord.workers.jobs.fleet.functions import last_functions_key
 from coord.workers.jobs.keys import Places, unique_of
 from coord.workers.jobs.lifecycle.durable import UNDO
+from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.lifecycle.transitions import queue_limit
 from coord.workers.jobs.operations.signals import ISOLATED_START
 from coord.workers.reconcile.kind import record_key
@@ -120,7 +121,7 @@ def is_newer_than_0_4(given: Permission, space: bytes) -> bool:
     at = Places(space)
     keys = SchedulePlaces(at)
     records = (record_key(at, "limit"), record_key(at, "schedule"))
-    newer = (*records, at.acknowledgements, keys.all_of_actions, keys.all_misses)
+    newer = (*records, at.partitions, at.acknowledgements, keys.all_of_actions, keys.all_misses)
     return given.range_end in (b"", prefix_end(given.key)) and given.key.startswith(newer)
 
 
@@ -134,6 +135,7 @@ def _enqueuing(at: Places, name: str) -> Iterator[Permission]:
     """Yield the permissions to write the jobs of one queue, and their entries in the indexes."""
     queue, start, limit = at.queue(name), _id_start(name), queue_limit(name)
     places = [queue.ready, queue.later, queue.parked, queue.done, queue.wanted, queue.left_jobs]
+    places += [PartitionKeys.of(at, name).prefix]
     by_id = (*_requests(at), at.log_pieces, at.events, at.waiting(limit), at.admitted(limit))
     yield from _granting("write", [*places, _errors(at, name), *(each + start for each in by_id)])
     yield _matching(at.outbox, b"*/" + start + b"*")

@@ -18,6 +18,7 @@ from coord.workers.jobs.calls.options import ARGS, JobOptions, Unique
 from coord.workers.jobs.calls.order import skips_dead, with_order
 from coord.workers.jobs.fields.fillings import filling_of
 from coord.workers.jobs.fields.headers import MODULE
+from coord.workers.jobs.fields.partition_names import partition_name
 from coord.workers.jobs.fields.templates import filled, limit_names
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.run_info import PER_RUN
@@ -97,6 +98,8 @@ def _job_builder(
             own = replace(own, unique=key, key_filling=key_filling(unique, args, codecs))
         if has_templates:
             own = replace(own, limits=limit_names(name, limits, args))
+        if options.partition:
+            own = replace(own, partition=partition_name(name, options.partition, args))
         return replace(new, job=own)
 
     return build

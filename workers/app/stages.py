@@ -21,6 +21,7 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.gates.conditions import Arrived
 from coord.workers.jobs.calls.options import JobOptions, options_like
 from coord.workers.jobs.fields.headers import tags_apart
+from coord.workers.jobs.fields.partition_names import name_or_template, uses_any
 from coord.workers.jobs.fields.templates import named_early, without
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.spec import (
@@ -141,10 +142,13 @@ def with_codecs(pipeline: Pipeline, codecs: Codecs, plain_results: Container[str
 def _encoded(call: JobTemplate, stage: Stage, codecs: Codecs) -> JobTemplate:
     args = codecs.encode_args(call.name, call.args, stage.added_args)
     limits = named_early(call.name, call.all_limits, call.args)
-    if without(limits, [name for name in call.args if args[name] is not call.args[name]]) != limits:
-        detail = f"stage {stage.name!r}: a limit is named after both an encoded argument and one"
+    partition = name_or_template(call.name, call.partition, call.args)
+    encoded = [name for name in call.args if args[name] is not call.args[name]]
+    if without(limits, encoded) != limits or uses_any(partition, encoded):
+        what = "the partition" if uses_any(partition, encoded) else "a limit"
+        detail = f"stage {stage.name!r}: {what} is named after both an encoded argument and one"
         raise Misuse(f"{detail} that the pipeline adds", ErrorCode.INVALID_OPTION)
-    return replace(call, args=args).with_all_limits(limits)
+    return replace(call, args=args, partition=partition).with_all_limits(limits)
 
 
 def _hooked(call: JobTemplate, stage: Stage, hooks: Sequence[Hooks]) -> JobTemplate:
@@ -177,6 +181,7 @@ def stage_call(
     call = replace(
         call, limits=options.limits, order=options.order, expires_after_ms=options.expires_after_ms
     )
+    call = replace(call, partition=name_or_template(name, options.partition, args))
     if options.retry_for_ms != (declared.retry_for_ms if declared else 0):
         call = replace(call, retry_for_ms=options.retry_for_ms)
     return call.with_all_limits(named_early(name, call.all_limits, args))

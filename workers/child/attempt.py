@@ -365,7 +365,11 @@ class JobContext:
         if self._spawned_bytes > SPAWNED_BYTES_MAX:
             detail = f"jobs of more than {SPAWNED_BYTES_MAX} bytes"
             raise _too_much(detail, ErrorCode.REQUEST_TOO_LARGE)
-        self.spawned.append(Spawned(queue, priority, value, when_taken, wait_max_ms, job.unique))
+        self.spawned.append(
+            Spawned(
+                queue, priority, value, when_taken, wait_max_ms, job.unique, bool(job.partition)
+            )
+        )
 
     def close(self) -> None:
         """Send no more: the attempt has ended."""

@@ -7,7 +7,7 @@ msgpack if they contain bytes; the first byte distinguishes them.
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Annotated, Any, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -17,6 +17,7 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.fields.bad_arguments import not_kept
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.states import State
 
@@ -226,6 +227,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
         first_id: the id that it was enqueued with, if it was moved since.
         key_filling: internal; tells it from calls whose other values give the same unique key.
         origins: the stage and the jobs that the child of a durable function stems from, in order.
+        partition: the date or time, and the source, that its data belongs to; "" for none.
     """
 
     name: str
@@ -273,6 +275,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     first_id: str = ""
     key_filling: str = ""
     origins: tuple[str, ...] = ()
+    partition: Annotated[str, Since(4)] = ""
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         retry_for: Duration = ALIAS

@@ -47,6 +47,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     group/@count/total/Q       a condition counts the queue's successes; how many are not below
     group/@count/done/Q/SEQ    a recent success in such a queue           value: item, Unix ms
     group/@opening/SCHEDULE/   what the stages of its runs have counted; see `gates.windows`
+    group/@partition/Q/        the jobs of a queue by partition; see `partition_records`
     group/@restart/PERIOD/ID/REV   a job or pipeline has started anew     value: Restart
     flow/ID/record/NAME        a call of a durable function               value: Record
     flow/ID/note/NAME/N/CHILD  a job that such a call has enqueued, until the call is recorded
@@ -283,6 +284,11 @@ class Places:
     def openings(self, schedule: str) -> bytes:
         """Return the prefix of what the stages of a schedule's runs have counted."""
         return self.groups + b"@opening/" + schedule.encode() + b"/"
+
+    @property
+    def partitions(self) -> bytes:
+        """The prefix of the records of all jobs that have a partition."""
+        return self.groups + b"@partition/"
 
     def day_signals(self, schedule: str) -> bytes:
         """Return the prefix of the signals to the runs of a schedule, by day or due time."""

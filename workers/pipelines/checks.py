@@ -7,6 +7,8 @@ from collections.abc import Collection
 from graphlib import CycleError, TopologicalSorter
 from typing import get_args
 
+from msgspec.structs import replace
+
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.recipes.gates.condition_tree import refuse_namesakes
@@ -25,6 +27,7 @@ from coord.workers.gates.conditions import check as check_condition
 from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_job, check_types, check_whole
 from coord.workers.jobs.calls.order import skips_dead
 from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fields.partition_names import uses_any
 from coord.workers.jobs.fields.templates import without
 from coord.workers.jobs.job import encode_job, rank
 from coord.workers.jobs.lifecycle import retry_time
@@ -95,6 +98,8 @@ def check_call(what: str, call: JobTemplate, awaited: Collection[str] = ()) -> N
     check_whole(f"{what}: expires_after_ms", call.expires_after_ms, 0, TIME_MS_MAX)
     check_whole(f"{what}: retry_for_ms", call.retry_for_ms, 0, TIME_MS_MAX)
     call = call.with_all_limits(without(call.all_limits, awaited))
+    if uses_any(call.partition, awaited):
+        call = replace(call, partition="")
     try:
         job = call.job("", 0)
         check_job(job)

@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 from functools import cached_property
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -33,6 +33,8 @@ from coord.workers.gates.conditions import (
 from coord.workers.jobs.calls.options import STORED, stored_job
 from coord.workers.jobs.calls.order import Order, skips_dead, split_order, with_order
 from coord.workers.jobs.fields.headers import tags_apart, tags_with
+from coord.workers.jobs.fields.partition_names import partition_name
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
 
@@ -52,7 +54,7 @@ class JobTemplate(
     `expires_after_ms` counts from when the job is enqueued; 0 for never. `limits` and the key of
     `order` may be templates of arguments, including those that the pipeline adds. Its headers are
     the last of its tags. `retry_for_ms` is set only if it differs from the declared one, and
-    `attempts_max` must then fill that time.
+    `attempts_max` must then fill that time. `partition` may also be a template.
     """
 
     name: str
@@ -70,6 +72,7 @@ class JobTemplate(
     total_limit_ms: int = 0
     order: Order | None = None
     retry_for_ms: int = 0
+    partition: Annotated[str, Since(4)] = ""
     if TYPE_CHECKING:
         retry_for: Duration = ALIAS
         max_attempts: int = ALIAS
@@ -98,7 +101,7 @@ class JobTemplate(
         """Return the job to enqueue.
 
         Raises:
-            Misuse: the name of a limit cannot be built from its arguments.
+            Misuse: a limit's name or the partition cannot be built from its arguments.
         """
         return replace(
             stored_job(self),
@@ -111,6 +114,7 @@ class JobTemplate(
             skip_if_dead=skips_dead(self.order),
             group=group,
             feeds=feeds,
+            partition=partition_name(self.name, self.partition, self.args),
             retry_for_ms=self.retry_for_ms,
         )
 
@@ -127,6 +131,7 @@ class JobTemplate(
             priority=priority,
             expires_after_ms=max(0, job.expires_unix_ms - job.created_unix_ms),
             order=order,
+            partition=job.partition,
             **options,
         )
 

@@ -74,6 +74,8 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
         job, options = replace(old, name=name, args=stored, checked=call.checked), call.options
     made = new_job(name, attrs.evolve(options, unique=None, delay_ms=0, at=None), args, 0).job
     job = replace(job, **{each: getattr(made, each) for each in (*_IN_JOB, "skip_if_dead")})
+    if options.partition or name != old.name:
+        job = replace(job, partition=made.partition)
     return replace(
         schedule,
         job=retry_time.with_time(job, time_ms),

@@ -15,6 +15,7 @@ from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.fields.headers import check_headers
 from coord.workers.jobs.fields.limit_names import check_limit
 from coord.workers.jobs.fields.names import check_group, check_scoped_name
+from coord.workers.jobs.fields.partition_names import check_name_is_normalized
 from coord.workers.jobs.job import Backoff, Job
 
 YEAR_MS = 366 * 86_400_000
@@ -97,7 +98,7 @@ def check_names(what: str, names: object, most: int) -> None:
         raise error_from(ErrorCode.INVALID_OPTION, f"{len(names)} {what}; {most} are allowed")
 
 
-def check_job(job: Job, own_limit: str = "") -> None:
+def check_job(job: Job, own_limit: str = "") -> None:  # noqa: C901 - one test for each field
     """Check everything in a job except whether it can be encoded.
 
     Args:
@@ -122,6 +123,8 @@ def check_job(job: Job, own_limit: str = "") -> None:
         check_scoped_name("unique key", job.unique)
     if job.group != "":
         check_group(job.group)
+    if job.partition != "":
+        check_name_is_normalized(job.name, job.partition)
     if job.tags != ():
         check_names("tags", job.tags, TAGS_MAX)
     if job.headers != _NO_HEADERS:

@@ -40,3 +40,4 @@ class OptionChanges(TypedDict, total=False):
     tags: tuple[str, ...] | list[str] | str
     group: str
     headers: dict[str, str]
+    partition: str

@@ -37,6 +37,7 @@ from coord.workers.jobs.calls.order import (
 )
 from coord.workers.jobs.fields.headers import check_headers
 from coord.workers.jobs.fields.names import check_group, check_name
+from coord.workers.jobs.fields.partition_names import check_template
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job, attempts_within, rank
 
 ARGS = "args"
@@ -271,6 +272,15 @@ class JobOptions:
         hash=False,
         metadata=_row("Texts for programs, by name.", "none", "--header", check=check_headers),
     )
+    partition: str = field(
+        default="",
+        metadata=_row(
+            "Date or time that the job's data belongs to, as a template such as {day}/{shop}.",
+            "none",
+            "--partition",
+            check=check_template,
+        ),
+    )
 
     def __attrs_post_init__(self) -> None:
         for name, default, check in _CHECKS:
@@ -315,8 +325,8 @@ _FIELDS = attrs.fields_dict(JobOptions)
 OPTIONS: dict[str, Option] = {name: each.metadata["row"] for name, each in _FIELDS.items()}
 """The rows, by the names of the fields."""
 # Schedules and pipelines have their own of the first two. Their jobs get the third from the
-# declaration, on the worker; see `retry_time.as_declared`.
-_OF_ONE_JOB = ("group", "unique", "retry_for_ms")
+# declaration, on the worker; see `retry_time.as_declared`. The partition follows the arguments.
+_OF_ONE_JOB = ("group", "unique", "retry_for_ms", "partition")
 STORED = tuple(
     name for name in OPTIONS if name in Job.__struct_fields__ and name not in _OF_ONE_JOB
 )

@@ -1,6 +1,7 @@
 """The values in the fields of a job. No I/O, and nothing here knows a whole job.
 
 names, limit_names, templates  names that users give, and names made from arguments
+partition_names                the date or time, and the source, that a job's data belongs to
 fillings                       tells apart values that give one unique key
 headers, zones                 the headers of a job; time zones
 encoded, bad_arguments         arguments that codecs have encoded, or that do not fit

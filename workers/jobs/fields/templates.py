@@ -23,7 +23,7 @@ def filled(job: str, template: str, args: Mapping[str, object]) -> str:
         return template.format_map(args)
     except (KeyError, IndexError, AttributeError, ValueError, TypeError) as error:
         cause = repr(error)
-        if isinstance(error, KeyError) and (missing := _arguments(template) - args.keys()):
+        if isinstance(error, KeyError) and (missing := named_arguments(template) - args.keys()):
             cause = f"pass the argument {min(missing)!r}; templates do not use default values"
         raise BadArguments(f"{job}: {template!r} cannot be filled in: {cause}") from None
 
@@ -67,13 +67,14 @@ def named_early(
         BadArguments, Misuse: see `limit_names`.
     """
     return tuple(
-        each if _arguments(each) - args.keys() else limit_of(job, each, args) for each in templates
+        each if named_arguments(each) - args.keys() else limit_of(job, each, args)
+        for each in templates
     )
 
 
 def without(templates: tuple[str, ...], awaited: Collection[str]) -> tuple[str, ...]:
     """Return the templates that need none of the arguments in `awaited`."""
-    return tuple(each for each in templates if not _arguments(each) & set(awaited))
+    return tuple(each for each in templates if not named_arguments(each) & set(awaited))
 
 
 def ambiguous_values(template: str, args: Mapping[str, object]) -> list[str]:
@@ -138,7 +139,8 @@ def _pieces(template: str) -> tuple[tuple[str, str], ...]:
     return tuple(pieces) if 1 < len(pieces) <= _FIELDS_MAX else ()
 
 
-def _arguments(template: str) -> set[str]:
+def named_arguments(template: str) -> set[str]:
+    """Return the names of the arguments that a template contains."""
     try:
         fields = [field for _, field, _, _ in Formatter().parse(template) if field is not None]
     except ValueError:  # invalid template; `filled` reports it

@@ -56,7 +56,7 @@ def admit_many(places: Places, queue: str, limits: RowLimits, parked: Sequence[K
 
 def can_end_many(job: Job) -> bool:
     """Tell whether `end_many` covers a job that is done: it is in no index but those of limits."""
-    if job.unique or job.expires_unix_ms or job.group or job.is_durable:
+    if job.unique or job.expires_unix_ms or job.group or job.is_durable or job.partition:
         return False
     return SCHEDULE_RULE not in job.headers and (not job.limits or _are_simple(job.limits))
 

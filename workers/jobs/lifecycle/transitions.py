@@ -38,7 +38,7 @@ from coord.workers.jobs.job import (
     rank,
 )
 from coord.workers.jobs.keys import Places, QueueKeys
-from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle import attempts, partition_records
 from coord.workers.jobs.lifecycle.durable import FlowKeys, is_interrupted, started_anew
 from coord.workers.jobs.lifecycle.error_kinds import error_entry, is_retrying, without_entry
 from coord.workers.jobs.lifecycle.events import emit_job_end
@@ -222,6 +222,8 @@ def enqueue(places: Places, queue: str, priority: int, job: Job, now_unix_ms: in
         if job.unique_until_unix_ms:
             until = job.unique_until_unix_ms
             steps.append(due_put_beside(places, until, stem, DueKind.FORGET_UNIQUE, job.unique))
+    if job.partition:
+        steps.append(partition_records.add_record(places, queue, job))
     if job.group:
         steps.append(ops.put(places.group_open(job.group) + stem, same_sequence=True))
     return Move(tuple(compare), tuple(steps))
@@ -490,6 +492,8 @@ def replay(
     if expires_unix_ms:
         steps.append(due_put(places, expires_unix_ms, job_id, DueKind.EXPIRE))
     steps += order.entering(places, job_id, job)
+    if job.partition:
+        steps.append(partition_records.record_retry(places, job_id, job))
     steps += record_job_outcome(places, job_id, job, None)
     if kv.key.startswith(at.dead):
         steps += without_entry(places, job_id, job, State.DEAD)
@@ -514,6 +518,8 @@ def purge_dead(places: Places, job_id: JobId, kv: KeyValue, job: Job | None) -> 
     done = places.queue(job_id.queue).done + job_id.item.encode()
     steps: list[TxnOp] = [ops.delete(kv.key), ops.delete(done)]
     if job is not None:
+        if job.partition:
+            steps.append(partition_records.delete_record(places, job_id, job))
         if job.group and not (job.is_staged or job.has_parent):  # these delete it themselves
             steps.append(ops.delete(places.group_ended(job.group) + job_id.encode()))
         if job.is_durable:
@@ -584,7 +590,7 @@ def end_held(
     )
 
 
-def end_steps(
+def end_steps(  # noqa: C901 - one test for each index
     places: Places,
     job_id: JobId,
     job: Job,
@@ -617,6 +623,8 @@ def end_steps(
         is_counted, successes = _counting(places, job_id.queue)
         entry = Put(successes, b"%s %d" % (item, ending.ended_unix_ms), sequence=True)
         steps.append(Txn(is_counted, (entry,)))
+    if job.partition:
+        steps.append(partition_records.record_end(places, job_id, job, ending.state))
     if job.headers:
         steps += record_job_outcome(places, job_id, job, ending)
     if job.is_durable:

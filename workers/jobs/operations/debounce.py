@@ -81,7 +81,7 @@ def can_join(queue: str, waiting: Job, job: Job) -> bool:
 
     def indexed(each: Job) -> tuple[object, ...]:
         own_limits = limits_of(each, queue, queue_limited=False)
-        return each.name, each.args.keys(), each.group, own_limits
+        return each.name, each.args.keys(), each.group, each.partition, own_limits
 
     return indexed(waiting) == indexed(job)
 

@@ -23,6 +23,7 @@ from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
 from coord.workers.jobs.fields.fillings import clashes
 from coord.workers.jobs.job import Job, JobId, encode_job, rank
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import partition_records
 from coord.workers.jobs.operations.debounce import can_stand_for
 from coord.workers.jobs.operations.enqueue import placing
 
@@ -56,6 +57,8 @@ def spawning(places: Places, new: NewJob, now_unix_ms: int, *, is_contested: boo
     ]
     if job.group:
         pending.append(ops.put(places.group_open(job.group) + stem, same_sequence=True))
+    if job.partition:
+        pending.append(partition_records.add_record(places, new.queue, job))
     if is_contested:
         return ops.txn((), pending)
     if not (new.when_taken.prefers_later or job.key_filling):
@@ -72,7 +75,7 @@ def spawn_bytes(job: Job, value: bytes) -> int:
     """Return half of what a spawned job, encoded as `value`, takes in a request."""
     if job.key_filling:  # the request has room for it, so it does not lessen what a job may spawn
         value = encode_job(replace(job, key_filling=""))
-    return len(value) + (KEYS_BYTES if job.unique else 0)
+    return len(value) + len(job.partition.encode()) + (KEYS_BYTES if job.unique else 0)
 
 
 def merged(news: Sequence[NewJob]) -> dict[int, NewJob]:
@@ -129,5 +132,7 @@ def origin_of(places: Places, job_id: JobId, entry: KeyValue, job: Job) -> Origi
     steps = [ops.delete(key), ops.delete(entry.key), *order.leaving(places, job_id, job)]
     if job.group:
         steps.append(ops.delete(places.group_open(job.group) + job_id.encode()))
+    if job.partition:
+        steps.append(partition_records.delete_record(places, job_id, job))
     revision = entry.create_revision
     return Origin(job_id, (ops.modified(key, "==", revision),), tuple(steps), revision)

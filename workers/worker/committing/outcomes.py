@@ -3,8 +3,10 @@
 import asyncio
 import contextlib
 from collections.abc import Sequence
+from functools import partial
 
-from coord.errors import CoordError
+from coord.client.retrying import until_answered
+from coord.errors import CoordError, Refused
 from coord.workers.child_protocol import (
     TERM_SPREAD_S,
     Failed,
@@ -14,6 +16,8 @@ from coord.workers.child_protocol import (
     Stopped,
 )
 from coord.workers.flows.recorder import Recorder
+from coord.workers.jobs.fields import partition_names
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.states import State
 from coord.workers.limits.pauses import pause_limit
@@ -58,6 +62,7 @@ class Outcomes:
         self._settle_all = verdicts.settle_all
         self._recorder = recorder
         self._runaways = runaways
+        self._levels = FormatLevel(context.client, context.places, context.timer)
 
     def start(self) -> None:
         """Start its task."""
@@ -76,6 +81,10 @@ class Outcomes:
                 verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
                 if outcome.spawned:
                     self._runaways.add(held, outcome.spawned)
+                    if any(spawned.has_partition for spawned in outcome.spawned):
+                        held.verdict = verdict
+                        self._context.spawn(self._check_level_and_settle(held, outcome, verdict))
+                        continue
                 verdicts.append((held, verdict))
                 continue
             self._settle_all(verdicts)  # in order
@@ -89,6 +98,18 @@ class Outcomes:
         self._settle_all(verdicts)
         self._context.counters.time_all(finished, now_unix_ms)
         self._dispatcher.dispatch_soon()
+
+    async def _check_level_and_settle(
+        self, held: HeldJob, outcome: Finished, verdict: Verdict
+    ) -> None:
+        """Fail an attempt that spawns partitions while a worker would not record their ends."""
+        what = "spawning a job with a partition"
+        try:
+            await until_answered(partial(self._levels.require, partition_names.LEVEL, what))
+        except Refused as error:
+            failure = Failed(outcome.run, outcome.took_us, str(error), log=outcome.log)
+            verdict = judge(held, failure, self._name, self._timer.now_unix_ms(), self._draw)
+        self._settle(held, verdict)
 
     def _refuse_misfit(self, held: HeldJob, outcome: Failed) -> None:
         parameters = self._pool.known.functions.get(held.job.name)

@@ -22,6 +22,7 @@ from coord.workers.jobs.fleet.format_level import FormatLevel, announcing
 from coord.workers.jobs.fleet.functions import KnownFunctions, encode_functions, last_functions_key
 from coord.workers.jobs.fleet.holds import hold_text
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.partition_records import declare_queues
 from coord.workers.worker.claiming.losses import mark_recording
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker_registry import (
@@ -203,6 +204,7 @@ class Registration:
         puts: list[TxnOp] = [ops.put(key, value, lease=self._session.lease)]
         if self._application and any(each.options for each in known.functions.values()):
             puts.append(ops.put(last_functions_key(self._places, self._application), value))
+        puts += declare_queues(self._places, known)
         return key, puts
 
     async def follow_commands(self) -> None:

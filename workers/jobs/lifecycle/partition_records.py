@@ -1,0 +1,111 @@
+"""The record that each job with a partition leaves for queue conditions. No I/O.
+
+    group/@partition/Q/date/NAME/NUMBER   a job whose partition has a date    value: PartitionState
+    group/@partition/Q/time/NAME/NUMBER   a job whose partition has a time    value: PartitionState
+    group/@partition/Q/declared           a function of this queue has the `partition` option
+    group/@partition/Q/expired            records up to this date were deleted   value: the date
+
+A record is written in the same transaction that enqueues, ends or retries its job. It does not
+depend on the job's result, so it also works with `result_ttl=0`. Q is the queue in which the job
+was enqueued, and NUMBER is its id without the queue and priority. Moving a job changes neither.
+"""
+
+from enum import Enum
+
+import msgspec
+from attrs import frozen
+
+from coord.client import ops
+from coord.protocol.requests import DeleteRange, Put, TxnOp
+from coord.workers.jobs.fields.partition_names import has_time
+from coord.workers.jobs.fleet.functions import KnownFunctions
+from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+
+
+class PartitionState(Enum):
+    """The state of a job with a partition, or of the partition as a whole."""
+
+    RUNNING = "running"  #: waiting, running or about to be retried
+    SUCCEEDED = "succeeded"
+    FAILED = "failed"  #: dead or expired
+
+
+@frozen
+class PartitionKeys:
+    """The keys for the partitions of one queue."""
+
+    prefix: bytes
+
+    @classmethod
+    def of(cls, places: Places, queue: str) -> "PartitionKeys":
+        """Return the keys of a queue."""
+        return cls(places.partitions + queue.encode() + b"/")
+
+    @property
+    def dates(self) -> bytes:
+        """The prefix of the records whose partitions have a date."""
+        return self.prefix + b"date/"
+
+    @property
+    def times(self) -> bytes:
+        """The prefix of the records whose partitions have a time."""
+        return self.prefix + b"time/"
+
+    @property
+    def declared(self) -> bytes:
+        """The key that marks the queue as partitioned before its first job arrives."""
+        return self.prefix + b"declared"
+
+    @property
+    def expired(self) -> bytes:
+        """The key with the last date whose records were deleted."""
+        return self.prefix + b"expired"
+
+    def records(self, partition: str) -> bytes:
+        """Return the prefix of the records of one partition."""
+        return (self.times if has_time(partition) else self.dates) + partition.encode() + b"/"
+
+    def partition_of(self, record: bytes) -> str:
+        """Return the name of the partition in the key of a record."""
+        name_and_number = record.removeprefix(self.prefix).partition(b"/")[2]
+        return name_and_number.rpartition(b"/")[0].decode(errors="replace")
+
+
+def add_record(places: Places, queue: str, job: Job) -> Put:
+    """Return the operation that records a new job; it must follow the job's sequenced put."""
+    prefix = PartitionKeys.of(places, queue).records(job.partition)
+    return ops.put(prefix, PartitionState.RUNNING.value, same_sequence=True)
+
+
+def record_retry(places: Places, job_id: JobId, job: Job) -> Put:
+    """Return the operation that records that a finished job runs again."""
+    return ops.put(_key(places, job_id, job), PartitionState.RUNNING.value)
+
+
+def record_end(places: Places, job_id: JobId, job: Job, state: State) -> TxnOp:
+    """Return the operation that records how a job ended. A cancelled job no longer counts."""
+    if state is State.CANCELLED:
+        return delete_record(places, job_id, job)
+    outcome = PartitionState.SUCCEEDED if state is State.DONE else PartitionState.FAILED
+    return ops.put(_key(places, job_id, job), outcome.value)
+
+
+def delete_record(places: Places, job_id: JobId, job: Job) -> DeleteRange:
+    """Return the operation after which a job no longer counts for its partition."""
+    return ops.delete(_key(places, job_id, job))
+
+
+def declare_queues(places: Places, known: KnownFunctions) -> list[Put]:
+    """Return the operations that mark the queues of the functions that have a partition."""
+    declarations = (
+        msgspec.json.decode(found.options or "{}") for found in known.functions.values()
+    )
+    queues = {options.get("queue", "default") for options in declarations if "partition" in options}
+    return [ops.put(PartitionKeys.of(places, queue).declared) for queue in sorted(queues)]
+
+
+def _key(places: Places, job_id: JobId, job: Job) -> bytes:
+    queue = JobId.parse(job.first_id).queue if job.first_id else job_id.queue
+    return PartitionKeys.of(places, queue).records(job.partition) + job_id.item[1:].encode()
