@@ -658,7 +658,9 @@ MOVED = {
     "coord.workers.jobs.durable": "coord.workers.jobs.lifecycle.durable",
     "coord.workers.jobs.encoded": "coord.workers.jobs.fields.encoded",
     "coord.workers.jobs.enqueue": "coord.workers.jobs.operations.enqueue",
-    "coord.workers.jobs.enqueueing": "coord.workers.jobs.operations.enqueue",
+    "coord.workers.jobs.enqueueing": (
+        "coord.workers.jobs.operations.enqueue replay=coord.workers.job_retry:replay"
+    ),
     "coord.workers.jobs.error_groups": "coord.workers.jobs.queries.error_groups",
     "coord.workers.jobs.error_kinds": "coord.workers.jobs.lifecycle.error_kinds",
     "coord.workers.jobs.events": "coord.workers.jobs.lifecycle.events",
