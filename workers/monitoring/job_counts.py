@@ -72,7 +72,7 @@ async def count_jobs(store: JobStore, last_runs: LastRuns | None = None) -> JobN
         facts.relays,
         facts.quotas,
         {one.name: one.counts[State.HELD] + await count_startable(store, one) for one in queues},
-        overview.unrunnable,
+        overview.unrun,
         tuple(each for each in found if each.severity is not Severity.NOTE),
         facts.builds.reports,
         {name: each.unix_ms for name, each in facts.successes.items()},

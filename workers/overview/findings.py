@@ -56,9 +56,7 @@ def findings(facts: Facts) -> list[Finding]:
         for queue in facts.queues:
             found += _queue(facts, queue, told)
             found += _dead(f"queue {queue.view.name}", queue, errors[queue.view.name])
-        found += (
-            _unrun(it) for it in facts.overview.unrunnable if not it.jobs or it.about not in told
-        )
+        found += (_unrun(it) for it in facts.overview.unrun if not it.jobs or it.about not in told)
         found += _expired(facts)
         found += _schedules(facts, facts.overview)
         found += run_findings(facts.runs, facts.unix_ms)

@@ -66,9 +66,9 @@ def head(overview: Overview) -> Iterator[tuple[str, bool]]:
         elif state.role == "learner":
             behind = f", {state.behind} log entries behind" if state.behind else ""
             yield f"{state.name} follows without a vote{behind}", False
-    for unrun in overview.unrunnable[:UNRUN_TOLD]:
+    for unrun in overview.unrun[:UNRUN_TOLD]:
         yield f"{unrun.about}: {unrun.text}", True
-    if more := len(overview.unrunnable[UNRUN_TOLD:]):
+    if more := len(overview.unrun[UNRUN_TOLD:]):
         yield f"no living worker can run the jobs of {more} more; see coord doctor", True
 
 
@@ -150,8 +150,8 @@ def as_json(overview: Overview, rates: Rates) -> dict[str, Any]:
             for state in QUEUE_STATES
         },
         "workers": [msgspec.to_builtins(worker) for worker in overview.workers],
-        "unrun": [attrs.asdict(unrun) for unrun in overview.unrunnable[:SCHEDULES_MAX]],
-        "unrun_count": len(overview.unrunnable),
+        "unrun": [attrs.asdict(unrun) for unrun in overview.unrun[:SCHEDULES_MAX]],
+        "unrun_count": len(overview.unrun),
         "errors": msgspec.to_builtins(overview.errors[:KINDS_MAX]),
         "progress": {
             job: msgspec.to_builtins(each)

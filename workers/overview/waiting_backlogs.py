@@ -137,7 +137,7 @@ class _Reader:
         self._gates = defaultdict(list)
         for gate, state in (*runs.open, *((each.gate, each.state) for each in runs.shut)):
             self._gates[gate.queue].append((gate, state))
-        self._unrun = {each.about: each for each in reversed(overview.unrunnable)}
+        self._unrun = {each.about: each for each in reversed(overview.unrun)}
         self._running = defaultdict(list)
         for job in (job for worker in overview.workers for job in worker.jobs):
             self._running[job.id.partition(":")[0]].append(job)
