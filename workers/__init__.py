@@ -82,7 +82,9 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.schedules.many.action_records": "ScheduleAction",
         "coord.workers.schedules.many.actions": "ActionResult",
         "coord.workers.schedules.starting.unended": "StoppedRuns",
-        "coord.workers.schedules.sheets.changes": "BadRow CellChange ChangePlan RowChange",
+        "coord.workers.schedules.sheets.changes": (
+            "BadRow CellChange ChangePlan RowChange RowConflict"
+        ),
         "coord.workers.schedules.starting.intervals": "IntervalRecord",
         "coord.workers.schedules.starting.runs": "RunRecord",
         "coord.workers.timetable.calendar": "Calendar",

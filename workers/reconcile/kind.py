@@ -1,7 +1,7 @@
 """What can be declared: the interface of schedules, gates and limits, and the stored record."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import ClassVar, Generic, Self, TypeVar
 
 import msgspec
@@ -64,6 +64,13 @@ class Kind(ABC, Generic[T]):
 
     def check_comparable(self, stored: T, declared: T) -> None:
         """Raise Misuse if this process cannot tell how two versions differ."""
+
+    async def held_by_others(self, name: str, stored: T) -> Callable[[T], T] | None:
+        """Return a function that restores the switches which people have set, if there are any.
+
+        Values alone cannot show them: a person's pause equals the one that the source declared.
+        """
+        return None
 
     async def versions(self, name: str) -> list[T]:
         """Return the earlier versions of a definition, if they are kept."""

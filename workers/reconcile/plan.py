@@ -1,6 +1,6 @@
 """Decides what a declaration changes. Pure functions."""
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Generic, Literal
 
 from attrs import frozen
@@ -64,10 +64,12 @@ def plan(
     stored: T | None,
     record: LastDeclared | None,
     removed: T | None = None,
+    held_by_others: Callable[[T], T] | None = None,
 ) -> Plan[T]:
     """Return what a declaration changes, given the stored definition and the last declaration.
 
-    If it brings back the version `removed`, its pause and skips stay as they were.
+    If it brings back the version `removed`, its pause and skips stay as they were. For
+    `held_by_others`, see `Kind`.
     """
     kind, declared = definition.kind, definition.value
     if stored is not None and declared is not None:
@@ -76,6 +78,8 @@ def plan(
     value, conflicts = _merged(definition, base, stored)
     if removed is not None and value is not None:
         value = _overwritten(definition, removed)
+    if held_by_others and value is not None and not definition.overwrite:
+        value = held_by_others(value)
     known, owner = (record.conflicts, record.source) if record else ((), "")
     drift = drift_of(kind, source or owner, value, declared, {*conflicts, *known})
     if declared is not None and _compare(kind, base, declared):

@@ -200,7 +200,8 @@ class Reconciler:
             return Plan(kept, stored, record, ()), Move((), ())
         base = record or await _inferred(definition, stored) if has_record else None
         earlier = await kind.versions(name) if source and stored is None else []
-        planned = plan(definition, source, stored, base, earlier[-1] if earlier else None)
+        held = None if stored is None else await kind.held_by_others(name, stored)
+        planned = plan(definition, source, stored, base, earlier[-1] if earlier else None, held)
         compare = [ops.modified(key, "==", kv.mod_revision if kv else 0) for key, kv in kvs.items()]
         move = Move((), ())
         if planned.change.action != "keep":

@@ -9,7 +9,7 @@ if arguments contain bytes. The first byte distinguishes the two, as for jobs.
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias, TypeVar
 
 import msgspec
 
@@ -17,6 +17,7 @@ from coord.aliases import ALIAS, AliasedMeta, Aliases, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, is_json
 from coord.workers.jobs.run_info import RunOutcome
@@ -385,6 +386,11 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
         until_unix_ms: for a pause, the end that its author has asked for, or FOR_GOOD; 0 if the
             schedule has to tell, as for one of 0.6.0.
         withdraws: the numbers of the edits whose pauses it ends.
+        is_import: whether it imported a row without a revision, which the next import is merged
+            against.
+        imported: the schedule as that row described it; None if that equals `schedule`.
+        is_declared: for a "set" of a paused schedule, whether a declaration in code or a file made
+            it; None for other edits, and for those before 0.8.0.
     """
 
     what: str
@@ -397,6 +403,9 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     action: str = ""
     until_unix_ms: int = 0
     withdraws: tuple[int, ...] = ()
+    is_import: Annotated[bool, Since(4, is_optional=True)] = False
+    imported: Annotated[Schedule | None, Since(4, is_optional=True)] = None
+    is_declared: Annotated[bool | None, Since(4, is_optional=True)] = None
 
 
 # --- encoding -------------------------------------------------------------------------------------
@@ -450,6 +459,8 @@ def decode(value: bytes, kind: type[T]) -> T | None:
 
 
 def _args(kept: Kept) -> object:
+    if isinstance(kept, Edit) and kept.schedule and kept.imported:
+        return [_args(kept.schedule), _args(kept.imported)]
     schedule = kept.schedule if isinstance(kept, Edit) else kept
     if not isinstance(schedule, Schedule):
         return None

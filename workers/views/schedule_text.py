@@ -6,6 +6,8 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import Any
 
+from msgspec.structs import replace
+
 from coord.durations import seconds_text, span_text
 from coord.workers.app import json_form
 from coord.workers.jobs.fields.encoded import MARK, described, described_args
@@ -202,7 +204,8 @@ def version_json(version: Version) -> dict[str, Any]:
     return {
         "number": version.number,
         "revision": version.revision,
-        **json_form.as_json(version.edit),
+        # The imported row is a whole schedule, whose secrets would not be hidden.
+        **json_form.as_json(replace(version.edit, imported=None)),
     }
 
 

@@ -13,8 +13,9 @@ from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.operation import Body, JsonObject, operation
 from coord.workers.schedules.many.action_work import Progress
 from coord.workers.schedules.sheets.cells import DateOrder
-from coord.workers.schedules.sheets.changes import BadRow, ChangePlan, RowChange
+from coord.workers.schedules.sheets.changes import BadRow, ChangePlan, RowChange, RowConflict
 from coord.workers.schedules.sheets.csv_file import ROWS_MAX, Separator
+from coord.workers.schedules.sheets.imported_rows import Choice
 
 Stage = Literal["checking", "saving"]
 
@@ -36,15 +37,20 @@ class Checked(Body, frozen=True, kw_only=True):
 
 
 class Import(Checked, frozen=True):
-    """A CSV `file` in base64. `zone` is for new schedules that name none.
+    """A CSV or .xlsx `file` in base64. `zone` is for new schedules that name none.
 
     `encoding` and `dates`, the order in 01/02/2027, are needed only if the file does not show them.
+    `sheet` is needed if several sheets have schedules. `choices` says by name which side wins for
+    the `conflicts` and `kept_edits` of a preview. With `overwrite`, all other rows replace edits.
     """
 
     file: bytes
     zone: str = "UTC"
     encoding: str = ""
     dates: DateOrder = ""
+    sheet: str = ""
+    choices: dict[str, Choice] = {}  # noqa: RUF012  # msgspec copies it
+    overwrite: bool = False
 
 
 class Replacement(Body, frozen=True):
@@ -63,13 +69,20 @@ class EditOfMany(Checked, frozen=True):
 
 
 class ChangePreview(msgspec.Struct):
-    """What would change. With any bad row, nothing can be applied."""
+    """What would change. With any bad row, nothing can be applied.
+
+    `warnings` begins with one line for each of the `conflicts`. `to_record` counts the unchanged
+    rows that applying would record as the base for the next import.
+    """
 
     changes: tuple[RowChange, ...]
     bad_rows: tuple[BadRow, ...]
     unchanged: int
     warnings: tuple[str, ...]
     fingerprint: str
+    conflicts: tuple[RowConflict, ...]
+    kept_edits: tuple[RowConflict, ...]
+    to_record: int
 
 
 class AppliedChanges(msgspec.Struct):
@@ -99,13 +112,13 @@ async def export_schedules(
 
 @operation("POST /schedule-changes/import/preview")
 async def preview_import(request: Request, body: Import) -> ChangePreview:
-    """Return what the import of a CSV file would change, and its bad rows."""
+    """Return what the import of a CSV or .xlsx file would change, and its bad rows."""
     return _preview(await _plan(request, body))
 
 
 @operation("POST /schedule-changes/import")
 async def import_schedules(request: Request, body: Import) -> AppliedChanges:
-    """Create and change the schedules in a CSV file, all or none. It ends no pause."""
+    """Create and change the schedules in a CSV or .xlsx file, all or none. It ends no pause."""
     return await _apply(request, body)
 
 
@@ -143,6 +156,9 @@ async def _plan(request: Request, body: Import | EditOfMany) -> ChangePlan:
             zone=body.zone,
             encoding=body.encoding,
             dates=body.dates,
+            sheet=body.sheet,
+            choices=body.choices,
+            overwrite=body.overwrite,
             by=console_of(request).user,
             next_period=next_period,
             progress=progress,
@@ -151,7 +167,14 @@ async def _plan(request: Request, body: Import | EditOfMany) -> ChangePlan:
 
 def _preview(plan: ChangePlan) -> ChangePreview:
     return ChangePreview(
-        plan.changes, plan.bad_rows, plan.unchanged, plan.warnings, plan.fingerprint
+        plan.changes,
+        plan.bad_rows,
+        plan.unchanged,
+        plan.warnings,
+        plan.fingerprint,
+        plan.conflicts,
+        plan.kept_edits,
+        len(plan.recorded),
     )
 
 

@@ -13,7 +13,7 @@ const ROWS_SHOWN = 50; // more on request
 const PROGRESS_MS = 250;
 const LONG_MS = 600_000; // for thousands of rows on a busy machine
 const ENCODINGS = {
-  "": "recognize it",
+  "": "Detect automatically",
   "windows-1252": "Western (Windows)",
   macintosh: "Western (Mac)",
   gb18030: "Chinese, simplified",
@@ -22,7 +22,7 @@ const ENCODINGS = {
   "windows-1250": "Central European",
   "windows-1251": "Cyrillic",
 };
-const DATE_ORDERS = { "": "recognize it", dmy: "day/month/year", mdy: "month/day/year" };
+const DATE_ORDERS = { "": "Detect automatically", dmy: "day/month/year", mdy: "month/day/year" };
 const COLUMNS = ["time", "days", "date", "zone", "title", "first_day", "last_day", "args.text"];
 
 /** The import or edit on the page: {kind, body, answers, rowsShown} and one of progress, error, preview and result. */
@@ -50,18 +50,23 @@ export function importForm({ draw, go }) {
     const { elements } = event.currentTarget;
     const [file] = elements.file.files;
     if (!file) return;
-    const options = { zone, encoding: elements.encoding.value, dates: elements.dates.value };
+    const options = {
+      zone,
+      encoding: elements.encoding.value,
+      dates: elements.dates.value,
+      sheet: elements.sheet.value,
+    };
     await preview("import", async () => ({ file: await base64Of(file), ...options }), draw);
   };
   const own = { "data-own": true };
-  // Otherwise, choosing the same file again after mending it would be no change.
+  // Otherwise, choosing the same file again after fixing it would be no change.
   const onclick = ({ target }) => (target.value = "");
   return [
     h(
       "p",
       { class: "description" },
-      "Each row of a CSV file creates or changes one schedule. You see all changes before any is made. ",
-      "An import removes nothing and ends no pause, and an export keeps what others have changed since. New rows without a zone get ",
+      "Each row of an Excel or CSV file creates or changes one schedule. You see all changes before any is made. ",
+      "An import removes nothing and ends no pause, and it applies only what has changed in the file. New rows without a zone get ",
       `${zone}. For the columns, begin with `,
       h("button", { type: "button", class: "small", onclick: () => exportSchedules({}).catch(report) }, "an export"),
     ),
@@ -71,8 +76,21 @@ export function importForm({ draw, go }) {
       h(
         "label",
         { class: "wide" },
-        "CSV file",
-        h("input", { type: "file", name: "file", accept: ".csv,.tsv,.txt", disabled: isSaving(), onclick, ...own }),
+        "Excel (.xlsx) or CSV file",
+        h("input", {
+          type: "file",
+          name: "file",
+          accept: ".xlsx,.csv,.tsv,.txt",
+          disabled: isSaving(),
+          onclick,
+          ...own,
+        }),
+      ),
+      h(
+        "label",
+        null,
+        "Sheet",
+        h("input", { name: "sheet", placeholder: "Detect automatically", disabled: isSaving(), ...own }),
       ),
       choice("Encoding", "encoding", ENCODINGS, "", { disabled: isSaving(), ...own }),
       choice("Order in dates", "dates", DATE_ORDERS, "", { disabled: isSaving(), ...own }),
@@ -212,7 +230,7 @@ function resultOf({ action, created, changed, warnings }, go) {
 }
 
 function previewOf(work, draw) {
-  const { changes, bad_rows: bad, unchanged, warnings } = work.preview;
+  const { changes, bad_rows: bad, unchanged, warnings, conflicts, to_record: toRecord } = work.preview;
   const created = changes.filter((each) => each.is_new).length;
   const counts = `${formatNumber(created)} to create, ${formatNumber(changes.length - created)} to change`;
   const rowColumn = work.kind === "import" ? [["row", (each) => each.row]] : [];
@@ -227,15 +245,77 @@ function previewOf(work, draw) {
   const key = (each) => `${each.row} ${each.name}`;
   return [
     bad.length
-      ? h("h2", { class: "bad" }, `${plural(bad.length, "bad row")}; nothing is changed until all are mended`)
+      ? h("h2", { class: "bad" }, `${plural(bad.length, "bad row")}; nothing is changed until all are fixed`)
       : h("h2", null, changes.length ? `${counts}, ${formatNumber(unchanged)} unchanged` : "Nothing would change"),
-    warningsOf(warnings),
+    warningsOf(warnings.slice(conflicts.length)),
+    !bad.length && conflictChoices(work, draw),
+    !bad.length &&
+      !changes.length &&
+      toRecord > 0 &&
+      h(
+        "p",
+        null,
+        h("button", { type: "button", onclick: () => apply(work, draw) }, "Remember this file"),
+        " The next import then applies only what you change in it.",
+      ),
     !bad.length && changes.length > 0 && applyForm(work, draw),
     bad.length > 0 && table("Bad rows", badColumns, shown, key),
     !bad.length &&
       changes.length > 0 &&
       table("The changes, those with warnings first", [...rowColumn, ...CHANGE_COLUMNS], shown, key),
     hidden > 0 && h("button", { type: "button", onclick: showMore }, `Show more of the other ${formatNumber(hidden)}`),
+  ];
+}
+
+const columnLabel = (column) => column.replace(/^args\./, "");
+const cellChanges = (cells) =>
+  beforeAndAfter(cells.map(({ column, before, after }) => [columnLabel(column), before, after]));
+
+/** The rows that disagree with an edit. Choosing a side loads a new preview. */
+function conflictChoices(work, draw) {
+  const { conflicts, kept_edits: kept } = work.preview;
+  const sideButton = (label, rows, side) => {
+    const onclick = () => {
+      const choices = { ...work.body.choices, ...Object.fromEntries(rows.map((row) => [row.name, side])) };
+      preview("import", async () => ({ ...work.body, choices }), draw);
+    };
+    const isChosen = rows.every((row) => row.choice === side);
+    return h("button", { type: "button", "aria-pressed": String(isChosen), onclick }, label);
+  };
+  const sides = (rows, suffix = "") =>
+    h(
+      "div",
+      { class: "toggles" },
+      sideButton(`Keep current${suffix}`, rows, "current"),
+      sideButton(`Use file${suffix}`, rows, "file"),
+    );
+  const columns = [
+    ["row", (row) => row.row],
+    ["schedule", (row) => [row.name, h("small", null, row.reason)]],
+    [
+      "current, and in the file",
+      (row) => (row.is_removed ? "It was removed. The file would restore it." : cellChanges(row.cells)),
+      "cells",
+    ],
+    ["choice", (row) => sides([row])],
+  ];
+  const list = (id, title, rows, open) =>
+    rows.length > 0 &&
+    h(
+      "details",
+      { id, open, "data-key": id },
+      h("summary", null, title),
+      rows.length > 1 && sides(rows, " for all"),
+      table(title, columns, rows, (row) => row.name),
+    );
+  return [
+    list("conflicts", `${plural(conflicts.length, "conflict")}: choose which value to keep`, conflicts, true),
+    list(
+      "kept-edits",
+      `${plural(kept.length, "schedule")} changed outside the file`,
+      kept,
+      kept.some((row) => row.choice === "file"),
+    ),
   ];
 }
 
@@ -253,12 +333,14 @@ const CHANGE_COLUMNS = [
   [
     "changes",
     ({ cells, is_new: isNew, warnings }) => [
-      beforeAndAfter(
-        cells.map(({ column, before, after }) => [
-          column.replace(/^args\./, ""),
-          ...(isNew ? [after] : [before, after]),
-        ]),
-      ),
+      isNew
+        ? cells.map(({ column, after }, at) => [
+            at > 0 && " · ",
+            h("span", { class: "quiet" }, columnLabel(column)),
+            " ",
+            h("bdi", null, after),
+          ])
+        : cellChanges(cells),
       warningsOf(warnings),
     ],
     "cells",

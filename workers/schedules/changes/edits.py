@@ -35,7 +35,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.run_gates import counting_for
 from coord.workers.pipelines.start import check_gates
-from coord.workers.schedules.changes.history import read_history
+from coord.workers.schedules.changes.history import pauses_in_force, read_history
 from coord.workers.schedules.changes.long_waits import long_waits
 from coord.workers.schedules.checks import as_editor, as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
@@ -99,6 +99,8 @@ class EditAuthor:
     user: str = ""
     until_unix_ms: int = 0
     withdraws: tuple[int, ...] = ()
+    imported: Schedule | None = None
+    is_declared: bool = False
 
 
 @frozen
@@ -284,11 +286,15 @@ class EditContext:
     async def _must_note(self, name: str, signed: EditAuthor) -> bool:
         """Tell whether an edit that changes nothing is still a record of who wants a stop.
 
-        Otherwise the undo of an action on many would end what two people have asked for.
+        Otherwise an undo or a release would end what somebody else has also asked for. An import
+        likewise records its row.
         """
         if signed.what not in ("pause", "skip"):
-            return bool(signed.withdraws)
+            return bool(signed.withdraws or signed.imported)
         history = await read_history(self.client, self.places, name)
+        pauses = pauses_in_force(history, self.timer.now_unix_ms())
+        if signed.what == "pause" and any(pause.is_declared for pause in pauses):
+            return True
         return bool(self.action) or any(each.edit.action for each in history)
 
     async def _in_action(self, move: Move, spec: KeyValue | None, old: Schedule | None) -> Move:
@@ -331,6 +337,7 @@ class EditContext:
         state = after_edit(old, before, new, now)
         if new is not None:
             _check_still_due(signed.what, old, new, (before, state), now)
+        is_as_imported = new and signed.imported and new.says_the_same(signed.imported)
         edit = Edit(
             what=signed.what,
             schedule=new,
@@ -342,6 +349,9 @@ class EditContext:
             action=self.action,
             until_unix_ms=signed.until_unix_ms,
             withdraws=signed.withdraws,
+            is_import=signed.imported is not None,
+            imported=None if is_as_imported else signed.imported,
+            is_declared=signed.is_declared if signed.what == "set" and new and new.paused else None,
         )
         steps: list[TxnOp] = [
             ops.put(places.history(name), encode(edit), sequence=True),

@@ -32,6 +32,13 @@ class Pause(Version):
 
     end_unix_ms: int
 
+    @property
+    def is_declared(self) -> bool:
+        """Whether a declaration made it. Before 0.8.0, that looked like any other single "set"."""
+        if self.edit.is_declared is None:
+            return self.edit.what == "set" and not self.edit.action
+        return self.edit.is_declared
+
 
 async def read_history(client: KeyStore, places: SchedulePlaces, name: str) -> tuple[Version, ...]:
     """Return the edits of a schedule, oldest first; none if there is no such schedule."""

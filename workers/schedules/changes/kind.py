@@ -1,6 +1,6 @@
 """Schedules as something that a program or a file declares; see `coord.workers.reconcile`."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, ClassVar
 
 from attrs import Factory, field, frozen
@@ -16,10 +16,11 @@ from coord.workers.pipelines.spec import changed_calls
 from coord.workers.reconcile.kind import Definition, Kind
 from coord.workers.reconcile.merge import Fields
 from coord.workers.schedules.changes.edits import EditAuthor, EditContext
-from coord.workers.schedules.changes.history import read_history
+from coord.workers.schedules.changes.history import pauses_in_force, read_history
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args
 from coord.workers.schedules.pauses.gaps import with_moved_skips
+from coord.workers.schedules.pauses.stops import with_pause
 from coord.workers.schedules.schedule import Schedule, decode, encode
 from coord.workers.schedules.settings import MAPPINGS, WHEN, settings_of, with_settings
 
@@ -135,6 +136,20 @@ class ScheduleKind(Kind[Schedule]):
             detail = f"schedule {stored.name} has encoded arguments, which would become plain text"
             raise Misuse(f"{detail}; name its application with -A", ErrorCode.INVALID_OPTION)
 
+    async def held_by_others(
+        self, name: str, stored: Schedule
+    ) -> Callable[[Schedule], Schedule] | None:
+        """Keep every pause that no declaration has made."""
+        if not stored.paused:
+            return None
+        now = self.context.timer.now_unix_ms()
+        history = await read_history(self.context.client, self.context.places, name)
+        pauses = pauses_in_force(history, now)
+        ends = [pause.end_unix_ms for pause in pauses if not pause.is_declared]
+        if not ends:
+            return None
+        return lambda new: new if new.paused else with_pause(new, max(ends), now)
+
     async def versions(self, name: str) -> list[Schedule]:
         """See Kind."""
         history = await read_history(self.context.client, self.context.places, name)
@@ -148,7 +163,7 @@ class ScheduleKind(Kind[Schedule]):
             new = with_moved_skips(old, new)
             await self.context.check_storable(old, new)
         return await self.context.prepare(
-            name, EditAuthor("set" if new else "remove", by, why), old, new
+            name, EditAuthor("set" if new else "remove", by, why, is_declared=True), old, new
         )
 
     def _comparable(self, function: str, args: Mapping[str, object]) -> dict[str, object]:

@@ -49,6 +49,7 @@ class Planned:
         left: why it is left alone; "" if it is not.
         error: why it cannot be done; None if it can.
         restores, until_unix_ms, withdraws: as in the `Edit` that it would store.
+        imported: for an import, what its row says, if that has to be recorded.
     """
 
     name: str
@@ -63,6 +64,7 @@ class Planned:
     restores: int | None = None
     until_unix_ms: int = 0
     withdraws: tuple[int, ...] = ()
+    imported: Schedule | None = None
 
     @property
     def is_change(self) -> bool:

@@ -53,7 +53,7 @@ class ActionWork:
                 return plan.revision
             signed = evolve(
                 self.signed, what=plan.what, restores=plan.restores,
-                until_unix_ms=plan.until_unix_ms, withdraws=plan.withdraws,
+                until_unix_ms=plan.until_unix_ms, withdraws=plan.withdraws, imported=plan.imported,
             )  # fmt: skip
             with suppress(ScheduleChanged):
                 revision = await context.put(name, signed, plan.after, plan.revision)

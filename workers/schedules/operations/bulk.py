@@ -2,6 +2,8 @@
 
 from collections.abc import AsyncGenerator, Collection, Iterable, Mapping, Sequence
 
+from attrs import evolve
+
 from coord.workers.jobs.operations.receipts import check_key
 from coord.workers.schedules.changes import manual_runs
 from coord.workers.schedules.changes.edits import Change
@@ -19,9 +21,15 @@ from coord.workers.schedules.schedule import (
     Schedule,
 )
 from coord.workers.schedules.sheets.cells import DateOrder
-from coord.workers.schedules.sheets.changes import ChangePlan, SheetPlanner, origin_of
+from coord.workers.schedules.sheets.changes import (
+    ChangePlan,
+    ImportOptions,
+    SheetPlanner,
+    origin_of,
+)
 from coord.workers.schedules.sheets.csv_file import Separator
 from coord.workers.schedules.sheets.export import exported
+from coord.workers.schedules.sheets.imported_rows import Choice
 
 
 class BulkActions(ScheduleReads):
@@ -165,21 +173,27 @@ class BulkActions(ScheduleReads):
         zone: str = "UTC",
         encoding: str = "",
         dates: DateOrder = "",
+        sheet: str = "",
+        choices: Mapping[str, Choice] | None = None,
+        overwrite: bool = False,
         by: str = "",
         next_period: bool = False,
         progress: Progress | None = None,
     ) -> ChangePlan:
-        """Return what a CSV file would create and change, and its bad rows; nothing is changed.
+        """Return what a CSV or .xlsx file would create and change; nothing is changed.
 
-        A row with a `revision`, as in an export, changes only what differs from that version. If
-        somebody else has changed the same setting since, theirs stays, with a warning. First, an
-        import whose process has died is set back.
+        A row changes only what differs from its last import, or from the export that its `revision`
+        names. If somebody has edited the same setting since, the edit stays, and the row is listed
+        in `conflicts`. First, an import whose process has died is rolled back.
 
         Args:
             data: the file, with up to 50,000 rows.
             zone: for new schedules whose rows name none.
             encoding: needed unless it is UTF-8, UTF-16, or clearly Windows-1252 or GB 18030.
             dates: "dmy" or "mdy"; needed if dates such as 01/02/2027 do not show their order.
+            sheet: the sheet of a workbook; needed if several have the heading "name".
+            choices: "file" or "current" by name, for rows in `conflicts` and `kept_edits`.
+            overwrite: let every row without a choice replace all edits and removals.
             by, next_period: as for `edit`.
             progress: gets the number of checked rows, and that of all.
 
@@ -187,7 +201,8 @@ class BulkActions(ScheduleReads):
             Misuse: the file as a whole cannot be read; the message names the cause.
         """
         planner = await self._sheet_planner(next_period, progress, by)
-        return await planner.of_file(data, zone, encoding, dates)
+        options = ImportOptions(zone, encoding, dates, sheet, choices or {}, overwrite)
+        return await planner.of_file(data, options)
 
     async def plan_edit(
         self,
@@ -230,16 +245,16 @@ class BulkActions(ScheduleReads):
             ScheduleChanged: one of its schedules has changed since it was made.
         """
         plan.check()
-        return await self.update_many(
-            {each.name: _giving(each.after) for each in plan.planned},
-            what=plan.what,
-            by=by,
-            why=why,
-            revisions={each.name: each.revision for each in plan.planned},
-            next_period=plan.next_period,
-            stop_runs=stop_runs,
-            progress=progress,
-        )
+        rows = {row.name: row for row in (*plan.planned, *plan.recorded)}
+        actions = self._actions(plan.what, by, why)
+        changes = {name: _giving(row.after) for name, row in rows.items()}
+        update = actions.updating(changes, next_period=plan.next_period)
+
+        async def decide(stored: Planned) -> Planned:
+            return evolve(await update(stored), imported=rows[stored.name].imported)
+
+        revisions = {name: row.revision for name, row in rows.items()}
+        return await actions.update([*rows], expecting(revisions, decide), progress, stop=stop_runs)
 
     async def _sheet_planner(
         self, next_period: bool, progress: Progress | None, by: str = ""

@@ -3,9 +3,12 @@
 encodings   tells the encoding of a file that does not name it (no I/O)
 csv_file    finds the table in a CSV file, and writes one in which no text is a formula (no I/O)
 cells       dates, times, days, numbers and truth values as spreadsheets write them (no I/O)
+workbook    finds the table in an .xlsx file (no I/O)
 times       the columns for the due times of a schedule (no I/O)
 rows        a schedule as a row, and what a row makes of a schedule (no I/O)
 export      writes schedules as a file
+imported_rows  merges a row with what has changed since its last import (no I/O)
 exported_rows  merges a row with what has changed since its export (no I/O)
+row_import  finds the base of a row, merges it, and applies the user's choice
 changes     what a file or an edit would change, for people to check before it is applied
 """

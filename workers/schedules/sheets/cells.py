@@ -48,6 +48,26 @@ _DATE_AND_TIME = re.compile(
 _GROUPED = r"[-+]?[1-9]\d{0,2}(?:%s\d{3})+"
 
 
+class NumberCell(str):
+    """A numeric cell of a workbook, written with a decimal point.
+
+    `shown` is the text that the spreadsheet displays; None if it cannot be reproduced.
+    """
+
+    shown: str | None
+
+
+def read_text(cell: str) -> str:
+    """Return a cell that is used as text. A number keeps its format, as in 007 or 3.90."""
+    if not isinstance(cell, NumberCell):
+        return cell
+    if cell.shown is None:
+        raise _invalid(
+            f"the number {cell} has a special format; enter it as text, with ' before it"
+        )
+    return cell.shown
+
+
 def read_truth(cell: str) -> str:
     """Return "true" or "false"."""
     if (found := _TRUTH.get(_plain(cell))) is None:
@@ -136,7 +156,8 @@ def read_days(cell: str) -> str:
 def read_number(cell: str, decimal_mark: str) -> str:
     """Return a number with a decimal point and without groups; any other cell as it is.
 
-    `decimal_mark` is the usual one in the file, and decides what 1.234 and 1,234 are.
+    `decimal_mark` is the usual one in the file, and decides what 1.234 and 1,234 are. With "",
+    both are rejected.
     """
     text = _plain(cell).replace("\u2212", "-")
     for group, mark in (",.", ".,", " .", " ,", "'."):
@@ -145,7 +166,8 @@ def read_number(cell: str, decimal_mark: str) -> str:
             if has_fraction or whole.count(group) > 1 or group in " '":
                 return whole.replace(group, "") + ("." + fraction if has_fraction else "")
             if group != decimal_mark:
-                either = f"{whole.replace(group, '')} or {whole.replace(group, decimal_mark)}"
+                fraction_form = whole.replace(group, decimal_mark) if decimal_mark else f"{whole}0"
+                either = f"{whole.replace(group, '')} or {fraction_form}"
                 raise _invalid(f"{cell!r} can be read in two ways; write {either}")
     return text.replace(",", ".") if re.fullmatch(r"[-+]?\d*[.,]?\d+(e[-+]?\d+)?", text) else cell
 

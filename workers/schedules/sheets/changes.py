@@ -4,7 +4,7 @@ import hashlib
 import re
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Literal
+from typing import Literal, get_args
 
 import msgspec
 from attrs import Factory, evolve, field, frozen
@@ -12,21 +12,19 @@ from attrs import Factory, evolve, field, frozen
 from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
 from coord.workers.interfaces import cluster_of
-from coord.workers.jobs.concurrently import AT_ONCE, with_each
+from coord.workers.jobs.concurrently import AT_ONCE
 from coord.workers.jobs.fields.encoded import split_encoded
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.secret_patterns import HIDDEN
-from coord.workers.schedules.changes.edits import Change, EditAuthor, EditContext, NeverDue, there
-from coord.workers.schedules.changes.history import Version, read_history
-from coord.workers.schedules.many.action_plans import Planned
-from coord.workers.schedules.many.action_records import find_action
+from coord.workers.schedules.changes.edits import Change, EditContext, NeverDue, there
+from coord.workers.schedules.many.action_plans import Decision, Planned
 from coord.workers.schedules.many.action_work import Progress
 from coord.workers.schedules.many.actions import Actions
 from coord.workers.schedules.message import has_secret
 from coord.workers.schedules.pauses.gaps import with_gaps
 from coord.workers.schedules.pauses.stops import has_same_settings
 from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.sheets.cells import DateOrder
+from coord.workers.schedules.sheets.cells import DateOrder, read_text
 from coord.workers.schedules.sheets.csv_file import (
     Table,
     cell_text,
@@ -35,7 +33,9 @@ from coord.workers.schedules.sheets.csv_file import (
     text_cell,
 )
 from coord.workers.schedules.sheets.encodings import decoded
-from coord.workers.schedules.sheets.exported_rows import Origin, merged_row, replaced_edit
+from coord.workers.schedules.sheets.exported_rows import Origin
+from coord.workers.schedules.sheets.imported_rows import Choice
+from coord.workers.schedules.sheets.row_import import RowImporter, RowResult
 from coord.workers.schedules.sheets.rows import (
     ARGS,
     REVISION,
@@ -46,15 +46,11 @@ from coord.workers.schedules.sheets.rows import (
     in_order,
     with_cells,
 )
+from coord.workers.schedules.sheets.workbook import is_workbook, read_workbook
 from coord.workers.timetable.times import find_zone, next_due, zone_name
 
 FILE_BYTES_MAX = 32 * 1024 * 1024
 NAMES_TOLD = 5
-_UNKNOWN = "the schedule never had this revision, so the row replaces any later edit"
-_DELETED = (
-    "the exported schedule has been deleted since, so the row is left out; "
-    "to import it all the same, empty its revision"
-)
 _LOST = "?? may stand for characters that were lost in saving; save the file as CSV UTF-8"
 
 
@@ -104,6 +100,43 @@ class BadRow:
 
 
 @frozen
+class RowConflict:
+    """A row that disagrees with an edit; `plan_import(choices=...)` decides which side wins.
+
+    Attributes:
+        row, name: as in a `RowChange`.
+        reason: who edited the schedule, and what the file also changes; "" for a kept edit.
+        cells: the current values as `before`, and the file's values as `after`.
+        is_removed: whether the edit removed the schedule.
+        choice: the side that wins in this plan, "current" or "file".
+    """
+
+    row: int
+    name: str
+    reason: str
+    cells: tuple[CellChange, ...]
+    is_removed: bool
+    choice: Choice
+
+    def __str__(self) -> str:
+        kept = "it stays removed" if self.is_removed else "the current value stays"
+        outcome = "the file overwrites it" if self.choice == "file" else kept
+        return f"{_place(self.row, self.name)}: {self.reason}; {outcome}"
+
+
+@frozen
+class ImportOptions:
+    """The arguments of `ScheduleStore.plan_import` that say how to read and merge a file."""
+
+    zone: str
+    encoding: str
+    dates: DateOrder
+    sheet: str
+    choices: Mapping[str, Choice]
+    overwrite: bool
+
+
+@frozen
 class ChangePlan:
     """What an import or an edit of many would do; give it to `ScheduleStore.apply_plan`.
 
@@ -115,6 +148,9 @@ class ChangePlan:
         warnings: for people, apart from those of the changes; conflicts with later edits first.
         next_period: whether new times leave out a run that they would repeat.
         planned: the changed schedules, whole.
+        conflicts: the rows that change something that was also edited elsewhere.
+        kept_edits: the other rows that differ from an edit, in cells that the file has not changed.
+        recorded: unchanged schedules whose rows it records, as the base for the next import.
     """
 
     what: Literal["import", "edit"]
@@ -124,6 +160,9 @@ class ChangePlan:
     warnings: tuple[str, ...]
     next_period: bool
     planned: tuple[Planned, ...] = field(repr=False)
+    conflicts: tuple[RowConflict, ...] = ()
+    kept_edits: tuple[RowConflict, ...] = ()
+    recorded: tuple[Planned, ...] = field(default=(), repr=False)
 
     @property
     def fingerprint(self) -> str:
@@ -143,14 +182,10 @@ class ChangePlan:
 @frozen
 class _Request:
     what: Literal["import", "edit"]
-    changes: dict[str, Change] = Factory(dict)
     rows: dict[str, int] = Factory(dict)
     bad_rows: list[BadRow] = Factory(list)
     warnings: list[str] = Factory(list)
     is_lossy: bool = False
-    conflicts: dict[str, str] = Factory(dict)
-    kept: set[str] = Factory(set)
-    is_import: dict[str, bool] = Factory(dict)  # by action
 
 
 async def origin_of(context: EditContext) -> Origin:
@@ -170,70 +205,36 @@ class SheetPlanner:
     next_period: bool
     progress: Progress | None
 
-    async def of_file(self, data: bytes, zone: str, encoding: str, dates: DateOrder) -> ChangePlan:
-        """Return the plan for a CSV file."""
-        find_zone(zone := zone_name(zone))
-        if len(data) > FILE_BYTES_MAX:
-            raise _invalid(f"the file has more than {FILE_BYTES_MAX} bytes; split it")
-        text, recognized = decoded(data, encoding)
-        table, request = read_table(text), _Request("import", is_lossy=bool(recognized))
-        if recognized:
-            request.warnings.append(f"the file is not UTF-8, and was read as {recognized}")
+    async def of_file(self, data: bytes, options: ImportOptions) -> ChangePlan:
+        """Return the plan for a CSV file or a workbook."""
+        find_zone(zone := zone_name(options.zone))
+        table, request = _read_file(data, options)
         rows = _rows(table, request)
-        style = Style(zone, dates or date_order_of(rows.values()), decimal_mark_of(table.separator))
+        for name, choice in options.choices.items():
+            if choice not in get_args(Choice):
+                raise _invalid(f"choice {choice!r:.50} for {name:.100}: use 'current' or 'file'")
+            if name not in rows:
+                raise _invalid(f"there is a choice for {name!r:.100}, but no row has that name")
+        dates = options.dates or date_order_of(rows.values())
         signed = await self.actions.context.with_user(self.actions.signed)
-        origin = await origin_of(self.actions.context)
-        undated = {name for name, row in rows.items() if not cell_text(row.get(REVISION, ""))}
-        changes = await with_each(
-            [*rows], lambda it: self._of_row(it, rows[it], style, signed, origin, request)
+        importer = RowImporter(
+            self.actions.planner.kind,
+            rows,
+            Style(zone, dates, decimal_mark_of(table.separator)),
+            await origin_of(self.actions.context),
+            (signed.by, signed.user),
+            options.choices,
+            options.overwrite,
         )
-        request.changes.update(zip(rows, changes, strict=True))
-        plan = await self._with_replaced(await self._plan(request), undated)
-        return await self._with_twins(plan, rows)
+        results: dict[str, RowResult] = {}
 
-    async def _of_row(
-        self,
-        name: str,
-        row: dict[str, str],
-        style: Style,
-        signed: EditAuthor,
-        origin: Origin,
-        request: _Request,
-    ) -> Change:
-        """Return the change that a row asks for. One of an export keeps what has changed since."""
-        context, cell = self.actions.context, cell_text(row.pop(REVISION, ""))
-        revision, is_from_here = origin.read(name, cell)
-        apply = partial(with_cells, name, row=row, catalog=self.catalog, style=style)
-        history = await read_history(context.client, context.places, name) if cell else ()
-        at = next((at for at, it in enumerate(history) if it.revision == revision), None)
-        since: Sequence[Version] = () if at is None else history[at:]
-        for action in {it.edit.action for it in since[1:]} - {"", *request.is_import}:
-            record = await find_action(context.client, context.places, action)
-            request.is_import[action] = record is not None and record.what == "import"
-        imports = {it.edit.action for it in since if request.is_import.get(it.edit.action)}
+        async def decide(plan: Planned) -> Planned:
+            result = results[plan.name] = await importer.result(plan.name, plan.before)
+            plan = await self._updating({plan.name: lambda _: result.schedule})(plan)
+            return evolve(plan, imported=result.base)
 
-        def change(old: Schedule | None) -> Schedule | None:
-            base = since[0].edit.schedule if since else None
-            # One that has the name now began later. One that was set as a key has no history.
-            is_gone = history[0].revision > revision if history else old is None
-            if is_from_here and is_gone:
-                if old is None or apply(old) != old:
-                    request.conflicts[name] = _DELETED
-                return old
-            if base is None or (base == old and not since[1:]):
-                new = apply(old)
-                if base is None and history and new != old:
-                    request.conflicts[name] = _UNKNOWN
-                return new
-            kind, author = self.actions.planner.kind, (signed.by, signed.user)
-            merged, conflict = merged_row(kind, since, old, wanted := apply(base), author, imports)
-            if conflict:
-                request.conflicts[name] = conflict
-            elif not has_same_settings(merged, wanted):
-                request.kept.add(name)
-            return merged
-
-        return change
+        plan = await self._plan(request, [*rows], decide)
+        return await self._with_twins(self._with_conflicts(plan, results, request.rows), rows)
 
     async def of_edit(
         self, names: Collection[str], cells: Mapping[str, str], replace: tuple[str, str] | None
@@ -251,13 +252,18 @@ class SheetPlanner:
             replaced = _replaced(there(old, name), *replace, request.warnings) if replace else {}
             return with_cells(name, there(old, name), replaced | given, self.catalog, Style())
 
-        request = _Request("edit", {name: partial(change, name) for name in names})
-        return await self._plan(request)
+        request = _Request("edit")
+        changes = {name: partial(change, name) for name in names}
+        return await self._plan(request, [*changes], self._updating(changes))
 
-    async def _plan(self, request: _Request) -> ChangePlan:
-        names, changed, shown = [*request.changes], list[Planned](), list[RowChange]()
+    def _updating(self, changes: Mapping[str, Change]) -> Decision:
+        return self.actions.updating(changes, next_period=self.next_period)
+
+    async def _plan(self, request: _Request, names: Sequence[str], decide: Decision) -> ChangePlan:
+        changed: list[Planned] = []
+        recorded: list[Planned] = []
+        shown: list[RowChange] = []
         bad_rows, warnings, unchanged = request.bad_rows, request.warnings, 0
-        decide = self.actions.updating(request.changes, next_period=self.next_period)
         for first in range(0, len(names), AT_ONCE):
             for plan in await self.actions.plan(some := names[first : first + AT_ONCE], decide):
                 row, old = request.rows.get(plan.name, 0), plan.before
@@ -276,36 +282,53 @@ class SheetPlanner:
                     shown.append(self._shown(row, plan, is_lossy=request.is_lossy))
                 else:
                     unchanged += 1
+                    recorded += [plan] if plan.imported else []
                     warnings += (f"{_place(row, plan.name)}: {each}" for each in plan.warnings)
             if self.progress:
                 self.progress(first + len(some), len(names))
-        told = [f"{_place(request.rows[it], it)}: {why}" for it, why in request.conflicts.items()]
-        if kept := sorted(request.kept):
-            more = f" and {len(kept) - NAMES_TOLD} more" if kept[NAMES_TOLD:] else ""
-            told.append(f"edits made since the export stay: {', '.join(kept[:NAMES_TOLD])}{more}")
+        denied = await self.actions.context.denied([plan.name for plan in recorded])
         return ChangePlan(
             request.what,
             tuple(shown),
             tuple(sorted(bad_rows, key=lambda each: each.row)),
             unchanged,
-            (*told, *sorted(self.catalog.warnings), *warnings),
+            (*sorted(self.catalog.warnings), *warnings),
             self.next_period,
             tuple(changed),
+            recorded=tuple(plan for plan in recorded if plan.name not in denied),
         )
 
-    async def _with_replaced(self, plan: ChangePlan, undated: Collection[str]) -> ChangePlan:
-        """Begin the warnings with the edits that rows without a revision replace."""
-        context, rows = self.actions.context, {it.name: it.row for it in plan.changes}
-
-        async def warning(it: Planned) -> str:
-            if it.name not in undated or it.before is None or it.after is None:
-                return ""
-            history = await read_history(context.client, context.places, it.name)
-            text = replaced_edit(self.actions.planner.kind, history, it.before, it.after)
-            return text and f"{_place(rows[it.name], it.name)}: {text}"
-
-        told = await with_each(plan.planned, warning)
-        return evolve(plan, warnings=(*filter(None, told), *plan.warnings))
+    def _with_conflicts(
+        self, plan: ChangePlan, results: Mapping[str, RowResult], rows: Mapping[str, int]
+    ) -> ChangePlan:
+        """Add the rows that disagree with edits, and begin the warnings with them."""
+        conflicts = []
+        kept_edits = []
+        for name in sorted(results, key=rows.__getitem__):
+            merged = results[name].merged
+            if not merged.conflict and has_same_settings(merged.current, merged.file):
+                continue
+            cells = self._cell_changes(merged.current, merged.file) if merged.file else ()
+            is_removed = merged.current is None
+            found = RowConflict(
+                rows[name], name, merged.conflict, cells, is_removed, results[name].choice
+            )
+            if merged.conflict:
+                conflicts.append(found)
+            elif cells:
+                kept_edits.append(found)
+        warnings = [*map(str, conflicts)]
+        if kept := sorted(edit.name for edit in kept_edits if edit.choice == "current"):
+            since = "export" if all(results[name].is_exported for name in kept) else "last import"
+            more = f" and {len(kept) - NAMES_TOLD} more" if kept[NAMES_TOLD:] else ""
+            names = ", ".join(kept[:NAMES_TOLD])
+            warnings.append(f"edits made since the {since} stay: {names}{more}")
+        return evolve(
+            plan,
+            conflicts=tuple(conflicts),
+            kept_edits=tuple(kept_edits),
+            warnings=(*warnings, *plan.warnings),
+        )
 
     async def _with_twins(self, plan: ChangePlan, in_file: Collection[str]) -> ChangePlan:
         """Warn of new rows that repeat a schedule outside the file, as a renamed row does."""
@@ -330,19 +353,33 @@ class SheetPlanner:
     def _shown(self, row: int, plan: Planned, *, is_lossy: bool) -> RowChange:
         old, new = plan.before, plan.after
         assert new is not None
-        before, after = cells_of(old, self.catalog) if old else {}, cells_of(new, self.catalog)
-        for name, value in new.job.args.items() if old else ():
-            if before.get(ARGS + name) == HIDDEN and old and old.job.args.get(name) != value:
-                before[ARGS + name] = f"another {HIDDEN} value"
-        cells = tuple(
-            CellChange(column, *(cell_text(side.get(column, "")) for side in (before, after)))
-            for column in in_order({*before, *after} - {"name"})
-            if before.get(column) != after.get(column)
-        )
+        cells = self._cell_changes(old, new)
         is_lost = is_lossy and any("??" in it.after and "??" not in it.before for it in cells)
         due = None if new.paused else next_due(new.rule, self.now_unix_ms)
         warnings = (*plan.warnings, _LOST) if is_lost else plan.warnings
         return RowChange(row, plan.name, new.title, old is None, cells, due, warnings, plan.repeats)
+
+    def _cell_changes(self, old: Schedule | None, new: Schedule) -> tuple[CellChange, ...]:
+        before, after = cells_of(old, self.catalog) if old else {}, cells_of(new, self.catalog)
+        for name, value in new.job.args.items() if old else ():
+            if before.get(ARGS + name) == HIDDEN and old and old.job.args.get(name) != value:
+                before[ARGS + name] = f"another {HIDDEN} value"
+        return tuple(
+            CellChange(column, *(cell_text(side.get(column, "")) for side in (before, after)))
+            for column in in_order({*before, *after} - {"name"})
+            if before.get(column) != after.get(column)
+        )
+
+
+def _read_file(data: bytes, options: ImportOptions) -> tuple[Table, _Request]:
+    if len(data) > FILE_BYTES_MAX:
+        raise _invalid(f"the file has more than {FILE_BYTES_MAX} bytes; split it")
+    if is_workbook(data):
+        table, warnings = read_workbook(data, options.sheet)
+        return table, _Request("import", warnings=warnings)
+    text, recognized = decoded(data, options.encoding)
+    warnings = [f"the file is not UTF-8, and was read as {recognized}"] if recognized else []
+    return read_table(text), _Request("import", warnings=warnings, is_lossy=bool(recognized))
 
 
 def _work(schedule: Schedule) -> bytes:
@@ -373,6 +410,7 @@ def _rows(table: Table, request: _Request) -> dict[str, dict[str, str]]:
             cell for cell, heading in zip(cells, headings, strict=False) if cell and not heading
         ]
         try:
+            name = cell_text(read_text(row.get("name", "")))
             if stray:
                 raise _invalid(f"{stray[0]!r:.50} is in a column without a heading")
             if not name:

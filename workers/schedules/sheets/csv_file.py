@@ -19,7 +19,7 @@ from coord.workers.app.catalog import guess
 
 Separator: TypeAlias = Literal[",", ";"]
 ROWS_MAX = 50_000  # as many as one action takes
-_TITLE_ROWS_MAX = 50
+TITLE_ROWS_MAX = 50
 _FORMULA = r"[=+\-@\uff1d\uff0b\uff0d\uff20]"  # with the full-width forms
 _NO_TEXT = re.compile(
     rf"\s*{_FORMULA}|#[A-Z/0]+[!?]?\Z|[\d\s.,:/%$€£¥Ee+-]*\Z|(?i:true|false|wahr|falsch)\Z"
@@ -73,7 +73,7 @@ def write_table(
 
 def decimal_mark_of(separator: str) -> str:
     """Return the usual one in numbers: a semicolon separates cells where the comma is taken."""
-    return "," if separator == ";" else "."
+    return {";": ",", "": ""}.get(separator, ".")  # a workbook has no separator, and does not tell
 
 
 def text_cell(text: str) -> str:
@@ -113,9 +113,9 @@ def _rows(text: str, separator: str) -> Iterable[list[str]]:
 
 def _header(text: str, separator: str) -> tuple[int, int, str, list[str]] | None:
     """Return the number of the first row with the heading "name", ranked by its width."""
-    start = "\n".join(text.split("\n", _TITLE_ROWS_MAX)[:_TITLE_ROWS_MAX])
+    start = "\n".join(text.split("\n", TITLE_ROWS_MAX)[:TITLE_ROWS_MAX])
     with suppress(csv.Error):  # then it has another separator
-        for number, row in enumerate(islice(_rows(start, separator), _TITLE_ROWS_MAX), 1):
+        for number, row in enumerate(islice(_rows(start, separator), TITLE_ROWS_MAX), 1):
             if "name" in map(str.lower, row):
                 return number, -len(row), separator, row
     return None

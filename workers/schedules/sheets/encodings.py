@@ -12,7 +12,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.process.text_files import decode_text, marked_encoding, with_plain_ends
 
 WESTERN, CHINESE = "windows-1252", "gb18030"
-_WORKBOOKS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
+_OLD_WORKBOOK = b"\xd0\xcf\x11\xe0"
 _UTF_8 = re.compile(
     rb"(?<![\x80-\xff])(?:\xc3[\x80-\xbf]|\xe2[\x80-\x82][\x80-\xbf])(?![\x80-\xff])"
 )
@@ -28,8 +28,8 @@ def decoded(data: bytes, encoding: str = "") -> tuple[str, str]:
     Raises:
         Misuse: it is no text, or not in the given encoding, or its encoding is not clear.
     """
-    if data.startswith(_WORKBOOKS):
-        raise _invalid("the file is a workbook, such as .xlsx; save it as CSV UTF-8")
+    if data.startswith(_OLD_WORKBOOK):
+        raise _invalid("the file is an .xls or encrypted workbook; save it as plain .xlsx")
     if encoding:
         return with_plain_ends(_as_named(data, encoding).removeprefix("\ufeff")), ""
     try:

@@ -2,15 +2,22 @@
 
 import hashlib
 from collections.abc import Collection, Sequence
-from itertools import pairwise
 
 from attrs import frozen
 
-from coord.workers.reconcile.merge import ABSENT, Fields, changed_fields, field_label, merge, same
+from coord.errors import Misuse
+from coord.workers.reconcile.merge import ABSENT, changed_fields, merge, same
 from coord.workers.schedules.changes.history import Version
 from coord.workers.schedules.changes.kind import ScheduleKind
 from coord.workers.schedules.many.action_plans import did, why_set_back
 from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.sheets.imported_rows import (
+    MergedRow,
+    labels,
+    last_editors,
+    who_edited,
+    with_fields,
+)
 
 
 @frozen
@@ -36,15 +43,15 @@ class Origin:
         return revision, cell == self.cell(name, revision)
 
 
-def merged_row(
+def merge_with_export(
     kind: ScheduleKind,
     since: Sequence[Version],
     present: Schedule | None,
     wanted: Schedule,
     author: tuple[str, str],
     imports: Collection[str],
-) -> tuple[Schedule | None, str]:
-    """Return what a row makes of a schedule, and which of its changes are left out, or "".
+) -> MergedRow:
+    """Return what a row makes of a schedule.
 
     Args:
         kind: gives the fields of a schedule.
@@ -56,10 +63,10 @@ def merged_row(
         imports: those actions in `since` that were imports.
     """
     if present is None:
-        return None, f"{did(since[-1], 'removed')} since the export, so it stays removed"
+        return MergedRow(None, wanted, f"{did(since[-1], 'removed')} since the export")
     versions = [(it, kind.fields(it.edit.schedule)) for it in since if it.edit.schedule]
     base, ours, theirs = dict(versions[0][1]), kind.fields(present), kind.fields(wanted)
-    editors = _editors(versions)
+    editors = last_editors(kind, since)
     failures = {why_set_back(it.edit.action) for it in since}
     taken_back = []
     for name, last in editors.items():
@@ -77,52 +84,16 @@ def merged_row(
     fields, conflicts = merge(base, ours, theirs, kind.groups(ours, theirs))
     new = kind.build(present.name, fields) if changed_fields(ours, fields) else present
     stays = {*taken_back} & {*changed_fields(fields, theirs)}
-    if stays and {*conflicts} <= stays:
-        names = ", ".join(sorted(map(field_label, stays)))
-        return new, (
-            f"it goes back to an earlier {names}, as an old file would, so your last import stays; "
-            "to change it, use a new export"
+    conflict = ""
+    if stays and conflicts <= stays:
+        conflict = f"it goes back to an earlier {labels(stays)}, as an old copy of the file would"
+    elif conflicts:
+        conflict = (
+            f"{who_edited(kind, since, conflicts)} since the export, "
+            f"and the file also changes {labels(conflicts)}"
         )
-    if not conflicts:
-        return new, ""
-    last = next((editors[name] for name in sorted(conflicts) if name in editors), since[-1])
-    names = ", ".join(sorted(map(field_label, conflicts)))
-    return new, f"{did(last, 'edited')} since the export, so your change of {names} is left out"
-
-
-def replaced_edit(
-    kind: ScheduleKind, history: Sequence[Version], old: Schedule, new: Schedule
-) -> str:
-    """Return a warning if a row without a revision replaces an edit that it may not know, or "".
-
-    A new value after an action on many is no such case: that is how people work in a file.
-    """
-    versions = [(it, kind.fields(it.edit.schedule)) for it in history if it.edit.schedule]
-    theirs, failures = kind.fields(new), {why_set_back(it.edit.action) for it in history}
-    changed = changed_fields(kind.fields(old), theirs) - kind.switches
-
-    def is_return(name: str) -> bool:
-        return any(same(it.get(name, ABSENT), theirs.get(name, ABSENT)) for _, it in versions)
-
-    lost = {
-        name: last
-        for name, last in _editors(versions).items()
-        if name in changed and last.edit.why not in failures
-        if is_return(name) or not last.edit.action
-    }
-    if not lost:
-        return ""
-    names = ", ".join(sorted(map(field_label, lost)))
-    return (
-        f"{did(lost[min(lost)], 'edited')}, and this row replaces that {names}, since it has no "
-        "revision; to keep the edit, use a new export"
-    )
-
-
-def _editors(versions: Sequence[tuple[Version, Fields]]) -> dict[str, Version]:
-    """Return the last edit of each field that has changed."""
-    return {
-        name: version
-        for (_, before), (version, after) in pairwise(versions)
-        for name in changed_fields(before, after)
-    }
+    try:
+        file = with_fields(kind, new, theirs, conflicts | stays)
+    except Misuse:  # the changes of the two sides contradict each other
+        file = wanted
+    return MergedRow(new, file, conflict, has_edits=True)

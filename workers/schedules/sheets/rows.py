@@ -38,12 +38,14 @@ from coord.workers.schedules.settings import (
 )
 from coord.workers.schedules.sheets.cells import (
     DateOrder,
+    NumberCell,
     check_unit,
     date_order,
     read_date,
     read_date_time,
     read_days,
     read_number,
+    read_text,
     read_time,
     read_truth,
 )
@@ -78,7 +80,7 @@ class Style:
     Attributes:
         zone: for new schedules that name none.
         dates: the order in dates such as 01/02/2027.
-        decimal_mark: the usual one in its numbers.
+        decimal_mark: the usual one in its numbers; "" if unknown.
     """
 
     zone: str = "UTC"
@@ -149,7 +151,7 @@ def with_cells(
     Raises:
         Misuse: a cell is invalid, or they do not fit together; the message names the column.
     """
-    stored = cells_of(old, catalog, style.decimal_mark) if old else {}
+    stored = cells_of(old, catalog, style.decimal_mark or ".") if old else {}
     stored = {column: _comparable(cell) for column, cell in stored.items()}
     given = {}
     for column, cell in row.items():
@@ -197,6 +199,8 @@ def _cell(name: str, value: object, decimal_mark: str) -> str:
 
 
 def _comparable(cell: str) -> str:
+    if isinstance(cell, NumberCell):
+        return cell
     return cell.replace("\r\n", "\n").replace("\r", "\n").strip()
 
 
@@ -228,7 +232,7 @@ def _settings(changed: Mapping[str, str], style: Style) -> dict[str, Any]:
         if cell and column in _SETTINGS and column not in WHEN_COLUMNS:
             kind, text = SETTING_TYPES[_SETTINGS[column]], cell_text(cell)
             with _in_column(column):
-                value = text if kind is str else guess(read_number(text, style.decimal_mark))
+                value = cell_text(read_text(cell)) if kind is str else guess(_number(cell, style))
                 if get_origin(kind) is tuple and not isinstance(value, list):
                     if column == "exclude":
                         value = [read_date(day, style.dates) for day in _split_dates(text)]
@@ -283,9 +287,9 @@ def _argument(
     if _ROUNDED.fullmatch(cell) and "float" not in kinds:
         raise _invalid(f"the spreadsheet has rounded {cell}; type ' before a long number")
     if "str" in kinds:
-        return text
+        return cell_text(read_text(cell))
     if kinds & {"int", "float", "Decimal"}:
-        text = read_number(text, style.decimal_mark)
+        text = _number(cell, style)
         if text.lower().lstrip("+-") in ("nan", "inf", "infinity"):
             raise _invalid(f"{text} is no number")
     elif "bool" in kinds:
@@ -297,6 +301,10 @@ def _argument(
     elif "time" in kinds:
         text = time.fromisoformat(read_time(text)).isoformat()
     return catalog.read(function, {name: text})[name]
+
+
+def _number(cell: str, style: Style) -> str:
+    return read_number(cell_text(cell), "." if isinstance(cell, NumberCell) else style.decimal_mark)
 
 
 def _kinds(shape: object) -> set[str]:

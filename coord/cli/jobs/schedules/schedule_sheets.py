@@ -15,6 +15,7 @@ from coord.workers.schedules.many.action_work import Progress
 from coord.workers.schedules.sheets.cells import DateOrder
 from coord.workers.schedules.sheets.changes import FILE_BYTES_MAX, ChangePlan
 from coord.workers.schedules.sheets.csv_file import Separator
+from coord.workers.schedules.sheets.imported_rows import Choice
 from coord.workers.schedules.store import ScheduleStore
 
 REPORTED_MIN = 200  # fewer schedules take no noticeable time
@@ -79,6 +80,10 @@ async def export(
     type=click.Choice(["dmy", "mdy"]),
     help="Order in dates such as 01/02/2027, if the file does not show it.",
 )
+@click.option("--sheet", default="", help="Sheet of the workbook, if several have schedules.")
+@click.option("--use-file", metavar="NAME", multiple=True, help="Let the file win for this row.")
+@click.option("--keep-current", metavar="NAME", multiple=True, help="Keep the edit for this row.")
+@click.option("--overwrite", is_flag=True, help="Let all other rows replace edits and removals.")
 @_plan_options
 @with_schedules
 async def import_(
@@ -87,6 +92,10 @@ async def import_(
     zone: str,
     encoding: str,
     dates: DateOrder | None,
+    sheet: str,
+    use_file: tuple[str, ...],
+    keep_current: tuple[str, ...],
+    overwrite: bool,
     next_period: bool,
     **given: Any,
 ) -> None:
@@ -95,19 +104,28 @@ async def import_(
     Either all rows are applied or none is.
 
     It shows the changes and asks first. If a row is bad, it names each such row, changes nothing,
-    and the exit code is 2. An import removes no schedule and ends no pause. An exported row keeps
-    what others have changed since, unless you empty its cell `revision`.
+    and the exit code is 2. An import removes no schedule and ends no pause.
+
+    Only what has changed in the file since its last import or its export is applied. If somebody
+    has edited the same setting, the edit stays until you choose --use-file or --keep-current.
 
     \b
     Example:
         coord schedule import pushes.csv --dry-run
         coord schedule import pushes.csv --zone Europe/Berlin --yes --why "spring campaign"
     """
+    if both := {*use_file} & {*keep_current}:
+        raise click.UsageError(f"{min(both)} has both --use-file and --keep-current")
+    choices: dict[str, Choice] = dict.fromkeys(use_file, "file")
+    choices.update(dict.fromkeys(keep_current, "current"))
     plan = await store.plan_import(
         file.read(FILE_BYTES_MAX + 1),
         zone=zone,
         encoding=encoding,
         dates=dates or "",
+        sheet=sheet,
+        choices=choices,
+        overwrite=overwrite,
         by=given["by"],
         next_period=next_period,
         progress=_reporter("checked"),
@@ -172,9 +190,11 @@ async def _show_and_apply(
             action, known = result.id, [*plan.warnings, *_warnings(plan)]
             for warning in sorted({*result.warnings} - {*known}):  # a run may have come in between
                 click.echo(f"warning: {warning}", err=True)
+        elif plan.recorded and not dry_run:
+            await store.apply_plan(plan, **how)
     finally:
         if form is Format.JSON:
-            shown = ("changes", "bad_rows", "unchanged", "warnings")
+            shown = ("changes", "bad_rows", "unchanged", "warnings", "conflicts", "kept_edits")
             print_json(
                 {it: msgspec.to_builtins(getattr(plan, it)) for it in shown} | {"action": action}
             )
@@ -185,6 +205,12 @@ async def _show_and_apply(
 def _print(plan: ChangePlan, form: Format) -> None:
     for warning in plan.warnings:
         click.echo(f"warning: {warning}", err=True)
+    for conflict in plan.conflicts:
+        for cell in () if conflict.is_removed else conflict.cells:
+            values = f"current {cell.before!r}, file {cell.after!r}"
+            click.echo(f"conflict in {conflict.name}, {cell.column}: {values}", err=True)
+    if plan.conflicts or plan.kept_edits:
+        click.echo("to choose a side, add --use-file NAME or --keep-current NAME", err=True)
     if form is Format.TABLE:
         rows = [
             (each.name, cell.column, cell.before, cell.after)

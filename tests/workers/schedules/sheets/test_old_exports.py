@@ -46,9 +46,9 @@ def test_conflicts_lead_and_the_later_edit_stays(kit):
     kit.schedules.edit("a", args={"text": "mended"}, by="bob", why="price")
     kit.schedules.remove("b", by="bob")
     assert load(kit, file.replace(b"old", b"new")).warnings == (
-        "row 2 (a): bob has edited it (price) since the export, so your change of args.text is "
-        "left out",
-        "row 3 (b): bob has removed it since the export, so it stays removed",
+        "row 2 (a): bob has edited it (price) since the export, and the file also changes "
+        "args.text; the current value stays",
+        "row 3 (b): bob has removed it since the export; it stays removed",
     )
     assert texts(kit) == {"a": "mended"}
 
@@ -67,10 +67,12 @@ def test_a_resume_since_the_export_stays(kit):
     assert load(kit, file).changes == ()
 
 
-def test_a_row_without_a_known_revision_replaces(kit):
-    plan = load(kit, b"name,args.text,revision\na,x,\nb,y,999999")
+def test_a_row_without_a_known_revision_is_merged_against_the_last_import(kit):
+    load(kit, b"name,args.text,revision\na,x,\nb,y,999999")
     assert texts(kit) == {"a": "x", "b": "y"}
-    assert [each[:10] for each in plan.warnings] == ["row 3 (b):"]
+    kit.schedules.edit("b", args={"text": "fixed"})
+    plan = load(kit, b"name,args.text,revision\nb,z,999999")
+    assert [conflict.name for conflict in plan.conflicts] == ["b"]
 
 
 def test_an_export_names_the_pause_that_it_lacks(kit):
@@ -109,7 +111,7 @@ def test_a_correction_back_to_the_exported_value_stays(kit, take_back, text):
     take_back(kit.schedules)
     plan = load(kit, file)
     assert texts(kit)["a"] == text
-    assert ("your change of args.text is left out" in "".join(plan.warnings)) == (text != "wrong")
+    assert ("args.text; the current value stays" in "".join(plan.warnings)) == (text != "wrong")
 
 
 def test_an_import_that_was_set_back_can_be_repeated(kit):
@@ -157,7 +159,7 @@ def test_a_file_does_not_know_what_its_owner_has_corrected_elsewhere(kit, correc
     correct(kit.schedules)
     plan = load(kit, file.replace(b"old a", b"old a!"))
     assert texts(kit)["a"] == "mended"
-    assert "your change of args.text is left out" in plan.warnings[0]
+    assert "args.text; the current value stays" in plan.warnings[0]
 
 
 def test_a_copy_in_another_cluster_has_the_time_for_retries():
@@ -214,16 +216,13 @@ def test_a_return_to_an_earlier_value_is_told_with_the_way_out(kit, earlier):
         lambda store: store.apply_plan(store.plan_edit(["c"], {"args.text": "mended"}), by="bob"),
     ],
 )
-def test_an_added_row_tells_of_the_correction_that_it_replaces(kit, head, correct):
+def test_an_added_row_keeps_a_later_correction(kit, head, correct):
     for text in ("first", "second", "third"):
         assert load(kit, file := f"{head}c,push,,daily,9:00,{text}".encode()).warnings == ()
         kit.schedules.edit("c", title=text, by="bob")
     correct(kit.schedules)
-    assert load(kit, file).warnings == (
-        "row 2 (c): bob has edited it, and this row replaces that args.text, since it has no "
-        "revision; to keep the edit, use a new export",
-    )
-    assert texts(kit)["c"] == "third"
+    assert load(kit, file).warnings == ("edits made since the last import stay: c",)
+    assert texts(kit)["c"] == "mended"
 
 
 def test_a_number_without_its_leading_zero_is_replaced_only_whole(kit):

@@ -321,7 +321,7 @@ def test_a_row_of_a_removed_schedule_warns_and_ends_no_stop(kit):
     kit.schedules.pause("a")
     kit.schedules.skip("b")
     kit.schedules.act_on_many("remove", [*"abc"], by="bob", why="sold out")
-    plan = kit.schedules.plan_import(text.encode())
+    plan = kit.schedules.plan_import(text.encode(), overwrite=True)
     back = "bob has removed it (sold out); this brings it back"
     assert [each.warnings for each in plan.changes] == [
         (back, "it stays paused until it is resumed"), (back,), (back,),

@@ -1,0 +1,167 @@
+"""Merges a row with the edits made since the same row was last imported. Pure functions.
+
+Each import records in the schedule's history what its row said. That record is the base of a
+three-way merge, so the next import applies only what has changed in the file.
+"""
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from itertools import pairwise
+from typing import Literal, TypeAlias
+
+from attrs import frozen
+
+from coord.errors import Misuse
+from coord.workers.reconcile.merge import ABSENT, Fields, changed_fields, field_label, merge, same
+from coord.workers.schedules.changes.history import Version
+from coord.workers.schedules.changes.kind import ScheduleKind
+from coord.workers.schedules.many.action_plans import did, why_set_back
+from coord.workers.schedules.schedule import Schedule
+
+Choice: TypeAlias = Literal["current", "file"]
+"""The side that wins where a row and the stored schedule disagree."""
+
+
+@frozen
+class MergedRow:
+    """The two possible results of importing a row.
+
+    Attributes:
+        current: the schedule if other people's edits win; None if it stays removed.
+        file: the schedule if the file wins; None if the row is not enough to create it.
+        conflict: describes what both sides have changed; "" if there is no conflict.
+        default: the side that wins if nobody chooses.
+        open_base: the base to record while nobody has chosen, so that the next import reports the
+            conflict again; None to record nothing.
+        has_edits: whether even `file` may contain edits that differ from the row.
+    """
+
+    current: Schedule | None
+    file: Schedule | None
+    conflict: str = ""
+    default: Choice = "current"
+    open_base: Schedule | None = None
+    has_edits: bool = False
+
+
+def last_imported(
+    kind: ScheduleKind, history: Sequence[Version], author: tuple[str, str]
+) -> Schedule | None:
+    """Return the schedule as its row last described it; None if no import is recorded.
+
+    An import does not count if it was rolled back, or if `author` (`by` and `user`) has undone it.
+    Somebody else's undo is a correction, which the next import keeps.
+    """
+    reasons = {version.edit.why for version in history}
+    imports: list[tuple[Schedule | None, Version]] = []
+    before = None
+    for version in history:
+        edit = version.edit
+        if edit.is_import and why_set_back(edit.action) not in reasons:
+            imports.append((before, version))
+        elif edit.what == "undo" and edit.schedule is None:
+            del imports[-1:]
+        elif edit.what == "undo" and (edit.by, edit.user) == author:
+            for index, (replaced, imported) in reversed([*enumerate(imports)]):
+                if _reverts(kind, (before, edit.schedule), (replaced, imported.edit.schedule)):
+                    del imports[index:]
+                    break
+        before = edit.schedule
+    if not imports:
+        return None
+    last = imports[-1][1].edit
+    return last.imported or last.schedule
+
+
+def merge_with_base(
+    kind: ScheduleKind,
+    history: Sequence[Version],
+    base: Schedule,
+    present: Schedule,
+    wanted: Schedule,
+) -> MergedRow:
+    """Apply the changes from `base` to `wanted` to the `present` schedule."""
+    before = kind.fields(base)
+    ours = kind.fields(present)
+    theirs = kind.fields(wanted)
+    fields, conflicts = merge(before, ours, theirs, kind.groups(ours, theirs))
+    try:
+        current = with_fields(kind, present, fields, changed_fields(ours, fields))
+        file = with_fields(kind, current, theirs, conflicts)
+    except Misuse:  # each side is valid, but their changes contradict each other
+        current = present
+        file = wanted
+        conflicts = changed_fields(ours, theirs) - kind.switches
+    if not conflicts:
+        return MergedRow(current, file, has_edits=True)
+    open_base = None
+    with suppress(Misuse):  # the old base then stays, and reports the conflict as well
+        open_base = with_fields(kind, wanted, before, conflicts)
+    conflict = (
+        f"{who_edited(kind, history, conflicts)} since the last import, "
+        f"and the file also changes {labels(conflicts)}"
+    )
+    return MergedRow(current, file, conflict, open_base=open_base, has_edits=True)
+
+
+def merge_without_base(
+    kind: ScheduleKind, history: Sequence[Version], present: Schedule, wanted: Schedule
+) -> MergedRow:
+    """Let a row win that was never imported, but offer to keep the edits that it overwrites."""
+    changed = changed_fields(kind.fields(present), kind.fields(wanted)) - kind.switches
+    edited = changed and changed & last_editors(kind, history).keys()
+    if not edited:
+        return MergedRow(wanted, wanted)
+    conflict = (
+        f"{who_edited(kind, history, edited)}, and no earlier import shows whether "
+        f"{labels(edited)} in the file is newer"
+    )
+    return MergedRow(present, wanted, conflict, default="file")
+
+
+def with_fields(
+    kind: ScheduleKind, schedule: Schedule, source: Fields, names: Collection[str]
+) -> Schedule:
+    """Return a schedule with some fields taken from `source`; raise Misuse if they do not fit."""
+    if not names:
+        return schedule
+    fields = {name: value for name, value in kind.fields(schedule).items() if name not in names}
+    taken = {name: value for name, value in source.items() if name in names}
+    return kind.build(schedule.name, fields | taken)
+
+
+def last_editors(kind: ScheduleKind, history: Sequence[Version]) -> dict[str, Version]:
+    """Return the last edit of each field that has changed."""
+    versions = [
+        (version, kind.fields(version.edit.schedule))
+        for version in history
+        if version.edit.schedule
+    ]
+    return {
+        name: version
+        for (_, before), (version, after) in pairwise(versions)
+        for name in changed_fields(before, after)
+    }
+
+
+def who_edited(kind: ScheduleKind, history: Sequence[Version], names: Collection[str]) -> str:
+    """Say who last edited one of some fields, and why."""
+    editors = last_editors(kind, history)
+    last = next((editors[name] for name in sorted(names) if name in editors), history[-1])
+    return did(last, "edited")
+
+
+def labels(names: Collection[str]) -> str:
+    """Return the names of fields for a message."""
+    return ", ".join(sorted(map(field_label, names)))
+
+
+_Step: TypeAlias = tuple[Schedule | None, Schedule | None]  # before and after an edit
+
+
+def _reverts(kind: ScheduleKind, undo: _Step, edit: _Step) -> bool:
+    """Tell whether an undo restores every setting that an edit has changed."""
+    undone, restored, old, new = (kind.fields(side) if side else {} for side in (*undo, *edit))
+    changed = changed_fields(old, new) - kind.switches
+    is_restored = all(same(restored.get(name, ABSENT), old.get(name, ABSENT)) for name in changed)
+    return is_restored and bool(changed & changed_fields(undone, restored))

@@ -1,0 +1,164 @@
+"""Imports one row: finds its base, merges it, and applies the user's choice."""
+
+from collections.abc import Mapping, Sequence
+
+from attrs import Factory, evolve, frozen
+from msgspec.structs import replace
+
+from coord.errors import Misuse
+from coord.workers.reconcile.merge import changed_fields
+from coord.workers.schedules.changes.history import Version, read_history
+from coord.workers.schedules.changes.kind import ScheduleKind
+from coord.workers.schedules.checks import check_schedule
+from coord.workers.schedules.many.action_plans import did
+from coord.workers.schedules.many.action_records import find_action
+from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.sheets.csv_file import cell_text
+from coord.workers.schedules.sheets.exported_rows import Origin, merge_with_export
+from coord.workers.schedules.sheets.imported_rows import (
+    Choice,
+    MergedRow,
+    last_imported,
+    merge_with_base,
+    merge_without_base,
+)
+from coord.workers.schedules.sheets.rows import REVISION, Style, with_cells
+from coord.workers.timetable.calendar import as_stored
+
+_DELETED = "the exported schedule has been deleted since the export"
+_UNCOMPARABLE = "it was edited so much since the last import that the row cannot be merged"
+
+
+@frozen
+class RowResult:
+    """What the import of a row does.
+
+    Attributes:
+        merged: both possible results.
+        choice: the one that applies.
+        base: what to record for the next import; None if there is nothing new to record.
+        is_exported: whether the row was merged against its export.
+    """
+
+    merged: MergedRow
+    choice: Choice
+    base: Schedule | None = None
+    is_exported: bool = False
+
+    @property
+    def schedule(self) -> Schedule | None:
+        """The schedule after the import; None if it stays removed."""
+        return self.merged.file if self.choice == "file" else self.merged.current
+
+
+@frozen
+class RowImporter:
+    """Imports the rows of one file; `choices` and `overwrite` are as for `plan_import`."""
+
+    kind: ScheduleKind
+    rows: Mapping[str, Mapping[str, str]]
+    style: Style
+    origin: Origin
+    author: tuple[str, str]
+    choices: Mapping[str, Choice]
+    overwrite: bool
+    _is_import: dict[str, bool] = Factory(dict)  # by action
+
+    async def result(self, name: str, present: Schedule | None) -> RowResult:
+        """Return what a row makes of the present schedule.
+
+        Raises:
+            Misuse: the row is invalid.
+        """
+        context = self.kind.context
+        history = await read_history(context.client, context.places, name)
+        if merged := await self._merge_exported(name, history, present):
+            return evolve(await self._choose(name, merged), is_exported=True)
+        base = last_imported(self.kind, history, self.author)
+        merged, wanted = await self._merge_imported(name, history, base, present)
+        result = await self._choose(name, merged)
+        is_open = merged.conflict and result.choice == "current" and name not in self.choices
+        next_base = merged.open_base if is_open else wanted
+        if result.schedule is None or next_base is None or not self._differ(base, next_base):
+            return result
+        return evolve(result, base=next_base)
+
+    async def _merge_exported(
+        self, name: str, history: Sequence[Version], present: Schedule | None
+    ) -> MergedRow | None:
+        """Merge a row against the version in its column `revision`; None if there is none."""
+        cell = cell_text(self.rows[name].get(REVISION, ""))
+        revision, is_from_here = self.origin.read(name, cell)
+        since = [version for version in history if version.revision >= revision]
+        if since and since[0].revision == revision and (exported := since[0].edit.schedule):
+            wanted = await self._apply(name, exported)
+            if exported == present and not since[1:]:
+                return MergedRow(wanted, wanted)
+            imports = await self._imports_among(since[1:])
+            return merge_with_export(self.kind, since, present, wanted, self.author, imports)
+        # One that has the name now began later. One that was set as a key has no history.
+        is_gone = history[0].revision > revision if history else present is None
+        if not (is_from_here and is_gone):
+            return None
+        try:
+            wanted = await self._apply(name, present)
+        except Misuse:  # such as a hidden value, which was deleted with the schedule
+            if self.overwrite or self.choices.get(name) == "file":
+                raise
+            return MergedRow(present, None, _DELETED)
+        return MergedRow(present, wanted, _DELETED if wanted != present else "")
+
+    async def _merge_imported(
+        self, name: str, history: Sequence[Version], base: Schedule | None, present: Schedule | None
+    ) -> tuple[MergedRow, Schedule]:
+        """Return the merge against the last import, and the schedule that the row describes."""
+        if base is None or (present and not self._differ(base, present)):
+            wanted = await self._apply(name, present)
+            if base is None and present is not None:
+                return merge_without_base(self.kind, history, present, wanted), wanted
+            return MergedRow(wanted, wanted), wanted
+        try:
+            wanted = await self._apply(name, base)
+        except Misuse:  # the row may rely on an edit, such as a new function
+            wanted = await self._apply(name, present)
+            return MergedRow(present, wanted, _UNCOMPARABLE if wanted != present else ""), wanted
+        if present is not None:
+            return merge_with_base(self.kind, history, base, present, wanted), wanted
+        conflict = f"{did(history[-1], 'removed')} since the last import, but the file changes it"
+        return MergedRow(None, wanted, conflict if self._differ(base, wanted) else ""), wanted
+
+    async def _choose(self, name: str, merged: MergedRow) -> RowResult:
+        """Apply the user's choice. Without a conflict, "file" stands for the whole row."""
+        choice = self.choices.get(name, "file" if self.overwrite else merged.default)
+        if merged.has_edits and (self.overwrite or not merged.conflict):
+            try:
+                merged = evolve(merged, file=await self._apply(name, merged.file))
+            except Misuse:  # the row no longer fits the edits, which matters only if it must win
+                if choice == "file":
+                    raise
+        return RowResult(merged, choice)
+
+    async def _apply(self, name: str, old: Schedule | None) -> Schedule:
+        """Return what a row makes of a schedule, in the stored form, so that the two compare."""
+        cells = {column: cell for column, cell in self.rows[name].items() if column != REVISION}
+        new = with_cells(name, old, cells, self.kind.catalog, self.style)
+        if new is old:
+            return new
+        if new.rule.calendar is not None:
+            check_schedule(new)
+            new = replace(new, rule=replace(new.rule, calendar=as_stored(new.rule.calendar)))
+        return new if old and new.job == old.job else await self.kind.context.fitted(new)
+
+    async def _imports_among(self, versions: Sequence[Version]) -> set[str]:
+        """Return the actions of some edits that were imports."""
+        context = self.kind.context
+        actions = {version.edit.action for version in versions} - {""}
+        for action in actions - self._is_import.keys():
+            record = await find_action(context.client, context.places, action)
+            self._is_import[action] = record is not None and record.what == "import"
+        return {action for action in actions if self._is_import[action]}
+
+    def _differ(self, old: Schedule | None, new: Schedule) -> bool:
+        if old is None or old.says_the_same(new):
+            return old is None
+        return bool(changed_fields(self.kind.fields(old), self.kind.fields(new)) - self.kind.untold)

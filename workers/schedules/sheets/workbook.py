@@ -1,0 +1,218 @@
+"""Reads the table of an .xlsx workbook, with the same cell texts that a CSV file would have.
+
+A cell whose meaning is unclear is rejected with its address. openpyxl is imported on first use,
+because it belongs to an extra.
+"""
+
+import io
+import re
+import warnings
+import zipfile
+from collections.abc import Iterator
+from contextlib import closing
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from itertools import islice
+from typing import Any
+
+from coord.durations import exact_text
+from coord.errors import ErrorCode, Misuse
+from coord.workers.schedules.sheets.cells import NumberCell
+from coord.workers.schedules.sheets.csv_file import (
+    ROWS_MAX,
+    TITLE_ROWS_MAX,
+    Table,
+)
+
+UNPACKED_BYTES_MAX = 64 * 1024 * 1024
+COLUMNS_MAX = 256
+_EXCEL_ROWS_MAX = 1_048_576
+_EXACT_DIGITS = 15  # spreadsheets round longer numbers
+# Colours, padding and locales in a number format, which add nothing to the value shown.
+_FORMAT_STYLING = re.compile(r"\[(?!\$[^-])[^\]]*\]|[_*].|\\ ")
+_PLAIN_FORMAT = re.compile(r"General|@|", re.IGNORECASE)
+
+
+def is_workbook(data: bytes) -> bool:
+    """Tell whether a file is a ZIP archive, as an .xlsx file is."""
+    return data.startswith(b"PK\x03\x04")
+
+
+def read_workbook(data: bytes, sheet: str = "") -> tuple[Table, list[str]]:
+    """Return the table of a workbook, and warnings.
+
+    Args:
+        data: the file.
+        sheet: the name of the sheet; "" for the only visible one that has the heading "name".
+
+    Raises:
+        Misuse: the file is invalid or too large, the sheet is ambiguous, or openpyxl is missing.
+    """
+    try:
+        from openpyxl import load_workbook
+    except ImportError:
+        raise _invalid(
+            "reading .xlsx needs the extra `console`; install it, or save the file as CSV UTF-8"
+        ) from None
+    try:
+        _check_size(data)
+        # openpyxl returns either formulas or their results, and warns of features that it ignores.
+        with (
+            warnings.catch_warnings(action="ignore", category=UserWarning),
+            closing(load_workbook(io.BytesIO(data), read_only=True, data_only=True)) as values,
+            closing(load_workbook(io.BytesIO(data), read_only=True)) as formulas,
+        ):
+            for worksheet in (*values.worksheets, *formulas.worksheets):
+                worksheet.reset_dimensions()  # some programs state a wrong size
+            chosen = _choose_sheet(values.worksheets, sheet)
+            others = [other.title for other in values.worksheets if other is not chosen]
+            skipped = f"only the sheet {chosen.title!r} was read, not {', '.join(others):.200}"
+            table = _read_sheet(chosen, formulas[chosen.title])
+            return table, [skipped] if others and not sheet else []
+    except Misuse:
+        raise
+    except Exception as error:  # a damaged file raises many kinds, from ZIP, XML and openpyxl
+        raise _invalid(
+            f"the file is not a readable .xlsx workbook ({error!s:.100}); "
+            "save it as .xlsx or CSV UTF-8"
+        ) from error
+
+
+def _check_size(data: bytes) -> None:
+    # zipfile never unpacks more than the size that an entry states.
+    with zipfile.ZipFile(io.BytesIO(data)) as archive:
+        if sum(entry.file_size for entry in archive.infolist()) > UNPACKED_BYTES_MAX:
+            raise _invalid(f"the workbook unpacks to over {UNPACKED_BYTES_MAX:,} bytes; split it")
+
+
+def _choose_sheet(sheets: list[Any], name: str) -> Any:
+    if name:
+        found = [sheet for sheet in sheets if sheet.title.strip().lower() == name.strip().lower()]
+        if not found:
+            raise _invalid(f"there is no sheet {name!r:.50}; choose one of {_titles(sheets)}")
+    else:
+        found = [sheet for sheet in sheets if sheet.sheet_state == "visible"]
+    tables = [sheet for sheet in found if _heading_row(sheet)]
+    if not tables:
+        raise _invalid(f"no row of {_titles(found)} has the heading 'name'; see an export")
+    if len(tables) > 1:
+        raise _invalid(f"several sheets have schedules; choose one sheet of {_titles(tables)}")
+    return tables[0]
+
+
+def _titles(sheets: list[Any]) -> str:
+    return ", ".join(repr(sheet.title) for sheet in sheets)[:500]
+
+
+def _heading_row(sheet: Any) -> int:
+    """Return the number of the first row with the heading "name"; 0 if there is none."""
+    for number, row in enumerate(islice(sheet.values, TITLE_ROWS_MAX), 1):
+        if any(str(value).strip().lower() == "name" for value in row):
+            return number
+    return 0
+
+
+def _read_sheet(sheet: Any, formulas: Any) -> Table:
+    first = _heading_row(sheet)
+    headings: list[str] = []
+    remarks: set[int] = set()
+    rows = {}
+    for number, (cells, sources) in enumerate(zip(sheet.rows, formulas.rows, strict=True), 1):
+        if len(rows) > ROWS_MAX or number > _EXCEL_ROWS_MAX:
+            raise _too_long()
+        if len(cells) > COLUMNS_MAX:
+            raise _invalid(f"row {number} has over {COLUMNS_MAX} columns; delete the unused ones")
+        if number < first:
+            continue
+        row = [
+            str(cell.value or "").strip() if index in remarks else _cell_text(cell, source)
+            for index, (cell, source) in enumerate(zip(cells, sources, strict=True))
+        ]
+        while row and not row[-1]:
+            row.pop()
+        if number == first:
+            headings = row
+            remarks = {index for index, text in enumerate(row) if text.lower().startswith("x-")}
+        elif row and row != headings:
+            # A workbook omits empty cells, but they mean "the default", unlike a missing column.
+            rows[number] = row + [""] * (len(headings) - len(row))
+    if len(rows) > ROWS_MAX:
+        raise _too_long()
+    for merged in _merged_ranges(sheet):
+        columns = {*range(merged.min_col - 1, min(merged.max_col, len(headings)))} - remarks
+        if columns and merged.max_row > first and merged.min_row <= max(rows, default=0):
+            raise _invalid(f"the cells {merged} are merged; unmerge them, and fill in each one")
+    return Table(headings, rows, separator="")
+
+
+def _merged_ranges(sheet: Any) -> Iterator[Any]:
+    from openpyxl.worksheet.cell_range import CellRange
+
+    # openpyxl lists them only when it loads all cells, which takes unbounded memory.
+    with sheet._get_source() as source:
+        for found in re.finditer(rb"<(?:\w+:)?mergeCell\s+ref=.([A-Z\d:]+)", source.read()):
+            yield CellRange(found[1].decode())
+
+
+def _cell_text(cell: Any, source: Any) -> str:
+    value = cell.value
+    if cell.data_type == "e":
+        raise _invalid(f"cell {cell.coordinate} has the error {value}; fix its formula")
+    match value:
+        case None if source.data_type == "f" and cell.data_type != "str":
+            raise _invalid(
+                f"cell {source.coordinate} has a formula without a saved result; "
+                "open the file in a spreadsheet program and save it again"
+            )
+        case None:
+            return ""
+        case bool():
+            return str(value).upper()
+        case int() | float():
+            return _number_cell(cell)
+        case date() | time() | timedelta():
+            return _time_text(value)
+    # Excel writes control characters, such as a carriage return, as _x000D_.
+    text = re.sub(r"_x(00[01][\dA-F])_", lambda code: chr(int(code[1], 16)), value)
+    return text.strip()
+
+
+def _number_cell(cell: Any) -> NumberCell:
+    number = Decimal(f"{cell.value:.{_EXACT_DIGITS}g}")
+    if abs(number) >= 10**_EXACT_DIGITS:
+        raise _invalid(f"cell {cell.coordinate} has been rounded; type ' before a long number")
+    layout = _FORMAT_STYLING.sub("", cell.number_format).partition(";")[0]
+    if "%" in layout:  # as in a CSV file; a number argument rejects it, since it may be 20 or 0.2
+        found = NumberCell(f"{(number * 100).normalize():f}%")
+        found.shown = str(found)
+        return found
+    found = NumberCell(f"{number:f}")
+    found.shown = str(found) if _PLAIN_FORMAT.fullmatch(layout) else None
+    if digits := re.fullmatch(r"0+(?:\.(0+))?", layout):
+        padded = f"{number:0{len(layout) + (number < 0)}.{len(digits[1] or '')}f}"
+        if Decimal(padded) == number:
+            found = NumberCell(f"{Decimal(padded):f}")
+            found.shown = padded
+    return found
+
+
+def _time_text(value: date | time | timedelta) -> str:
+    """Return a date or time in ISO 8601. Seconds are rounded, as it was a fraction of a day."""
+    if isinstance(value, timedelta):
+        if not timedelta() <= value < timedelta(days=1):
+            return exact_text(round(value.total_seconds()) * 1000)
+        value = (datetime.combine(date.min, time()) + value).time()
+    if isinstance(value, time):
+        return _time_text(datetime.combine(date.min, value)).partition(" ")[2] or "00:00"
+    if not isinstance(value, datetime):
+        return value.isoformat()
+    text = (value + timedelta(milliseconds=500)).isoformat(" ", "seconds")
+    return text.removesuffix(":00").removesuffix(" 00:00")
+
+
+def _too_long() -> Misuse:
+    return _invalid(f"the sheet has more than {ROWS_MAX:,} rows; split it")
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)
