@@ -157,6 +157,7 @@ from coord.workers.schedules.sheets.changes import BadRow as BadRow
 from coord.workers.schedules.sheets.changes import CellChange as CellChange
 from coord.workers.schedules.sheets.changes import ChangePlan as ChangePlan
 from coord.workers.schedules.sheets.changes import RowChange as RowChange
+from coord.workers.schedules.sheets.changes import RowConflict as RowConflict
 from coord.workers.schedules.starting.intervals import IntervalRecord as IntervalRecord
 from coord.workers.schedules.starting.runs import RunRecord as RunRecord
 from coord.workers.schedules.starting.unended import StoppedRuns as StoppedRuns

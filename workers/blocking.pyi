@@ -55,6 +55,7 @@ from coord.workers.schedules.schedule import Backfill, Schedule, StartedId
 from coord.workers.schedules.sheets.cells import DateOrder
 from coord.workers.schedules.sheets.changes import ChangePlan
 from coord.workers.schedules.sheets.csv_file import Separator
+from coord.workers.schedules.sheets.imported_rows import Choice as SheetsChoice
 from coord.workers.schedules.starting.intervals import IntervalRecord
 from coord.workers.schedules.starting.runs import RunRecord
 from coord.workers.schedules.starting.unended import StoppedRuns
@@ -547,11 +548,14 @@ class ScheduleStore:
         zone: str = ...,
         encoding: str = ...,
         dates: DateOrder = ...,
+        sheet: str = ...,
+        choices: Mapping[str, SheetsChoice] | None = ...,
+        overwrite: bool = ...,
         by: str = ...,
         next_period: bool = ...,
         progress: Progress | None = ...,
     ) -> ChangePlan:
-        """Return what a CSV file would create and change, and its bad rows; nothing is changed."""
+        """Return what a CSV or .xlsx file would create and change; nothing is changed."""
     def plan_edit(
         self,
         names: Collection[str],
