@@ -55,7 +55,7 @@ class CertificateFolder:
             path for path in (self.key_file(name), self.certificate_file(name)) if path.exists()
         ]
         if taken and not replace:
-            raise _misuse(f"{taken[0]} is there already; --force replaces it")
+            raise _misuse(f"{taken[0]} already exists; --force replaces it")
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         _write(self.key_file(name), pair.key, 0o600)
         _write(self.certificate_file(name), pair.certificate, 0o644)
@@ -89,8 +89,8 @@ def check_name(name: str) -> None:
     """
     if not name or name.startswith((".", "-")) or "/" in name or not name.isprintable():
         raise _misuse(
-            f"name {name!r} is used for files: it takes no '/' or control character, and begins"
-            " with neither '.' nor '-'"
+            f"name {name!r} is used for files, so it must not contain '/' or control "
+            "characters, or start with '.' or '-'"
         )
 
 

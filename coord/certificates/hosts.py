@@ -32,7 +32,8 @@ def plain_host(typed: str) -> str:
         if not address.is_unspecified:
             return str(address)
     raise Misuse(
-        f"host {typed!r} is no name or IP address that others could call", ErrorCode.INVALID_OPTION
+        f"host {typed!r} is not a name or IP address that other machines can connect to",
+        ErrorCode.INVALID_OPTION,
     )
 
 

@@ -213,7 +213,7 @@ def _load(authority: Pair) -> tuple[x509.Certificate, EllipticCurvePrivateKey]:
     """
     certificate = x509.load_pem_x509_certificate(authority.certificate)
     if read_certificate(authority.certificate).kind is not Kind.AUTHORITY:
-        raise _misuse("the signing certificate is not an authority's")
+        raise _misuse("the signing certificate is not a CA certificate")
     return certificate, _load_key(authority)
 
 
@@ -225,9 +225,9 @@ def _load_key(pair: Pair) -> EllipticCurvePrivateKey:
         raise _misuse("the private key cannot be read, or has a password") from None
     certificate = x509.load_pem_x509_certificate(pair.certificate)
     if not isinstance(key, EllipticCurvePrivateKey):
-        raise _misuse("the private key is of no elliptic curve, as those made here are")
+        raise _misuse("the private key must be an elliptic curve key, as created by `coord cert`")
     if key.public_key() != certificate.public_key():
-        raise _misuse("the private key is not that of the certificate")
+        raise _misuse("the private key does not match the certificate")
     return key
 
 
@@ -235,7 +235,7 @@ def _within(authority: Pair, now: datetime, ends: datetime) -> datetime:
     """Return `ends`, or the authority's end where that is sooner."""
     found = read_certificate(authority.certificate)
     if found.ends <= now:
-        raise _misuse(f"{found.name} ended at {found.ends.isoformat()}: renew it first")
+        raise _misuse(f"{found.name} expired at {found.ends.isoformat()}: renew it first")
     return min(ends, found.ends)
 
 
@@ -248,7 +248,7 @@ def _name(*parts: tuple[x509.ObjectIdentifier, str]) -> x509.Name:
     for _, text in parts:
         if not 0 < len(text) <= NAME_CHARACTERS_MAX:
             raise _misuse(
-                f"name {text!r}: a certificate takes 1 to {NAME_CHARACTERS_MAX} characters"
+                f"name {text!r}: a certificate name must have 1 to {NAME_CHARACTERS_MAX} characters"
             )
     own = x509.NameAttribute(NameOID.ORGANIZATION_NAME, _ORGANIZATION)
     return x509.Name([own, *(x509.NameAttribute(kind, text) for kind, text in parts)])

@@ -87,7 +87,7 @@ class PortTls:
         needs = f"{prefix}cert-file and {prefix}key-file"
         if bool(self.cert_file) != bool(self.key_file):
             given, missing = ("cert-file", "key-file")[:: 1 if self.cert_file else -1]
-            yield f"{prefix}{given} is given without {prefix}{missing}; they belong together"
+            yield f"{prefix}{given} is given without {prefix}{missing}; both are required"
         elif self.trusted_ca_file and not self.cert_file:
             yield f"{prefix}trusted-ca-file needs {needs}, too"
         elif self.cert_file and (fault := _file_fault(self.files())):

@@ -36,7 +36,7 @@ ACCESS_PARAMETERS = ("as_user", "password_file", "cacert", "own_cert", "own_key"
 _META = "coord.cli.access"
 _RESOLVED = "coord.cli.connection"
 _OF_URL = "coord.cli.url"
-_WITH_COLON = f"--password-file, or goes into {USER}"
+_WITH_COLON = f"--password-file, or must be set in {USER}"
 _WAYS = f"--password-file FILE, {PASSWORD_FILE}, {PASSWORD}, or type it at the terminal"
 
 
@@ -52,8 +52,9 @@ def endpoints_option(
         envvar=ENDPOINTS_VARIABLE,
         metavar="ADDRESSES",
         callback=_plain_addresses,
-        help="A connection file, or client addresses of some members: tcp://host:port,tcp://host:"
-        f"port. Default: {ENDPOINTS_VARIABLE}, which may also be a URL, else {otherwise}.",
+        help="A connection file, or the client addresses of one or more members: "
+        f"tcp://host:port,tcp://host:port. Default: {ENDPOINTS_VARIABLE} (which can also be "
+        f"a URL), otherwise {otherwise}.",
     )
 
 
@@ -64,8 +65,9 @@ def _plain_addresses(context: click.Context, _: click.Parameter, value: str | No
     # Not by the source of the option: those of a settings file count as typed.
     if of_url.get("password") and "://" in value and any(value in each for each in sys.argv):
         raise click.UsageError(
-            "--endpoints takes no URL with a password: everybody on this machine can read command "
-            f"lines. Put it into {ENDPOINTS_VARIABLE}, or into a file and give its path"
+            "--endpoints does not accept a URL with a password: everybody on this machine "
+            f"can read command lines. Put the URL in {ENDPOINTS_VARIABLE}, or in a file and "
+            "pass its path"
         )
     if "@" in addresses:
         endpoints_from(addresses, {})  # refuses a mistyped URL before anything prints it
@@ -89,8 +91,8 @@ def access_options(command: Callable[..., R]) -> Callable[..., R]:
                   callback=_refuse_password)  # fmt: skip
     @click.option(
         "--password-file", metavar="FILE",
-        help=f"File with the password in its first line. Default: {PASSWORD}, "
-                f"{PASSWORD_FILE}, else the terminal.",
+        help=f"File with the password on its first line. Default: {PASSWORD}, then "
+f"{PASSWORD_FILE}, then a prompt.",
     )  # fmt: skip
     @tls_access_options
     @functools.wraps(command)
@@ -108,8 +110,8 @@ def tls_access_options(command: Callable[..., R]) -> Callable[..., R]:
 
     @click.option(
         "--cacert", metavar="FILE",
-        help=f"Certificate authorities to trust at tls:// addresses. Default: {CACERT}, else "
-                "those of the system.",
+        help=f"Certificate authorities to trust for tls:// addresses. Default: {CACERT}, "
+"otherwise the system's.",
     )  # fmt: skip
     @click.option(
         "--cert", "own_cert", metavar="FILE",
@@ -209,4 +211,4 @@ def _refuse_password(_context: click.Context, _parameter: click.Parameter, value
 
 def _refuse_secret(what: str) -> None:
     why = "everybody on this machine can read command lines"
-    raise click.UsageError(f"{what}: {why}. Give the password by {_WAYS}")
+    raise click.UsageError(f"{what}: {why}. Provide the password with {_WAYS}")

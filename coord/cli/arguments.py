@@ -38,7 +38,7 @@ class LeaseType(click.ParamType):  # type: ignore[type-arg]  # generic only in n
         try:
             lease = int(value, 16)
         except ValueError:
-            self.fail(f"{value!r} is not a lease id; give its hexadecimal digits", param, ctx)
+            self.fail(f"{value!r} is not a lease id; expected a hexadecimal number", param, ctx)
         if not 0 <= lease < 2**63:
             self.fail(f"{value!r} is not a lease id; at most 63 bits are allowed", param, ctx)
         return lease
@@ -59,7 +59,7 @@ class SecondsType(click.ParamType):  # type: ignore[type-arg]  # generic only in
             self.fail(f"{value!r} is not a number of seconds", param, ctx)
         if not 1 <= time_ms <= limits.LEASE_TTL_MS_MAX:
             highest = limits.LEASE_TTL_MS_MAX // 1000
-            self.fail(f"{value!r} seconds: 0.001 to {highest} are allowed", param, ctx)
+            self.fail(f"{value!r} is out of range; expected 0.001 to {highest} seconds", param, ctx)
         warn_of_months(str(value))
         return time_ms
 

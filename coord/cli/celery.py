@@ -56,7 +56,7 @@ async def queues(client: SessionStore, form: Format, space: str | None) -> None:
     type=click.IntRange(1, 10_000),
     default=100,
     show_default=True,
-    help="How many tasks to print at most.",
+    help="Maximum number of tasks to print.",
 )
 @write_out()
 @with_aio_client

@@ -11,8 +11,8 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
         "queue": ("jobs.queues.queue:queue", "Inspect, pause and clear queues of jobs."),
         "schedule": ("jobs.schedules.schedule:schedule", "Run jobs at set times."),
         "errors": ("jobs.health.errors:errors", "Count dead and retrying jobs by their error."),
-        "console": ("jobs.console:console", "Serve the web page for jobs."),
-        "doctor": ("jobs.health.doctor:doctor", "Find problems, and name the commands that help."),
+        "console": ("jobs.console:console", "Serve the web console."),
+        "doctor": ("jobs.health.doctor:doctor", "Find problems and suggest fixes."),
     },
     "More for jobs": {
         "pipeline": (
@@ -24,7 +24,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
             "jobs.queues.limit:limit",
             "Limit how many jobs run at once or start per period.",
         ),
-        "quota": ("jobs.queues.quota:quota", "Bound how many jobs a queue or a space holds."),
+        "quota": ("jobs.queues.quota:quota", "Limit how many jobs a queue or a space holds."),
         "apply": (
             "jobs.declarations.apply:apply",
             "Set schedules, gates, limits and quotas as declared.",
@@ -36,13 +36,13 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
         ),
         "subscription": (
             "jobs.declarations.subscription:subscription",
-            "Show the handlers of events.",
+            "List and remove event handlers.",
         ),
         "outbox": ("jobs.outbox:outbox", "Enqueue the jobs that a database has committed."),
         "celery": ("celery:celery", "Show the queues and tasks of Celery applications."),
     },
     "See what happens": {
-        "acknowledge": ("jobs.health.acknowledge:acknowledge", "Say that a problem is known."),
+        "acknowledge": ("jobs.health.acknowledge:acknowledge", "Mark a problem as known."),
         "activity": ("jobs.health.activity:activity", "List who has changed what."),
         "top": ("jobs.health.top:top", "Follow members, queues and workers in the terminal."),
         "status": ("nodes.status:status", "Show the state of every member."),
@@ -58,8 +58,8 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
             "backups.embedded:embedded",
             "Show or stop the embedded store of this machine.",
         ),
-        "gateway": ("nodes.gateway:gateway", "Serve the API of etcd v3."),
-        "demo": ("demo.command:demo", "Run a demonstration on a cluster of its own."),
+        "gateway": ("nodes.gateway:gateway", "Serve the etcd v3 API."),
+        "demo": ("demo.command:demo", "Run a demonstration on its own cluster."),
     },
     "Maintain a cluster": {
         "member": ("members.member:member", "List, add, move, replace and remove members."),
@@ -72,7 +72,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
         "compact": ("keys.compact:compact", "Delete old history."),
     },
     "Control access": {
-        "auth": ("security.auth:auth", "Require log-ins, or stop requiring them."),
+        "auth": ("security.auth:auth", "Enable or disable authentication."),
         "token": ("security.named_tokens:token", "Manage tokens for programs."),
         "user": ("security.user:user", "Manage users and their roles."),
         "role": ("security.role:role", "Manage roles and their permissions."),

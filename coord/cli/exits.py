@@ -21,8 +21,10 @@ class ExitCode(IntEnum):
     TERMINATED = 143
 
 
-HELP = """\
-Exit codes: 0 done, 1 not done, 2 misuse, 3 maybe done (check before you repeat), 4 unavailable."""
+HELP = (
+    "Exit codes: 0 success, 1 failed with no effect, 2 invalid usage, 3 outcome unknown "
+    "(check before you retry), 4 unavailable."
+)
 
 
 def exit_code(error: CoordError) -> ExitCode:

@@ -174,8 +174,8 @@ class ConfigurableCommand(CommonFirstCommand):
         found = read_settings(file, self.table)
         if unknown := [_with_nearest(name, known) for name in found if name not in known]:
             raise Misuse(
-                f"{file}: no option of {self.table}: {', '.join(unknown)};"
-                f" allowed are {', '.join(sorted(known))}",
+                f"{file}: unknown option for {self.table}: {', '.join(unknown)}; valid "
+                f"options are {', '.join(sorted(known))}",
                 ErrorCode.INVALID_OPTION,
             )
         for name, value in found.items():
@@ -190,7 +190,7 @@ class ConfigurableCommand(CommonFirstCommand):
             if name.upper().replace("-", "_").startswith(self._prefix)
         ]
         if unknown:
-            click.echo(f"coord: no option of {self.table}: {', '.join(unknown)}", err=True)
+            click.echo(f"coord: unknown option for {self.table}: {', '.join(unknown)}", err=True)
 
 
 def _names(option: click.Option) -> list[str]:
@@ -225,7 +225,7 @@ def _as_typed(setting: Setting) -> list[str]:
         if not option.multiple and option.nargs == 1:
             return [name, ",".join(parts)]
         if len(parts) % option.nargs or (len(parts) != option.nargs and not option.multiple):
-            raise click.BadParameter(f"{option.nargs} values are needed together, got {len(parts)}")
+            raise click.BadParameter(f"expected {option.nargs} values, got {len(parts)}")
     except click.BadParameter as error:
         error.param = option
         raise

@@ -31,9 +31,7 @@ def read_settings(path: str, table: str) -> dict[str, Any]:
     unknown = sorted(tables.keys() - TABLES)
     if unknown:
         allowed = ", ".join(f"[{name}]" for name in TABLES)
-        raise _misuse(
-            f"{path}: [{unknown[0]}] is not the table of a command; allowed are {allowed}"
-        )
+        raise _misuse(f"{path}: unknown table [{unknown[0]}]; valid tables are {allowed}")
     return values | _by_name(tables.get(table, {}), f"{path} [{table}]")
 
 
@@ -59,7 +57,7 @@ def _parse(path: str) -> dict[str, Any]:
     except RecursionError:
         raise _misuse(f"{path}: lists or tables are nested too deeply") from None
     except tomllib.TOMLDecodeError as error:
-        raise _misuse(f'{path}: {error}; the file is TOML, as in: name = "n1"') from None
+        raise _misuse(f'{path}: {error}; the file must be TOML, as in: name = "n1"') from None
     except ValueError:
         # Python limits the number of digits it converts.
         raise _misuse(f"{path}: a number has too many digits") from None

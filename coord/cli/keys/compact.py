@@ -15,7 +15,7 @@ from coord.cli.output import Format, header_json, print_json, print_table, write
 def compact(client: coord.Client, form: Format, revision: int) -> None:
     """Delete the history before REVISION.
 
-    Reads and watches can then no longer start from an older revision. The current version of every
+    After that, reads and watches cannot start from an older revision. The current value of every
     key is kept.
 
     \b

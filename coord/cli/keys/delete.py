@@ -24,12 +24,12 @@ from coord.protocol.requests import DeleteRange, DeleteReply
 @click.argument("key", type=BYTES)
 @click.argument("range_end", type=BYTES, required=False)
 @click.option("--prefix", is_flag=True, help="Delete all keys that start with KEY.")
-@click.option("--from-key", is_flag=True, help="Delete all keys from KEY on, in byte order.")
+@click.option("--from-key", is_flag=True, help="Delete KEY and all keys that sort after it.")
 @click.option("--prev-kv", is_flag=True, help="Also print the deleted keys and values.")
 @write_out()
 @with_client
 def delete(client: coord.Client, form: Format, **options: Any) -> None:
-    """Delete KEY, or the keys of [KEY, RANGE_END).
+    """Delete KEY, or the keys in the range [KEY, RANGE_END).
 
     Prints the number of deleted keys.
 

@@ -37,7 +37,7 @@ _ORDERS = {"ASCEND": SortOrder.ASCEND, "DESCEND": SortOrder.DESCEND}
 @click.option(
     "--prefix", is_flag=True, help="Read all keys that start with KEY; an empty KEY means all keys."
 )
-@click.option("--from-key", is_flag=True, help="Read all keys from KEY on, in byte order.")
+@click.option("--from-key", is_flag=True, help="Read KEY and all keys that sort after it.")
 @click.option("--rev", type=REVISION, default=0, help="Read the state at this revision.")
 @click.option("--limit", type=COUNT, default=0, help="Maximum number of keys.")
 @click.option(
@@ -46,7 +46,9 @@ _ORDERS = {"ASCEND": SortOrder.ASCEND, "DESCEND": SortOrder.DESCEND}
 @click.option("--order", type=click.Choice(list(_ORDERS), case_sensitive=False), help="Sort order.")
 @click.option("--keys-only", is_flag=True, help="Print only keys, without values.")
 @click.option("--count-only", is_flag=True, help="Print only the number of keys.")
-@click.option("--print-value-only", is_flag=True, help="Print only values, with simple output.")
+@click.option(
+    "--print-value-only", is_flag=True, help="Print only the values. Applies to -w simple."
+)
 @click.option(
     "--serializable",
     is_flag=True,
@@ -57,7 +59,7 @@ _ORDERS = {"ASCEND": SortOrder.ASCEND, "DESCEND": SortOrder.DESCEND}
 def get(
     client: coord.Client, form: Format, print_value_only: bool, serializable: bool, **options: Any
 ) -> None:
-    """Read KEY, or the keys of [KEY, RANGE_END).
+    """Read KEY, or the keys in the range [KEY, RANGE_END).
 
     Prints each key on one line and its value on the next. Prints nothing if there is no such key.
 

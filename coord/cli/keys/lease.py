@@ -43,7 +43,7 @@ def lease() -> None:
 @write_out()
 @with_client
 def grant(client: coord.Client, form: Format, ttl: int, wanted: int) -> None:
-    """Create a lease of TTL seconds; decimals are allowed.
+    """Create a lease that expires after TTL seconds. Decimals are allowed.
 
     \b
     Example:
@@ -90,7 +90,7 @@ def revoke(client: coord.Client, form: Format, lease_id: int) -> None:
 @write_out()
 @with_client
 def keep_alive(client: coord.Client, form: Format, lease_id: int, once: bool) -> None:
-    """Renew LEASE_ID until it ends or Ctrl-C.
+    """Keep renewing LEASE_ID until it ends or you press Ctrl-C.
 
     The exit code is 1 if the lease does not exist or has ended.
 

@@ -35,7 +35,7 @@ from coord.protocol.requests import Put, PutReply
 def put(client: coord.Client, form: Format, **options: Any) -> None:
     """Write VALUE to KEY. Without VALUE, read it from standard input.
 
-    Prints OK. After `--`, a value may start with a dash.
+    Prints OK. If the value starts with a dash, put `--` before it.
 
     \b
     Example:

@@ -26,12 +26,12 @@ _PROMPTS = ("compares:", "success requests (get, put, del):", "failure requests 
 def txn(client: coord.Client, form: Format, interactive: bool) -> None:
     """Read a transaction from standard input and run it atomically.
 
-    It has three parts, each followed by an empty line: conditions, operations to run if all
-    conditions are true, and operations to run otherwise. Prints SUCCESS or FAILURE, then the
-    answers, each after an empty line.
+    The input has three parts, each followed by an empty line: conditions, operations to run if all
+    conditions are true, and operations to run otherwise. Prints SUCCESS or FAILURE, then the result
+    of each operation, separated by empty lines.
 
-    Conditions: val, ver, create, mod or lease of a key, with =, !=, < or >. Operations: put, get
-    and del, with the options of the commands of that name.
+    A condition compares a key's val, ver, create, mod or lease using =, !=, < or >. The operations
+    are put, get and del, and accept the same options as those commands.
 
     \b
     Example, take a lock that nobody holds:

@@ -78,7 +78,7 @@ def parse_compare(line: str) -> Compare:
     """
     found = _COMPARE.fullmatch(line)
     if found is None:
-        raise _fault(f'{line!r} is not a condition, such as mod("key") > "0"')
+        raise _fault(f'{line!r} is not a condition; expected something like mod("key") > "0"')
     target, relation = found["target"], _RELATIONS[found["relation"]]
     key, value = unquote(found["key"]), unquote(found["value"])
     if target in ("val", "value"):
@@ -87,11 +87,11 @@ def parse_compare(line: str) -> Compare:
         return ops.leased(key, relation, LEASE.convert(os.fsdecode(value), None, None))
     build = _NUMBERED.get(target)
     if build is None:
-        raise _fault(f"{target!r} in {line!r}: allowed are val, ver, create, mod, lease")
+        raise _fault(f"unknown field {target!r} in {line!r}; use val, ver, create, mod or lease")
     try:
         number = int(value)
     except ValueError:
-        raise _fault(f"{line!r} compares with a number") from None
+        raise _fault(f"{line!r}: the value to compare with must be a number") from None
     return build(key, relation, number)
 
 
@@ -104,7 +104,7 @@ def parse_operation(line: str) -> TxnOp:
     """
     name, *arguments = split_words(line)
     if name not in _OPERATIONS:
-        raise _fault(f"unknown operation {name!r}; allowed are {', '.join(_OPERATIONS)}")
+        raise _fault(f"unknown operation {name!r}; use one of {', '.join(_OPERATIONS)}")
     command, build = _OPERATIONS[name]
     params = _parsed(command, arguments, line)
     if name == "put" and params["value"] is None and not params["ignore_value"]:
@@ -167,7 +167,7 @@ def _character(number: int) -> bytes:
     try:
         return chr(number).encode()
     except (ValueError, OverflowError):
-        raise _fault(f"there is no character {number:x}") from None
+        raise _fault(f"{number:x} is not a valid Unicode code point") from None
 
 
 def _fault(what: str) -> Misuse:

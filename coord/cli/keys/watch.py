@@ -20,17 +20,20 @@ from coord.protocol.model import Event
     is_flag=True,
     help="Watch all keys that start with KEY; an empty KEY means all keys.",
 )
-@click.option("--from-key", is_flag=True, help="Watch all keys from KEY on, in byte order.")
-@click.option("--rev", type=REVISION, default=0, help="First revision to watch; 0: from now on.")
+@click.option("--from-key", is_flag=True, help="Watch KEY and all keys that sort after it.")
+@click.option(
+    "--rev", type=REVISION, default=0, help="First revision to watch. 0 shows only new changes."
+)
 @click.option("--prev-kv", is_flag=True, help="Also print the previous value.")
 @write_out()
 @with_client
 def watch(client: coord.Client, form: Format, key: bytes, rev: int, **options: Any) -> None:
-    """Print every change of KEY, or of the keys of [KEY, RANGE_END), until Ctrl-C.
+    """Print every change to KEY, or to the keys in [KEY, RANGE_END), until Ctrl-C.
 
-    Each change is printed as three lines: PUT or DELETE, the key, the value; with --prev-kv
-    preceded by the previous key and value. No change is missed or repeated, also across reconnects
-    and leader changes. The exit code is 1 if the required history has been compacted.
+    Each change is printed as three lines: PUT or DELETE, the key, and the value. With --prev-kv,
+    the previous key and value come before the new ones. No change is missed or repeated, even
+    across reconnects and leader changes. The exit code is 1 if the required history has been
+    compacted.
 
     \b
     Example:

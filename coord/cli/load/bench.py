@@ -46,11 +46,11 @@ def _load_options(clients: int, total: int) -> Callable[[Command], Command]:
     def decorate(command: Command) -> Command:
         @click.option(
             "--clients", type=click.IntRange(1, 100_000), default=clients, show_default=True,
-            help="Total number of concurrent requests; for watch, of watchers.",
+            help="Total number of concurrent requests (for watch: watchers).",
         )  # fmt: skip
         @click.option(
             "--total", type=click.IntRange(1), default=total, show_default=True,
-            help="Total number of requests; for watch, of writes.",
+            help="Total number of requests (for watch: writes).",
         )  # fmt: skip
         @click.option(
             "--processes", type=click.IntRange(1, 64), default=1, show_default=True,

@@ -36,18 +36,20 @@ _DAY_MS = 86_400_000
 @click.command(name="invite")
 @click.argument("name")
 @click.argument("address", metavar="HOST[:PORT]")
-@click.option("--replace", "is_lost", is_flag=True, help="NAME is a member whose machine is lost.")
+@click.option(
+    "--replace", "is_lost", is_flag=True, help="Replace the member NAME, whose machine is lost."
+)
 @click.option(
     "--move", "has_moved", is_flag=True,
-    help="NAME is a stopped member, whose data folder you have copied to HOST.",
+    help="Move the stopped member NAME. Copy its data folder to HOST first.",
 )  # fmt: skip
 @click.option(
     "--expires", "ttl_ms", type=SECONDS, default="1h", show_default=True,
-    help="How long the invitation works, such as 10m.",
+    help="How long the invitation is valid, such as 10m.",
 )  # fmt: skip
 @click.option(
     "--certs", metavar="FOLDER", type=click.Path(path_type=Path, file_okay=False, exists=True),
-    help="The folder of `coord cert init`. Default: /etc/coord/tls, else coord-certs.",
+    help="Folder created by `coord cert init`. Default: /etc/coord/tls, otherwise coord-certs.",
 )  # fmt: skip
 @write_out()
 @as_operator
@@ -65,11 +67,12 @@ def invite(
 
     Allows the machine HOST to become the member NAME, and prints the command to run there.
 
-    Run it on a member, as root of the cluster. The new machine gets a certificate of its own and
-    this member's settings, and uses the same ports unless PORT names another for members.
+    Run this on an existing member, as the cluster's root user. The new machine gets its own
+    certificate and a copy of this member's settings. It uses the same ports, unless you give a
+    different peer port as PORT.
 
-    The invitation works once. Until then, it gives its holder all data, so keep it secret. It ends
-    with the next invitation for NAME, and with `coord member remove NAME`.
+    An invitation can be used once. Keep it secret until then, because it gives access to all data.
+    Inviting NAME again or running `coord member remove NAME` revokes it.
 
     \b
     Example:
@@ -81,7 +84,8 @@ def invite(
         raise click.UsageError("--replace and --move are mutually exclusive")
     if not MEMBER_NAME.fullmatch(name) or name.startswith("worker-"):
         raise click.UsageError(
-            f"name {name!r}: letters, digits and . _ -, without worker- in front"
+            f"invalid name {name!r}: use only letters, digits and . _ -, and do not start "
+            "with worker-"
         )
     authority = partial(_authority, member.machine, certs)
     parcel = _parcel(member, config, name, address, authority)
@@ -142,8 +146,9 @@ def _parcel(
         if (own := settings.get(f"{port}cert-file")) and paths[f"{port}cert-file"] not in files:
             if not is_signed_by(read_pem(Path(own)), authority().certificate):
                 raise Misuse(
-                    f"{own} is of another authority, so no certificate can be made for {name}. "
-                    "Name its folder with --certs, or bring one there and use `coord member start`"
+                    f"cannot issue a certificate for {name}: {own} was signed by another "
+                    "authority. Pass that authority's folder with --certs, or copy a "
+                    "certificate to the new machine and use `coord member start`"
                 )
             made = issue_member(authority(), name, (host, *LOOPBACK), _now(), DAYS)
             files[paths[f"{port}key-file"]] = made.key
@@ -157,18 +162,20 @@ def _authority(machine: Machine, certs: Path | None) -> Pair:
     for path in [certs] if certs else [machine.tls, Path("coord-certs")]:
         if (folder := CertificateFolder(path)).key_file(AUTHORITY).exists():
             return folder.read(AUTHORITY)
-    raise Misuse("a certificate must be made, but there is no ca.key; name its folder with --certs")
+    raise Misuse(
+        "cannot issue a certificate, because there is no ca.key; pass its folder with --certs"
+    )
 
 
 def _from_root(machine: Machine, path: str) -> str:
     if not (whole := Path("/", path)).is_relative_to(machine.root):
-        raise Misuse(f"the settings name {path}, which is not under {machine.root}")
+        raise Misuse(f"the settings refer to {path}, which is not under {machine.root}")
     return str(whole.relative_to(machine.root))
 
 
 def _expect(client: coord.Client, name: str, peer: str) -> None:
     if any(each.name == name and each.node for each in client.members().members):
-        raise Misuse(f"{name} is a member; choose another name, or add --replace or --move")
+        raise Misuse(f"{name} is already a member; choose another name, or add --replace or --move")
     client.add_member(name, peer)
 
 

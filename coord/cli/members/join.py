@@ -56,13 +56,15 @@ def join(machine: Machine, text: str, services: dict[str, Any], wait_ms: int) ->
 
     Makes this machine a member. Create the invitation with `coord member invite`.
 
-    The command writes certificates, settings and units, starts them, and waits until the member
-    votes. If the inviting machine was made by `coord server set-up`, this one becomes its equal,
-    with a console and a backup of its own. After an error, the command can be repeated;
-    once the member votes, `coord server set-up` does the rest.
+    Writes the certificates, settings and systemd units, starts the services, and waits until the
+    member can vote. If the inviting machine was created with `coord server set-up`, this machine
+    gets the same setup, including its own console and backup.
 
-    Other users of this machine can see command lines; with INVITATION -, it is read from the
-    standard input.
+    If the command fails, you can run it again. If the member can already vote, run `coord server
+    set-up` to finish instead.
+
+    Other users of this machine can see command lines. Pass - as INVITATION to read it from standard
+    input.
 
     \b
     Example:
@@ -102,7 +104,9 @@ def _server(parcel: Parcel, services: Mapping[str, Any]) -> Server | None:
     """Return the prepared server that this machine becomes; None if it only runs a member."""
     if parcel.authority is None:
         if services["app"] or services["backup"]:
-            raise click.UsageError("--app and --backup need a cluster of `coord server set-up`")
+            raise click.UsageError(
+                "--app and --backup need a cluster created with `coord server set-up`"
+            )
         return None
     if click.get_current_context().get_parameter_source("space") is ParameterSource.DEFAULT:
         services = {**services, "space": parcel.space}
@@ -151,8 +155,10 @@ def _refuse_other_use(member: LocalMember, parcel: Parcel, entries: list[Entry])
     if known not in (None, member.name) or is_foreign or (
         known and secured(member.config().advertise_peer) != secured(parcel.peer)
     ):  # fmt: skip
-        raise Misuse(f"{etc} is of another member or cluster; stop that, and move the folder away")
+        raise Misuse(
+            f"{etc} belongs to another member or cluster; stop that member and move the folder away"
+        )
     if parcel.brings_data and not member.has_data:
-        raise Misuse(f"{member.name} moves here, so copy its data folder to {member.data} first")
+        raise Misuse(f"to move {member.name} here, copy its data folder to {member.data} first")
     if member.has_data and not (parcel.brings_data or known):
-        raise Misuse(f"{member.data} has data; move them away, or invite with --move")
+        raise Misuse(f"{member.data} already has data; move it away, or invite with --move")

@@ -86,7 +86,7 @@ class LocalMember:
         wanted = (*_PORTS, "cluster-token", "learner", *tls, *(f"peer-{each}" for each in tls))
         found = {**self.settings(), **(changes or {})}
         if not all(found.get(each) for each in _PORTS[:2]):
-            raise _misuse(f"{self.file} does not name both listen-peer and listen-client")
+            raise _misuse(f"{self.file} must set both listen-peer and listen-client")
         given = {each.replace("-", "_"): found[each] for each in wanted if found.get(each)}
         return NodeConfig(name=self.name, data_dir=self.data, **given)
 

@@ -67,8 +67,9 @@ class Operator:
         is_tls = any(each.startswith("tls://") for each in (*self.addresses, *addresses))
         if is_tls and not (config.client_tls.is_on or config.peer_tls.is_on):
             raise Misuse(
-                f"the cluster uses TLS, and {self.member.file} names no certificate. Copy the "
-                "settings and certificates of a member here, or use `coord member invite`"
+                f"the cluster uses TLS, but {self.member.file} specifies no certificate. "
+                "Copy another member's settings and certificates here, or use `coord member "
+                "invite`"
             )
 
     def service(self, *verb: str) -> None:
@@ -113,8 +114,12 @@ def check_services(machine: Machine) -> None:
     if machine.is_real and os.geteuid() != 0:
         raise click.UsageError("run it as root")
     if systemctl_of(machine) is None:
-        where = "this machine runs no systemd" if machine.is_real else f"{machine.root}/bin is bare"
-        raise Misuse(f"the command starts and stops services with systemctl, and {where}")
+        where = (
+            "systemd is not running on this machine"
+            if machine.is_real
+            else f"{machine.root}/bin is bare"
+        )
+        raise Misuse(f"the command uses systemctl to start and stop services; {where}")
 
 
 def wait_for_member(
@@ -139,8 +144,8 @@ def wait_for_member(
                 raise
             why = str(error)
     raise Unavailable(
-        f"{config.name} was started, but does not serve yet: {why}; "
-        f"see journalctl -u coord@{config.name}"
+        f"{config.name} was started, but is not ready yet: {why}; see journalctl -u "
+        f"coord@{config.name}"
     )
 
 
@@ -180,13 +185,19 @@ def _what_it_lacks(client: coord.Client, config: NodeConfig) -> str:
     if any(each.voter and each.node == status.node for each in status.members):
         return ""
     listed = client.members(timeout_ms=ASK_MS).members
-    return "" if any(e.observer and e.node == status.node for e in listed) else "it has no vote"
+    return (
+        ""
+        if any(e.observer and e.node == status.node for e in listed)
+        else "it is not a voting member"
+    )
 
 
 def _member_of(machine: Machine, settings_file: Path | None) -> LocalMember:
     if settings_file is None:
         if (name := machine.member_name()) is None:
-            raise Misuse(f"{machine.etc} has no settings of a member; name them with --config")
+            raise Misuse(
+                f"{machine.etc} contains no member settings file; specify one with --config"
+            )
         return LocalMember(machine, name)
     file = Path(os.path.abspath(settings_file))
     member = LocalMember(Machine(file.parent.parent.parent), file.stem)

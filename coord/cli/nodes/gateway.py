@@ -31,23 +31,23 @@ _GC_THRESHOLD = 50_000  # new objects; most of them are gone when their request 
 @click.option(
     "--member",
     metavar="ADDRESS",
-    help="Client address of the member that answers should name. Default: the member it "
-    "reads from.",
+    help="Client address of the member to identify in responses. Default: the member that the "
+    "gateway reads from.",
 )
 @click.option(
     "--member-url",
     "member_urls",
     multiple=True,
     metavar="NAME=URL",
-    help="Address at which clients reach the gateway of a member, if it differs from what the "
-    "members tell each other. May be repeated.",
+    help="URL at which clients reach a member's gateway, if it differs from the advertised one. "
+    "May be repeated.",
 )
-@click.option("--cert-file", metavar="FILE", help="Certificate for TLS on that address.")
+@click.option("--cert-file", metavar="FILE", help="TLS certificate for the etcd address.")
 @click.option("--key-file", metavar="FILE", help="Private key of the certificate.")
 @click.option(
     "--trusted-ca-file",
     metavar="FILE",
-    help="Require client certificates signed by these authorities.",
+    help="Require client certificates signed by these certificate authorities.",
 )
 @click.option(
     "--cert-user",
@@ -84,7 +84,7 @@ def gateway(
     sibling: bool,
     parent_pid: int | None,
 ) -> None:
-    """Serve the API of etcd v3 until TERM or Ctrl-C.
+    """Serve the etcd v3 API until SIGTERM or Ctrl-C.
 
     etcdctl and etcd v3 clients in any language can then use the cluster.
 
@@ -115,7 +115,7 @@ def gateway(
     if faults := list(tls.faults("--", {})):
         raise Misuse("; ".join(faults))
     if cert_users and not trusted_ca_file:
-        raise Misuse("--cert-user needs --trusted-ca-file, to verify the certificates of clients")
+        raise Misuse("--cert-user needs --trusted-ca-file to verify client certificates")
     settings = GatewaySettings(
         endpoints=endpoints,
         listen=host_and_port(listen_etcd),
@@ -150,7 +150,9 @@ def _named_password(text: str) -> tuple[str, str]:
     """Return the user and the password of a --cert-user."""
     name, _, file = text.partition("=")
     if not name or not file:
-        raise Misuse(f"--cert-user {text!r}; it is NAME=FILE, such as ann=/etc/coord/ann.password")
+        raise Misuse(
+            f"invalid --cert-user {text!r}; expected NAME=FILE, such as ann=/etc/coord/ann.password"
+        )
     return name, read_password(file)
 
 

@@ -22,7 +22,9 @@ def host_and_port(address: str) -> str:
     )
     host, _, port = given.rpartition(":")
     if not host or not port.isdecimal() or int(port) > 65535:
-        raise Misuse(f"--listen-etcd {address!r}; it is HOST:PORT, such as 127.0.0.1:2379")
+        raise Misuse(
+            f"invalid --listen-etcd {address!r}; expected HOST:PORT, such as 127.0.0.1:2379"
+        )
     host = listening_host(host)
     return f"[::]:{port}" if host == "::" else f"{host}:{port}"
 
@@ -35,7 +37,9 @@ def named_url(text: str) -> tuple[str, str]:
     """
     name, is_given, url = text.partition("=")
     if not is_given or "://" not in url:
-        raise Misuse(f"--member-url {text!r}; it is NAME=URL, such as n1=http://127.0.0.1:2379")
+        raise Misuse(
+            f"invalid --member-url {text!r}; expected NAME=URL, such as n1=http://127.0.0.1:2379"
+        )
     return name, url
 
 

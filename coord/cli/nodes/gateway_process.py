@@ -45,7 +45,7 @@ def gateway_beside(
         raise Misuse(EXTRA)
     tls, address = config.client_tls, config.advertise_client
     if tls.is_automatic:
-        raise Misuse("--listen-etcd needs --cert-file and --key-file where clients speak TLS")
+        raise Misuse("--listen-etcd needs --cert-file and --key-file when the client port uses TLS")
     host_and_port(listen_etcd)
     own_url = dict(map(named_url, urls)).get(config.name)
     files = {

@@ -47,7 +47,8 @@ def health(client: coord.Client, form: Format) -> int:
     """Check whether the members in --endpoints are healthy; exit with 4 if one is not.
 
     A member is healthy if it answers a linearizable read, which needs a quorum, and no disk space
-    alarm is active. Other members are not checked, so a probe does not fail because of them.
+    alarm is active. Only the listed members are checked, so you can use this as a probe for a
+    single member.
 
     \b
     Example, for one member, as a probe asks:

@@ -26,22 +26,23 @@ _NUMBERS: tuple[tuple[str, int, str], ...] = (
     (
         "snapshot-replay-ms",
         limits.SNAPSHOT_REPLAY_MS,
-        "Also take a snapshot when a restart would need this long for the log; 0 for never.",
+        "Also take a snapshot when replaying the log would take this long. 0 disables this.",
     ),
     (
         "unpacked-keys",
         limits.UNPACKED_KEYS,
-        "Beyond this number of keys, idle ones are compressed and kept on disk; 0 for never.",
+        "Above this number of keys, compress idle keys and move them to disk. 0 disables this.",
     ),
     (
         "memory-bytes",
         0,
-        "Memory that a member may take; growth is refused in time. 0 for what the system allows.",
+        "Memory limit per member. New data is rejected before it is reached. 0 uses the "
+        "system's limit.",
     ),
     (
         "feature-level",
         0,
-        "Keep the log at the format of this level, to be able to go back. 0 for the newest.",
+        "Keep the log format at this level, so that you can downgrade. 0 uses the newest.",
     ),
     (
         "log-bytes-in-memory",
@@ -51,31 +52,34 @@ _NUMBERS: tuple[tuple[str, int, str], ...] = (
     (
         "disk-reserve-bytes",
         limits.DISK_RESERVE_BYTES,
-        "Free disk space in bytes that a member keeps beside its next snapshot.",
+        "Bytes of disk space to keep free, in addition to the space for the next snapshot.",
     ),
 )
 
 _NAMES = (*(name for name, _, _ in _NUMBERS), "log-level", "log-format", "affinity")
 
 _PORTS = (
-    ("", "clients", "With it, tcp:// addresses of that port mean tls://."),
-    ("peer-", "the other members", "Default: the three files for clients, if all are given."),
+    ("", "clients", "If set, tcp:// addresses for that port use TLS."),
+    ("peer-", "the other members", "Default: the client port's three TLS files, if all are given."),
 )
 _TLS_FILES = (
     ("cert-file", "Certificate for {who}, PEM. {note}"),
     ("key-file", "Private key of the certificate, without a password."),
-    ("trusted-ca-file", "Require certificates signed by this authority from {who}."),
+    (
+        "trusted-ca-file",
+        "Require {who} to present a certificate signed by this certificate authority.",
+    ),
 )
 _TLS_FLAGS = (
     (
         "client-cert-auth",
-        "Require certificates; implied by {prefix}trusted-ca-file, which it needs.",
+        "Require certificates. Needs {prefix}trusted-ca-file, and is implied by it.",
     ),
     (
         "auto-tls",
-        "Without a certificate: encrypt with a generated one, and check no certificates.",
+        "If no certificate is given, generate one. The other side is not verified.",
     ),
-    ("allow-plain", "Also accept {who} without TLS, while a cluster is switched to TLS."),
+    ("allow-plain", "Also accept {who} without TLS. Use this while migrating to TLS."),
 )
 
 
@@ -110,7 +114,7 @@ def tuning_options(command: Callable[..., Any]) -> Callable[..., Any]:
         click.option(
             "--unsafe-no-fsync",
             is_flag=True,
-            help="For development: do not wait for the disk. A crash of the machine loses data.",
+            help="For development only: skip fsync. Data is lost if the machine crashes.",
         ),
     ]
     for option in reversed(options):

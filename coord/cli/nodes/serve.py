@@ -41,8 +41,8 @@ _ASK_MS = 1_500.0  # time to find a client port at an address given to --join
 @click.option("--listen-client", required=True, help="Listen address for clients: tcp://host:port")
 @click.option(
     "--listen-http",
-    help="Address for health and metrics: http://host:port, or https:// with the certificate "
-    "for clients. Default: none.",
+    help="Address for health checks and metrics: http://host:port, or https:// to use "
+    "--cert-file. Default: none.",
 )
 @click.option(
     "--listen-etcd",
@@ -54,8 +54,8 @@ _ASK_MS = 1_500.0  # time to find a client port at an address given to --join
     "member_urls",
     multiple=True,
     metavar="NAME=URL",
-    help="With --listen-etcd: address at which clients reach the gateway of a member, if it "
-    "differs. May be repeated.",
+    help="With --listen-etcd: URL at which clients reach a member's gateway, if it differs from "
+    "the listen address. May be repeated.",
 )
 @click.option(
     "--advertise-peer", help="Address at which other members reach --listen-peer, if different."
@@ -73,22 +73,19 @@ _ASK_MS = 1_500.0  # time to find a client port at an address given to --join
     metavar="ADDRESSES",
     help="To join a running cluster: addresses of some members, separated by commas.",
 )
-@click.option(
-    "--learner", is_flag=True, help="With --join: be a permanent learner, without a vote."
-)
+@click.option("--learner", is_flag=True, help="With --join: stay a learner (a non-voting member).")
 @click.option(
     "--open-join",
     cls=OlderOption,
     is_flag=True,
-    help="Admit any new member although log-ins are required. Otherwise it needs a peer "
-    "certificate, or `coord member add`.",
+    help="Accept any new member, even if login is required. Otherwise a new member needs a peer "
+    "certificate or `coord member add`.",
 )
 @click.option(
     "--unsafe-no-limits",
     cls=OlderOption,
     is_flag=True,
-    help="Refuse neither growth nor costly requests, even if memory runs out. Set it on all "
-    "members.",
+    help="Accept new data and expensive requests even if memory runs out. Set this on all members.",
 )
 @click.option(
     "--cluster-token",
@@ -113,12 +110,14 @@ def serve(
     member_urls: tuple[str, ...],
     **options: Any,
 ) -> int:
-    """Run one node of a cluster until TERM or Ctrl-C.
+    """Run one cluster member until SIGTERM or Ctrl-C.
 
-    A new cluster starts once all members of --initial-cluster are running. Any other member joins,
-    through --join or else through those: it gets everything else from the cluster, and votes once
-    it has caught up. Later starts continue from the data folder and ignore both options. A member
-    whose folder was emptied cannot rejoin by itself: see `coord member replace`.
+    A new cluster starts once all members in --initial-cluster are running. Any other member joins
+    through the addresses in --join, or otherwise in --initial-cluster. It receives the cluster's
+    data, and votes once it has caught up.
+
+    Later starts use the data folder and ignore both options. A member whose folder was emptied
+    cannot rejoin automatically; see `coord member replace`.
 
     \b
     Example, the first of three:
@@ -128,7 +127,7 @@ def serve(
             n1=tcp://127.0.0.1:7411,n2=tcp://127.0.0.1:7421,n3=tcp://127.0.0.1:7431
     """
     if not __debug__:
-        raise Misuse("asserts guard what must never happen; run without python -O")
+        raise Misuse("coord uses assertions as safety checks; run without python -O")
     if parent_pid is not None:
         die_with_parent(parent_pid, signal.SIGTERM)
     given = {name: value for name, value in options.items() if value is not None}

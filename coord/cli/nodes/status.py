@@ -25,7 +25,7 @@ _COLUMNS = (
 @write_out(Format.TABLE)
 @with_client
 def status(client: coord.Client, form: Format) -> int:
-    """Show the state of every member, as reported by itself.
+    """Show the state that each member reports.
 
     All members are shown, not only those in --endpoints. If a member does not answer within two
     seconds (or --timeout), it is shown as silent, and the exit code is 4.

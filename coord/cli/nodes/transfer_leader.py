@@ -14,7 +14,7 @@ from coord.protocol.requests import MemberStatus
 @write_out()
 @with_client
 def transfer_leader(client: coord.Client, form: Format, member: str | None) -> None:
-    """Make MEMBER the leader; without MEMBER, the current leader chooses one.
+    """Make MEMBER the leader. If you omit MEMBER, the current leader chooses its successor.
 
     MEMBER is a name or id from `coord status`. The command returns when the transfer has started.
     Writes are delayed briefly, but not lost.

@@ -43,7 +43,8 @@ NODES_MAX = 9
 )
 @click.option(
     "--base-port", type=click.IntRange(1, 65000), default=7400, show_default=True,
-    help="Node i, from 1 on, listens on BASE + 10 i + 1 for peers and BASE + 10 i + 2 for clients.",
+    help="Node i (starting at 1) listens on BASE + 10 i + 1 for peers and BASE + 10 i + 2 for "
+"clients.",
 )  # fmt: skip
 @click.option(
     "--ready-file",
@@ -51,7 +52,7 @@ NODES_MAX = 9
     help="JSON file to write once the cluster is ready, with its nodes and leader.",
 )
 @click.option("--http", is_flag=True, help="Node i serves health and metrics on BASE + 10 i + 4.")
-@click.option("--etcd", is_flag=True, help="Node i serves etcd's clients on BASE + 10 i + 3.")
+@click.option("--etcd", is_flag=True, help="Node i serves the etcd API on BASE + 10 i + 3.")
 @click.option("--console", is_flag=True, help="Serve the web console for jobs on BASE + 80.")
 @click.option("--restart", is_flag=True, help="Restart nodes that exit unexpectedly.")
 @tls_options
@@ -69,10 +70,11 @@ def up(
 ) -> int:
     """Run a local cluster, one process per member, until TERM or Ctrl-C.
 
-    A node that exits unexpectedly is reported, and restarted only with --restart. The ready file
-    contains {"nodes": [{"name", "pid", "client", "peer"}], "leader": name}. With --http, each node
-    also has "http"; with --etcd, "etcd"; with --console, the file has "console", the address of the
-    page. It is replaced whenever a pid or the leader changes, and removed at the end.
+    A node that exits unexpectedly is reported, and restarted only with --restart.
+
+    The ready file contains {"nodes": [{"name", "pid", "client", "peer"}], "leader": name}. --http
+    adds "http" to each node, and --etcd adds "etcd". --console adds "console", the console's URL.
+    The file is replaced whenever a PID or the leader changes, and removed when the cluster stops.
 
     \b
     Example:
@@ -81,7 +83,7 @@ def up(
         coord --help            # how to use it from another terminal
     """
     if not __debug__:
-        raise Misuse("asserts guard what must never happen; run without python -O")
+        raise Misuse("coord uses assertions as safety checks; run without python -O")
     if console:
         check_installed()
     plans = plan_nodes(count, data_dir, base_port, http=http, etcd=etcd)
@@ -187,7 +189,7 @@ class _Cluster:
     async def _supervise_console(self, console: ConsoleProcess) -> None:
         """Report unexpected exits of the console, and restart it if requested."""
         while True:
-            self._print(f"the console ended by itself: {_how(await console.ended())}")
+            self._print(f"the console exited unexpectedly: {_how(await console.ended())}")
             if not self._restart:
                 return
             await asyncio.sleep(RESTART_S)
@@ -237,7 +239,7 @@ class _Cluster:
         self._written = text
 
     def _node_died(self, plan: NodePlan, status: int) -> None:
-        self._print(f"{plan.name} ended by itself: {_how(status)}")
+        self._print(f"{plan.name} exited unexpectedly: {_how(status)}")
         restarts = self._restart and status != ExitCode.MISUSE  # that one needs a repair first
         is_last = not self._processes.running_count and not self._restarts
         if not self._leader or (is_last and not restarts):

@@ -44,7 +44,7 @@ class Stage:
 
     def __init__(self, ttl_ms: int = 10_000) -> None:
         if not hasattr(os, "killpg"):
-            raise click.UsageError("this command needs the signals of Linux or macOS")
+            raise click.UsageError("this command is only supported on Linux or macOS")
         self._ttl_ms = ttl_ms
         self._child: asyncio.subprocess.Process | None = None
         self._ending: asyncio.Future[None] | None = None

@@ -61,8 +61,8 @@ def _prefixed(command: Any) -> Any:
 async def get(client: SessionStore, form: Format, app: str, name: str | None, prefix: str) -> None:
     """Print the settings of APP, or the value of its setting NAME.
 
-    All settings are printed as lines NAME=VALUE; a single one as its value only. The exit code is 1
-    if the setting does not exist.
+    Without NAME, prints one NAME=VALUE line per setting. With NAME, prints only the value. The exit
+    code is 1 if the setting does not exist.
 
     \b
     Example:
@@ -101,8 +101,8 @@ async def set_(
 ) -> None:
     """Set the setting NAME of APP to VALUE, which is JSON or plain text.
 
-    Programs that follow the setting are notified at once. If VALUE has the wrong type for a
-    program, it keeps the last valid value.
+    Programs that follow the setting are notified immediately. A program that expects a different
+    type keeps the last valid value.
 
     \b
     Example:
@@ -128,8 +128,8 @@ async def set_(
 async def follow(client: SessionStore, form: Format, app: str, prefix: str) -> None:
     """Print the settings of APP, then each change, until Ctrl-C.
 
-    Each is a line NAME=VALUE, or -NAME for a deleted setting. No change is missed, also across
-    reconnects and leader changes.
+    Prints NAME=VALUE for each setting, or -NAME when a setting is deleted. No change is missed,
+    even across reconnects and leader changes.
 
     \b
     Example:

@@ -23,9 +23,10 @@ from coord.recipes.election import Election, Leadership
     type=SECONDS,
     default="10",
     show_default=True,
-    help="Lease time in seconds: if this process dies, the next candidate leads after that.",
+    help="Lease time in seconds. If this process dies, the next candidate takes over after this "
+    "time.",
 )
-@click.option("--listen", is_flag=True, help="Do not take part: print each leader's key and value.")
+@click.option("--listen", is_flag=True, help="Only observe: print each leader's key and value.")
 @access_options
 @endpoints_option()
 def elect(
@@ -36,11 +37,13 @@ def elect(
     listen: bool,
     endpoints: str | None,
 ) -> int:
-    """Take part in the election NAME with VALUE; once elected, run COMMAND.
+    """Join the election NAME, and run COMMAND once elected.
 
-    The exit code is that of COMMAND, which gets the leader's key and fencing token in
-    COORD_LEADER_KEY and COORD_LEADER_TOKEN. Without a command, the key and value are printed, and
-    this process leads until TERM or Ctrl-C. Put -- before a command that has options.
+    VALUE identifies this candidate to observers.
+
+    COMMAND gets the leader's key and fencing token in COORD_LEADER_KEY and COORD_LEADER_TOKEN, and
+    its exit code is passed on. Without COMMAND, prints the key and value and stays leader until
+    SIGTERM or Ctrl-C. Put -- before a command that has options.
 
     \b
     Example:

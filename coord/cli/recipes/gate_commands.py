@@ -34,14 +34,20 @@ from coord.recipes.parts.interfaces import SessionStore
 @click.option("--item", help="Wait for this item, which is then taken first.")
 @click.option("--signal", is_flag=True, help="Wait for a signal from --send.")
 @click.option("--after", "after_ms", type=SECONDS, help="Wait this many seconds.")
-@click.option("--at", help="Wait until this time: 2026-11-22T18:00, with +01:00 or in local time.")
+@click.option(
+    "--at",
+    help="Wait until this time, such as 2026-11-22T18:00. Local time, unless you add an offset "
+    "such as +01:00.",
+)
 @click.option(
     "--any", "is_any", is_flag=True, help="Open when one of the conditions is met, instead of all."
 )
 @click.option(
     "--send", "message", type=BYTES, metavar="MESSAGE", help="Send the signal, with a message."
 )
-@click.option("--open", "opened_by", metavar="WHO", help="Open the gate by hand; WHO is recorded.")
+@click.option(
+    "--open", "opened_by", metavar="WHO", help="Open the gate manually, and record WHO opened it."
+)
 @click.option("--remove", is_flag=True, help="Remove the gate.")
 @click.option("--wait", is_flag=True, help="Wait until the gate is open.")
 @prefixed
@@ -61,9 +67,9 @@ async def gate(
 ) -> None:
     """Close the queue NAME until a condition is met. Without options, show its conditions.
 
-    While it is closed, `coord items take` takes nothing. A waiting `take`, or --wait here, opens it
-    permanently once all conditions are met, or with --any one of them. New conditions replace
-    earlier ones.
+    While the queue is closed, `coord items take` gets no items. The queue opens permanently once
+    all conditions are met, or one of them with --any. A waiting `take`, or this command with
+    --wait, detects that and opens it. New conditions replace earlier ones.
 
     \b
     Example:

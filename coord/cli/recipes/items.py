@@ -13,9 +13,9 @@ COMMANDS = {"put": put, "take": take, "list": list_items, "gate": gate}
 
 @click.group(name="items")
 def items() -> None:
-    """Put plain items into queues, and take them out again, from a shell.
+    """Add items to plain queues and take them out.
 
-    These queues are independent of those of jobs, for which there is `coord queue`.
+    These queues are separate from job queues. For job queues, use `coord queue`.
 
     \b
     Example:

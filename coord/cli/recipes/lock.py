@@ -31,7 +31,7 @@ T = TypeVar("T")
     type=SECONDS,
     default="10",
     show_default=True,
-    help="Lease time in seconds: if this process dies, the lock is released after that.",
+    help="Lease time in seconds. If this process dies, the lock is released after this time.",
 )
 @click.option(
     "--try", "only_try", is_flag=True, help="Do not wait: exit with 4 if the lock is held."

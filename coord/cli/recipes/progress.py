@@ -35,9 +35,9 @@ async def progress(
 ) -> None:
     """Show the progress of tasks whose names begin with TASKS, or of all tasks.
 
-    A task is shown as NAME DONE/TOTAL MESSAGE, as long as the process that reports it is alive; an
-    unknown total is ?. With --follow, a task that has disappeared is -NAME. On a terminal, -w table
-    draws bars.
+    Prints NAME DONE/TOTAL MESSAGE for each task whose reporting process is alive. An unknown total
+    is shown as ?. With --follow, prints -NAME when a task disappears. On a terminal, -w table draws
+    progress bars.
 
     \b
     Example:

@@ -107,7 +107,8 @@ async def put(
 
     Prints the IDs of the items, which sort in order of arrival.
 
-    Without BODY, the item is read from stdin. Several items are added together, or none of them.
+    Without BODY, the item is read from stdin. If you add several items, either all are added or
+    none is.
 
     \b
     Example:
@@ -137,7 +138,7 @@ async def put(
 @click.argument("name")
 @click.option(
     "--count", type=click.IntRange(0), default=1, show_default=True,
-    help="Number of items to take; 0: continue until a signal.",
+    help="Number of items to take. 0 continues until interrupted.",
 )  # fmt: skip
 @click.option(
     "--try", "only_try", is_flag=True, help="Do not wait: exit with 4 if there is no item."
@@ -147,11 +148,12 @@ async def put(
 )
 @click.option(
     "--ttl", "ttl_ms", type=SECONDS, default="10", show_default=True,
-    help="Lease time in seconds: if this process dies, its items go to others after that.",
+    help="Lease time in seconds. If this process dies, its items return to the queue after this "
+"time.",
 )  # fmt: skip
 @click.option(
     "--attempts", type=click.IntRange(1, 1000), default=5, show_default=True,
-    help="Attempts per item; after the last failure it is dead.",
+    help="Attempts per item before it is marked as dead.",
 )  # fmt: skip
 @rest_option("Run COMMAND for each item, with the item on its stdin. Must come last.")
 @prefixed
@@ -225,7 +227,7 @@ async def items(
 ) -> None:
     """List the items of the queue NAME, or count the items of all queues.
 
-    For each item: its state, its id, its consumer or -, and its body.
+    Prints each item's state, ID, consumer (- if it has none) and body.
 
     \b
     Example:

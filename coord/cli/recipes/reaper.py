@@ -88,7 +88,7 @@ class Reaper:
         if now_s >= self._warn_at_s:
             self._warn_at_s = float("inf")
             left = " ".join(map(str, _descendants(os.getpid())))
-            _warn(f"the command has ended; waiting for what it left running: {left}")
+            _warn(f"the command has ended; waiting for processes that it left running: {left}")
         if now_s >= self._term_at_s:
             self._term_at_s = float("inf")
             self._send(signal.SIGTERM, _descendants(os.getpid()))

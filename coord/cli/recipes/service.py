@@ -43,7 +43,7 @@ def _prefixed(command: Any) -> Any:
     type=SECONDS,
     default="10",
     show_default=True,
-    help="Lease time in seconds: if this process dies, the instance is removed after that.",
+    help="Lease time in seconds. If this process dies, the instance is removed after this time.",
 )
 @click.option(
     "--weight",
@@ -52,7 +52,9 @@ def _prefixed(command: Any) -> Any:
     show_default=True,
     help="Relative share of the load.",
 )
-@click.option("--meta", multiple=True, metavar="KEY=VALUE", help="A property; may be repeated.")
+@click.option(
+    "--meta", multiple=True, metavar="KEY=VALUE", help="Metadata for the instance. May be repeated."
+)
 @_prefixed
 @write_out()
 @with_aio_client
@@ -68,9 +70,9 @@ async def register(
 ) -> None:
     """Register ADDRESS as an instance of NAME until Ctrl-C.
 
-    ADDRESS is a HOST:PORT that others can reach. The instance is removed at once when this process
-    is stopped, and after the lease time if it is killed. If the lease is lost, the instance
-    registers again.
+    ADDRESS is a HOST:PORT that clients can reach. The instance is removed immediately when this
+    process stops cleanly, or after the lease time if it is killed. If the lease is lost, the
+    instance registers again.
 
     \b
     Example:

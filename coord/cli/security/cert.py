@@ -28,7 +28,7 @@ def _days(default: int) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
         type=click.IntRange(1, _DAYS_MAX),
         default=default,
         show_default=True,
-        help="Days until it expires.",
+        help="Days until the certificate expires.",
     )
 
 
@@ -102,12 +102,13 @@ def issue(
     days: int,
     force: bool,
 ) -> None:
-    """Issue a certificate signed by the authority in the folder.
+    """Issue a certificate signed by the folder's certificate authority.
 
-    A member certificate is valid for the given hosts, and lets members connect to each other;
-    several members may share one. Whoever has its key can read and change all data. A client
-    certificate logs its user in, and a server certificate serves a console or a gateway. Neither
-    can act as a member. The name console implies --server.
+    By default, issues a member certificate for the given hosts. Members use it to connect to each
+    other, and can share one. Anyone who has its key can read and change all data.
+
+    A client certificate (--client) logs in a user. A server certificate (--server) is for a console
+    or a gateway. Neither can act as a member. The name `console` implies --server.
 
     \b
     Example:
@@ -152,7 +153,7 @@ def renew(names: tuple[str, ...], path: Path, days: int | None) -> None:
 
     Without NAMES, renews the certificates that have less than a third of their lifetime left.
 
-    Without NAMES, a certificate of another authority is left as it is.
+    Without NAMES, certificates signed by another certificate authority are skipped.
 
     Keys, names and hosts are kept. Renewing an authority does not invalidate what it signed. Copy
     the new files to the members and clients; running members read them without a restart.
@@ -184,7 +185,8 @@ def renew(names: tuple[str, ...], path: Path, days: int | None) -> None:
 def show(names: tuple[str, ...], path: Path, form: Format) -> None:
     """Show the owner, purpose, issuer and expiry of certificates.
 
-    NAMES are certificates in the folder, or paths of files. Default: all in the folder.
+    NAMES are certificate names in the folder, or file paths. By default, shows all certificates in
+    the folder.
 
     \b
     Example:
@@ -252,7 +254,10 @@ def _ending(folder: "CertificateFolder", now: datetime) -> list[str]:
     for name, pem in pems.items():
         if name != AUTHORITY and not is_signed_by(pem, pems[AUTHORITY]):
             ends = _day(found.pop(name).ends)
-            click.echo(f"{folder.certificate_file(name)} is of another authority, and ends {ends}")
+            click.echo(
+                f"{folder.certificate_file(name)} was signed by another authority, and "
+                f"expires {ends}"
+            )
     ending = [
         name for name, each in found.items() if each.ends - now < (each.ends - each.begins) / 3
     ]
@@ -266,7 +271,7 @@ def _authority(folder: "CertificateFolder") -> Any:
     from coord.certificates.folder import AUTHORITY
 
     if not folder.certificate_file(AUTHORITY).exists():
-        raise _misuse(f"{folder.path} has no authority; `coord cert init` creates one")
+        raise _misuse(f"{folder.path} has no certificate authority; `coord cert init` creates one")
     return folder.read(AUTHORITY)
 
 

@@ -101,9 +101,9 @@ def test_nothing_outlives_its_authority() -> None:
 
 def test_only_an_authority_signs_and_only_with_its_own_key() -> None:
     member = issuer.issue_member(AUTHORITY, "n1", ["n1"], NOW, 10)
-    with pytest.raises(Misuse, match="not an authority's"):
+    with pytest.raises(Misuse, match="not a CA certificate"):
         issuer.issue_client(member, "ann", NOW, 10)
-    with pytest.raises(Misuse, match="not that of the certificate"):
+    with pytest.raises(Misuse, match="does not match the certificate"):
         issuer.issue_client(issuer.Pair(AUTHORITY.certificate, member.key), "ann", NOW, 10)
     with pytest.raises(Misuse, match="cannot be read") as caught:
         issuer.issue_client(issuer.Pair(AUTHORITY.certificate, b"secret"), "ann", NOW, 10)

@@ -248,11 +248,11 @@ initial-cluster = "n1=tcp://127.0.0.1:7411"
         ("tick-ms = 2026-01-01", {}, "Invalid value for 'tick-ms' in {file}: needs text"),
         ("cluster-token = '\\u0000'", {}, "Invalid value for 'cluster-token' in {file}: needs"),
         ("", {"LOG_LEVEL": "loud"}, "Invalid value for COORD_SERVE_LOG_LEVEL: 'loud' is not one"),
-        ("tickms = 7", {}, "{file}: no option of serve: 'tickms' (did you mean 'tick-ms'?)"),
-        ("nodes = 7", {}, "no option of serve: 'nodes'; allowed are advertise-client, advertise"),
-        ("config = 'a'", {}, "no option of serve: 'config'"),
-        ("parent-pid = 1", {}, "no option of serve: 'parent-pid'"),
-        ("x.y = 1", {}, "no option of serve: 'x'"),
+        ("tickms = 7", {}, "{file}: unknown option for serve: 'tickms' (did you mean 'tick-ms'?)"),
+        ("nodes = 7", {}, "unknown option for serve: 'nodes'; valid options are advertise-client"),
+        ("config = 'a'", {}, "unknown option for serve: 'config'"),
+        ("parent-pid = 1", {}, "unknown option for serve: 'parent-pid'"),
+        ("x.y = 1", {}, "unknown option for serve: 'x'"),
     ],
 )
 def test_a_fault_is_told_in_one_line_with_its_source(
@@ -296,7 +296,7 @@ def test_a_mistyped_variable_is_told_and_does_not_stop_the_command(
     monkeypatch.setenv("COORD_SERVE_NAME", "meant for another command")
     assert parsed(COMMANDS["worker"], "--app", "a:b")["fair"] is False
     assert capsys.readouterr().err == (
-        "coord: no option of worker: 'COORD_WORKER_SERVICE_HOST',"
+        "coord: unknown option for worker: 'COORD_WORKER_SERVICE_HOST',"
         " 'COORD_WORKER_SLOT' (did you mean 'COORD_WORKER_SLOTS'?),"
         " 'coord_worker_fair' (did you mean 'COORD_WORKER_FAIR'?)\n"
     )

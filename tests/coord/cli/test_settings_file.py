@@ -59,10 +59,10 @@ def test_the_table_of_a_command_goes_before_what_is_for_all(tmp_path: Path) -> N
     ("content", "said"),
     [
         ("[serve]\nname: n1", "Expected '=' after a key in a key/value pair (at line 2"),
-        ("name = n1", "Invalid value (at line 1, column 8); the file is TOML, as in: name ="),
+        ("name = n1", "Invalid value (at line 1, column 8); the file must be TOML, as in: name ="),
         ("a = " + "9" * 5000, "a number has too many digits"),
         ("a = " + "[" * 50_000, "nested too deeply"),
-        ("[srve]", "[srve] is not the table of a command; allowed are [serve], [up], [worker]"),
+        ("[srve]", "unknown table [srve]; valid tables are [serve], [up], [worker]"),
         ("data-dir = 'a'\ndata_dir = 'b'", "'data-dir' is given twice, once as 'data_dir'"),
         ("[serve]\nname = 'a'\nNAME = 'b'", "[serve]: 'name' is given twice, once as 'NAME'"),
         ("# a\n# Köln".encode("latin-1"), "line 2: not in UTF-8"),

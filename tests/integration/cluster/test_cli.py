@@ -161,7 +161,7 @@ def test_the_cluster_serves_on_when_its_leader_is_killed_and_keeps_what_it_said(
         assert coord("get", "kept").stdout == "kept\n1\n"
         assert coord("put", "kept", "2").returncode == 0
         assert cluster.pid(dead) is None
-        assert f"{dead} ended by itself: signal 9" in cluster.log()
+        assert f"{dead} exited unexpectedly: signal 9" in cluster.log()
         assert coord("status", "--timeout", "1").returncode == 4
         base_port = cluster.base_port
     assert cluster.process.returncode == 0
@@ -216,7 +216,7 @@ def test_a_node_that_cannot_start_ends_the_whole_cluster(tmp_path: Path) -> None
     )
     assert result.returncode == 1
     assert "identity" in result.stderr
-    assert "n1 ended by itself: exit code 2" in result.stderr
+    assert "n1 exited unexpectedly: exit code 2" in result.stderr
     assert "Traceback" not in result.stderr
 
 

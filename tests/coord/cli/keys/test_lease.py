@@ -123,7 +123,7 @@ def test_every_command_can_write_every_form(
         (["grant", "0"], "0.001 to 9000000000"),
         (["grant", "nan"], "'nan' is not a number of seconds"),
         (["grant", "1e300"], "0.001 to 9000000000"),
-        (["revoke", "xyz"], "give its hexadecimal digits"),
+        (["revoke", "xyz"], "expected a hexadecimal number"),
         (["keep-alive"], "Missing argument 'LEASE_ID'"),
         (["ttl", "-5"], "No such option"),
         (["list", "extra"], "unexpected extra argument"),

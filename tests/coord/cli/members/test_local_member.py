@@ -141,7 +141,7 @@ def test_no_member_without_tls_enters_a_cluster_with_it(
     member: LocalMember, words: tuple[str, ...]
 ) -> None:
     ran = run(member, *words, "--endpoints", "tls://127.0.0.1:3")
-    assert "names no certificate" in str(ran.exception)
+    assert "specifies no certificate" in str(ran.exception)
     assert not (member.machine.root / "calls").exists()
 
 

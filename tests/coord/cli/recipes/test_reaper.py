@@ -94,7 +94,7 @@ def test_what_outlives_the_command_is_waited_for_and_named(tmp_path: Path) -> No
         assert holder.wait(20) == 3
         assert (tmp_path / "late").read_text() == "done\n"
         assert holder.stderr is not None
-        assert f"what it left running: {pid}" in holder.stderr.read()
+        assert f"that it left running: {pid}" in holder.stderr.read()
 
 
 LISTENING = """

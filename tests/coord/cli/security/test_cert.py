@@ -93,7 +93,7 @@ def test_renewing_keeps_the_key_and_touches_only_what_ends(certs: Path) -> None:
     [
         (("issue", "ca"), "name of the authority"),
         (("issue", "../n1"), "used for files"),
-        (("issue", "n1", "--host", "*", "--host", "a b"), "host 'a b' is no name"),
+        (("issue", "n1", "--host", "*", "--host", "a b"), "host 'a b' is not a name"),
         (
             ("issue", "ann", "--client", "--host", "n1"),
             "--client and --host are mutually exclusive",
