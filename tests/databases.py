@@ -14,8 +14,9 @@ from typing import Any
 
 import psutil
 
-from coord.testing.local_cluster import free_base_port, wait_for
+from coord.testing.local_cluster import free_base_port
 from coord.workers.outbox.databases import connector
+from tests.waiting import until
 
 _USER = "nobody" if os.geteuid() == 0 else None  # neither runs as root
 
@@ -62,7 +63,7 @@ class Database:
 
     def start(self) -> None:
         self._process = self._spawn(self._command)
-        wait_for(self._answers, 60, self._log.read_text)
+        until(self._answers, self._log.read_text)
 
     @property
     def pid(self) -> int:
@@ -126,7 +127,7 @@ def started_pooler(database: Database) -> Iterator[str]:
     with database._spawn(["pgbouncer", str(config)]) as process:
         try:
             log = database._log.read_text
-            wait_for(lambda: f"listening on 127.0.0.1:{port}" in log(), 60, log)
+            until(lambda: f"listening on 127.0.0.1:{port}" in log(), log)
             yield f"postgresql://test@127.0.0.1:{port}/postgres"
         finally:
             process.kill()

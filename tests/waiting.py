@@ -8,9 +8,9 @@ import asyncio
 import inspect
 import time
 
-TIMEOUT_S = 60.0
+TIMEOUT_S = 100  # below the 120 s after which pytest ends a test without the explanation
 _FIRST_PAUSE_S = 0.002
-_LONGEST_PAUSE_S = 0.05
+_LONGEST_PAUSE_S = 0.02
 
 
 def until(condition, explain=None):

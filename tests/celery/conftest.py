@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from coord.testing.local_cluster import started_cluster, stop, wait_for
+from coord.testing.local_cluster import started_cluster, stop
+from tests import waiting
 
 HERE = Path(__file__).parent
 EXPLANATION = "test_installed.py"
@@ -93,7 +94,7 @@ def start(space_url: str, tmp_path: Path) -> Iterator[Callable[..., subprocess.P
                 start_new_session=True,
             )
         running.append(process)
-        wait_for(lambda: until in log.read_text() or process.poll() is not None, 60, log.read_text)
+        waiting.until(lambda: until in log.read_text() or process.poll() is not None, log.read_text)
         assert process.poll() is None, log.read_text()
         return process
 

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 import coord
-from coord.testing.local_cluster import wait_for
 from coord.workers.blocking import ScheduleStore
+from tests.waiting import until
 
 pytestmark = [pytest.mark.integration]
 
@@ -32,15 +32,15 @@ def test_periodic_tasks_continue_when_one_beat_is_killed(
     def explain() -> str:
         return "".join(each.read_text() for each in tmp_path.glob("celery-*.log"))
 
-    wait_for(lambda: counted() >= 2, 60, explain)
+    until(lambda: counted() >= 2, explain)
     os.kill(first.pid, signal.SIGKILL)
     before = counted()
-    wait_for(lambda: counted() >= before + 3, 60, explain)
+    until(lambda: counted() >= before + 3, explain)
 
     with coord.connect(broker_url.removeprefix("coord://")) as client:
         schedules = ScheduleStore(client)
         (name,) = (each.schedule.name for each in schedules.list())
         schedules.pause(name)  # so that no more due times pass
         fired = schedules.find(name).state.firings
-        wait_for(lambda: counted() >= fired, 60, explain)
+        until(lambda: counted() >= fired, explain)
         assert counted() == fired  # each due time once, including those before the kill

@@ -15,12 +15,11 @@ from celery.schedules import BaseSchedule, crontab, schedule
 import coord
 from coord.celery.beat_entries import BeatEntry, beat_entries, names_prefix, rule_of
 from coord.celery.scheduler import Scheduler
-from coord.testing.local_cluster import wait_for
 from coord.workers import Cron, Every, Once
 from coord.workers.blocking import ScheduleStore
 from coord.workers.timetable.times import next_due
+from tests.waiting import TIMEOUT_S, until
 
-PATIENCE_S = 30
 ZONES = ("UTC", "Europe/Berlin", "America/New_York", "Asia/Kolkata", "Australia/Lord_Howe")
 DAYS = ("sun", "mon", "tuesday", "wed", "thu", "friday", "sat")
 MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "september", "oct", "nov", "dec")
@@ -155,7 +154,7 @@ def sent(space_url: str, count: int) -> list[str]:
 
         with connection.Consumer([queue], on_message=take):
             while len(found) < count:
-                connection.drain_events(timeout=PATIENCE_S)
+                connection.drain_events(timeout=TIMEOUT_S)
     return found
 
 
@@ -193,7 +192,7 @@ def test_celery_itself_is_asked_when_an_entry_of_an_own_class_is_due(
     find = beat({"third": (when := ThirdTime(0.1))})
     assert sent(space_url, 1) == ["third"]
     in_time = (time.time() + 3000) * 1000
-    wait_for(lambda: find("third").next_unix_ms > in_time, PATIENCE_S, lambda: str(find("third")))
+    until(lambda: find("third").next_unix_ms > in_time, lambda: str(find("third")))
     assert when.asked == 3
 
 

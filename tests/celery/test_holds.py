@@ -22,15 +22,14 @@ from coord.celery.keys import Keys, space_prefix
 from coord.celery.scheduler import Scheduler
 from coord.errors import NotDone
 from coord.testing.local import LocalCluster
-from coord.testing.local_cluster import wait_for
 from coord.workers import Snooze, State
 from coord.workers.blocking import JobStore, ScheduleStore
 from coord.workers.jobs.fleet.holds import RESTORE
 from coord.workers.jobs.keys import Places
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.integration]
 
-PATIENCE_S = 30
 QUEUE = kombu.Queue("mail", routing_key="mail")
 
 
@@ -65,13 +64,13 @@ def test_nothing_is_delivered_until_the_hold_ends(
     connection.Producer().publish("waits", routing_key="mail", declare=[QUEUE])
     found: list[Any] = []
     with connection.Consumer([QUEUE], on_message=found.append):
-        wait_for(lambda: "the space is held" in caplog.text, PATIENCE_S, lambda: caplog.text)
+        until(lambda: "the space is held" in caplog.text, lambda: caplog.text)
         with pytest.raises(socket.timeout):
             connection.drain_events(timeout=0.2)
         assert QUEUE(connection.default_channel).get() is None
         assert copy(client, places) == 1  # one that waits is not in the way
         client.delete(places.holds + RESTORE)
-        connection.drain_events(timeout=PATIENCE_S)
+        connection.drain_events(timeout=TIMEOUT_S)
     assert [each.payload for each in found] == ["waits"]
 
 
@@ -80,7 +79,7 @@ def test_a_copy_is_refused_beside_a_worker_even_if_its_keys_were_deleted(
 ) -> None:
     with connection.Consumer([QUEUE]):
         for _ in range(2):
-            wait_for(lambda: client.get(places.workers, prefix=True).count > 0, PATIENCE_S, str)
+            until(lambda: client.get(places.workers, prefix=True).count > 0)
             with pytest.raises(NotDone, match="stop all workers"):
                 copy(client, places)
             client.delete(places.workers, prefix=True)
@@ -100,7 +99,7 @@ def test_a_real_worker_waits_and_then_runs_each_task(
     start("worker", "-P", "solo", "-l", "INFO", until="ready.")
     assert [each.state for each in results] == ["PENDING"] * 2
     client.delete(places.holds + RESTORE)
-    assert [each.get(timeout=PATIENCE_S) for each in results] == [6, 20]
+    assert [each.get(timeout=TIMEOUT_S) for each in results] == [6, 20]
 
 
 def test_doctor_shows_the_hold_and_the_step_that_ends_it(
@@ -146,7 +145,7 @@ def test_beat_sends_each_due_time_of_a_hold_once_after_it(
 ) -> None:
     scheduler, schedules = beat(0.2), ScheduleStore(client)
     name, queue = schedule_name(scheduler.address, "count"), beat_queue(scheduler.address)
-    wait_for(lambda: messages(client, places) > 0, PATIENCE_S, str)
+    until(lambda: messages(client, places) > 0)
     with pytest.raises(NotDone, match="stop all workers"):
         copy(client, places)
     if is_restarted:
@@ -157,9 +156,9 @@ def test_beat_sends_each_due_time_of_a_hold_once_after_it(
     if is_restarted:
         scheduler = beat(0.2)
 
-    wait_for(lambda: JobStore(client).counts(queue)[State.READY] >= 5, PATIENCE_S, str)
+    until(lambda: JobStore(client).counts(queue)[State.READY] >= 5)
     # A job that the restart interrupted is ready again, although its message is among `sent`.
-    wait_for(lambda: schedules.find(name).state.firings >= sent + 5, PATIENCE_S, str)
+    until(lambda: schedules.find(name).state.firings >= sent + 5)
     scheduler.tick()
     assert copy(client, places) == 1  # one that waits is not in the way
     schedules.pause(name)
@@ -167,7 +166,7 @@ def test_beat_sends_each_due_time_of_a_hold_once_after_it(
 
     client.delete(places.holds + RESTORE)
     unsent = (State.READY, State.LATER, State.HELD)
-    wait_for(lambda: not any(map(JobStore(client).counts(queue).get, unsent)), PATIENCE_S, str)
+    until(lambda: not any(map(JobStore(client).counts(queue).get, unsent)))
     assert messages(client, places) == schedules.find(name).state.firings >= sent + 5
 
 
@@ -182,7 +181,7 @@ def test_beat_writes_its_entries_only_after_the_hold(
     beat(3600).tick()
     assert names() == [b"hold/restore"]
     client.delete(places.holds + RESTORE)
-    wait_for(lambda: b"beat/entry/count" in names(), PATIENCE_S, lambda: str(names()))
+    until(lambda: b"beat/entry/count" in names(), lambda: str(names()))
 
 
 def test_a_beat_that_has_not_noticed_the_hold_puts_off_its_task(
@@ -206,12 +205,12 @@ def test_beat_ends_while_a_task_is_being_sent(
 
     def send(*_: object) -> None:
         began.set()
-        closed.wait(PATIENCE_S)
+        closed.wait(TIMEOUT_S)
         returned.set()
 
     monkeypatch.setattr(Scheduler, "_send", send)
     scheduler = beat(0.2)
-    assert began.wait(PATIENCE_S)
+    assert began.wait(TIMEOUT_S)
     scheduler.close()
     assert not returned.is_set()
     closed.set()

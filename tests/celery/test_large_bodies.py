@@ -22,11 +22,10 @@ from coord.celery.prefix_reads import list_keys, read_prefix
 from coord.celery.publisher import OutgoingMessage, Publisher, QueueInfo
 from coord.celery.stored_message import decode_message
 from coord.errors import ErrorCode, Refused
-from coord.testing.local_cluster import wait_for
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.integration]
 
-PATIENCE_S = 60
 GOLDEN = Path(__file__).parents[1] / "golden" / "celery-unsent-1.hex"
 Start = Callable[..., "Popen[bytes]"]
 
@@ -69,7 +68,7 @@ def wait_until_sent(app: Celery) -> None:
         has_ended = any(key.endswith(b"/joined") for key in keys_under(app, b"chord/"))
         return has_ended and not keys_under(app, b"unsent/", b"finisher/")
 
-    wait_for(is_over, PATIENCE_S, lambda: f"{len(sent(app))} tasks were sent")
+    until(is_over, lambda: f"{len(sent(app))} tasks were sent")
 
 
 @pytest.mark.long
@@ -87,12 +86,12 @@ def test_a_killed_worker_leaves_no_task_of_a_body_unsent_and_none_is_sent_twice(
         patch.setenv("KILL_AT", moment)
         first = worker()
     chord([app.signature(header, app=app)], body(app, 900), app=app).delay()
-    assert first.wait(PATIENCE_S) == -signal.SIGKILL
+    assert first.wait(TIMEOUT_S) == -signal.SIGKILL
     assert (0 < len(sent(app)) < 900) if moment == "publishing" else not sent(app)
 
     worker()
     wait_until_sent(app)
-    wait_for(lambda: not keys_under(app, b"held/"), PATIENCE_S, lambda: "the header is held")
+    until(lambda: not keys_under(app, b"held/"), "the header is held")
     assert sent(app) == list(range(900))
 
 
@@ -126,18 +125,18 @@ def test_a_consumer_takes_over_from_a_sender_that_is_stuck(
             is_stuck.set()
             if is_refused:
                 raise Refused("no space", ErrorCode.NO_SPACE)
-            await asyncio.to_thread(may_go_on.wait, 2 * PATIENCE_S)
+            await asyncio.to_thread(may_go_on.wait, 2 * TIMEOUT_S)
         return await send(*args)
 
     monkeypatch.setattr(Publisher, "send", stuck)
     monkeypatch.setattr(unsent, "STALLED_S", 0.05)
     with ThreadPoolExecutor(1) as threads:
         sender = threads.submit(end_header, app, body(app, 150, queue=queues[0]))
-        assert is_stuck.wait(PATIENCE_S)
+        assert is_stuck.wait(TIMEOUT_S)
         with connection.Consumer([kombu.Queue("other")]):
             wait_until_sent(app)
         may_go_on.set()
-        sender.result(PATIENCE_S)
+        sender.result(TIMEOUT_S)
     assert [sent(app, queue.name) for queue in queues] == [list(range(150))] * 8
     assert app.AsyncResult("149").state == "PENDING"
 

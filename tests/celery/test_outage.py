@@ -13,8 +13,8 @@ from celery._state import _task_stack
 
 from coord.celery import outage_retries
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
-from coord.testing.local_cluster import wait_for
 from tests.celery.canvases import ALL_TASKS, FIRST_TASKS, UNDISTURBED, Site, send_all
+from tests.waiting import until
 
 
 @pytest.mark.long
@@ -26,14 +26,14 @@ def test_canvases_end_as_usual_if_their_first_tasks_end_while_the_store_is_away(
         (tmp_path / "gate").touch()
         results = send_all(site.app)
         site.start_worker("-P", "threads", "-c", str(FIRST_TASKS))
-        wait_for(lambda: len(site.runs()) == FIRST_TASKS, 90, site.log)
+        until(lambda: len(site.runs()) == FIRST_TASKS, site.log)
         cluster = site.app.backend.cluster
 
         def is_acknowledged() -> bool:
             held = cluster.run(cluster.client.get(b"celery/held/", prefix=True)).kvs
             return not any(b"/celery/" in kv.key for kv in held)
 
-        wait_for(is_acknowledged, 60, site.log)
+        until(is_acknowledged, site.log)
         is_waiting, caller = threading.Event(), stack.enter_context(ThreadPoolExecutor(1))
         awaited = caller.submit(
             results["chord"].get, timeout=200, on_interval=lambda *_: is_waiting.set()

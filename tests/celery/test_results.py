@@ -12,10 +12,10 @@ from kombu.exceptions import EncodeError, OperationalError
 
 from coord.celery import large_values
 from coord.errors import ErrorCode, Unavailable
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.integration]
 
-PATIENCE_S = 30
 QUEUE = kombu.Queue("mail", routing_key="mail")
 
 
@@ -32,10 +32,10 @@ def left_after_success(app: Celery, url: str, **request: object) -> int:
         with kombu.Connection(url) as worker:
             taken: list[Any] = []
             with worker.Consumer([QUEUE], on_message=taken.append):
-                worker.drain_events(timeout=PATIENCE_S)
+                worker.drain_events(timeout=TIMEOUT_S)
                 context = Context(properties=taken[0].properties, **request)
                 app.backend.mark_as_done("task", 3, context)
-        assert app.AsyncResult("task").get(timeout=PATIENCE_S) == 3
+        assert app.AsyncResult("task").get(timeout=TIMEOUT_S) == 3
         counted: int = QUEUE(caller.default_channel).queue_declare(passive=True).message_count
         return counted
 
@@ -92,7 +92,7 @@ def test_a_result_is_stored_after_an_outage(app: Celery, monkeypatch: pytest.Mon
     monkeypatch.setattr(client, "txn", written)
     backend.mark_as_done("task", 3)
     assert not outages
-    assert app.AsyncResult("task").get(timeout=PATIENCE_S) == 3
+    assert app.AsyncResult("task").get(timeout=TIMEOUT_S) == 3
 
 
 @pytest.mark.parametrize("state", ["SUCCESS", "FAILURE"])
@@ -124,7 +124,7 @@ def test_a_large_result_is_kept_until_it_is_forgotten(app: Celery) -> None:
     waiting = app.AsyncResult("large")
     app.backend.store_result("large", "x" * 3_000_000, "PROGRESS")
     app.backend.mark_as_done("large", "y" * 3_000_000)
-    assert waiting.get(timeout=PATIENCE_S) == "y" * 3_000_000
+    assert waiting.get(timeout=TIMEOUT_S) == "y" * 3_000_000
 
     def stored() -> int:
         backend: Any = app.backend
@@ -147,7 +147,7 @@ def test_a_failure_with_too_large_arguments_still_ends_the_wait(
         app.backend.mark_as_done("wide", 1, request)
     app.backend.mark_as_failure("wide", refused.value, request=request)
     with pytest.raises(EncodeError, match="allowed"):
-        app.AsyncResult("wide").get(timeout=PATIENCE_S)
+        app.AsyncResult("wide").get(timeout=TIMEOUT_S)
 
 
 def broker_of(shop: Any) -> Any:

@@ -11,11 +11,10 @@ from coord.celery import revocations
 from coord.celery.address import address_of
 from coord.celery.keys import Keys, quoted
 from coord.celery.stored_message import StoredMessage, decode_message, encode_message
-from coord.testing.local_cluster import wait_for
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.integration
 GOLDEN = Path(__file__).parents[1] / "golden/celery-message-2.hex"
-PATIENCE_S = 60
 
 
 @pytest.fixture
@@ -38,7 +37,7 @@ def discarded(shop):
     def next_one():
         with connection.Consumer([shop.app.amqp.queues["celery"]], callbacks=[take]) as consumer:
             consumer.qos(prefetch_count=1)
-            connection.drain_events(timeout=PATIENCE_S)
+            connection.drain_events(timeout=TIMEOUT_S)
         assert not len(state.revoked)
         return found.pop()
 
@@ -55,8 +54,8 @@ def test_a_worker_that_has_never_heard_of_a_revocation_discards_the_task(shop, s
     shop.app.control.revoke_by_stamped_headers({"tenant": "b"})
     other = shop.count_stock.apply_async(["kept"], countdown=1)
     start("worker", "-P", "solo", "--without-mingle", "-l", "INFO", until="ready.")
-    assert other.get(timeout=PATIENCE_S) == "kept"
-    wait_for(lambda: all(each.ready() for each in revoked), PATIENCE_S, str)
+    assert other.get(timeout=TIMEOUT_S) == "kept"
+    until(lambda: all(each.ready() for each in revoked))
     assert [each.state for each in revoked] == ["REVOKED"] * 3
     assert (tmp_path / "notes").read_text() == "counted kept\n"
 
@@ -95,7 +94,7 @@ def test_the_later_tasks_of_a_canvas_count_as_sent_with_its_first(
         client.put(key, str(revoked_unix_ms))
     start("worker", "-P", "prefork", "-c", "1", "--without-mingle", "-l", "INFO", until="ready.")
     results = [shop.app.AsyncResult(name) for name in names]
-    wait_for(lambda: all(each.ready() for each in results), PATIENCE_S, str)
+    until(lambda: all(each.ready() for each in results))
     assert [each.state for each in results] == ["REVOKED"] * 3
     assert sorted((tmp_path / "notes").read_text().split()[1::2]) == list("abcdef")
 

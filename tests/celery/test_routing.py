@@ -11,10 +11,10 @@ from coord.celery import together, unsupported
 from coord.celery.batch import collecting
 from coord.celery.pipeline import Pipeline
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.integration]
 
-PATIENCE_S = 30
 NEWS = Exchange("news", "fanout")
 
 
@@ -124,7 +124,7 @@ def test_a_delayed_task_outlives_the_time_to_live_of_its_queue(
     monkeypatch.setattr(time, "time", lambda: clock() + 3601)
     monkeypatch.setattr(time, "time_ns", lambda: int(time.time() * 1e9))
     with connection.SimpleQueue(queue, no_ack=True) as mail:
-        assert [mail.get(timeout=PATIENCE_S).payload for _ in range(3)] == [200, 10, 9]
+        assert [mail.get(timeout=TIMEOUT_S).payload for _ in range(3)] == [200, 10, 9]
 
 
 def test_copies_of_a_message_are_acknowledged_apart_or_together(connection: Any) -> None:

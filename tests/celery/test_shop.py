@@ -10,11 +10,10 @@ from wsgiref.util import setup_testing_defaults
 
 import pytest
 
-from coord.testing.local_cluster import wait_for
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.integration]
 
-PATIENCE_S = 60
 Start = Callable[..., "Popen[bytes]"]
 
 
@@ -26,9 +25,9 @@ def test_the_application_runs_unchanged(shop: Any, start: Start, tmp_path: Path)
     answered: list[str] = []
     (order,) = shop.site(environ, lambda status, headers: answered.append(status))
     assert answered == ["202 Accepted"]
-    assert shop.app.AsyncResult(order.decode()).get(timeout=PATIENCE_S) == 800
+    assert shop.app.AsyncResult(order.decode()).get(timeout=TIMEOUT_S) == 800
 
-    assert shop.charge.delay(2).get(timeout=PATIENCE_S) == 2
+    assert shop.charge.delay(2).get(timeout=TIMEOUT_S) == 2
 
     later = shop.price.apply_async((1, 2), countdown=3600)
     inspect = shop.app.control.inspect(timeout=10, limit=1)
@@ -47,8 +46,8 @@ def test_the_task_of_a_killed_worker_runs_on_another(
     notes = tmp_path / "notes"
     first = start("worker", "-n", "a@test", "-c", "1", "-l", "INFO", until="ready.")
     held = shop.hold.delay(str(notes))
-    wait_for(notes.exists, PATIENCE_S, lambda: "the task does not start")
+    until(notes.exists, "the task does not start")
 
     os.killpg(first.pid, signal.SIGKILL)
     start("worker", "-n", "b@test", "-c", "1", "-l", "INFO", until="ready.")
-    assert held.get(timeout=PATIENCE_S) == "again"
+    assert held.get(timeout=TIMEOUT_S) == "again"

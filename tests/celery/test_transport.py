@@ -16,12 +16,12 @@ from coord import aio
 from coord.celery import large_values, together
 from coord.celery.overview import celery_queues, celery_tasks
 from coord.errors import ErrorCode, Misuse, Unavailable
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.integration]
 
 assert coord.celery.registration.serializer
 
-PATIENCE_S = 30
 QUEUE = kombu.Queue("mail", routing_key="mail")
 
 
@@ -35,7 +35,7 @@ def received(connection: Any, count: int, *, ack: bool = True) -> list[Any]:
     found: list[Any] = []
     with connection.Consumer([QUEUE], on_message=found.append):
         while len(found) < count:
-            connection.drain_events(timeout=PATIENCE_S)
+            connection.drain_events(timeout=TIMEOUT_S)
         if ack:
             for message in found:
                 message.ack()
@@ -232,7 +232,7 @@ os.close(0)
 with kombu.Connection(sys.argv[1]) as connection:
     connection.default_channel
 """
-    subprocess.run([sys.executable, "-c", program, space_url], check=True, timeout=PATIENCE_S)
+    subprocess.run([sys.executable, "-c", program, space_url], check=True, timeout=TIMEOUT_S)
 
 
 def test_sending_to_a_cluster_that_does_not_answer_is_tried_once(

@@ -19,10 +19,10 @@ from celery.exceptions import TimeoutError as CeleryTimeoutError
 from celery.result import GroupResult, ResultSet
 
 from coord.celery.result_watches import SINGLE_MAX
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.integration]
 
-PATIENCE_S = 30
 NAMES = ["report/7", "report/7/part1", "report%2F7", "50 % done", "zahl:ü", "売上", "-", "a.b"]
 
 
@@ -42,7 +42,7 @@ def test_a_result_can_be_read_again_and_again(app: Celery) -> None:
     gc.disable()  # so that old result objects end at the worst time
     try:
         for number in range(100):
-            assert app.AsyncResult("price").get(timeout=PATIENCE_S) == 5
+            assert app.AsyncResult("price").get(timeout=TIMEOUT_S) == 5
             if number % 10 == 9:
                 gc.collect()
     finally:
@@ -54,13 +54,13 @@ def test_all_objects_of_a_result_are_answered_in_all_threads(app: Celery) -> Non
     with ThreadPoolExecutor(6) as threads:
         with pytest.raises(CeleryTimeoutError):
             shared.get(timeout=0.01)
-        asked = [threads.submit(app.AsyncResult("price").get, timeout=PATIENCE_S) for _ in "123"]
-        asked += [threads.submit(shared.get, timeout=PATIENCE_S) for _ in "12"]
+        asked = [threads.submit(app.AsyncResult("price").get, timeout=TIMEOUT_S) for _ in "123"]
+        asked += [threads.submit(shared.get, timeout=TIMEOUT_S) for _ in "12"]
         impatient = threads.submit(shared.get, timeout=0.05)
         with pytest.raises(CeleryTimeoutError):
-            impatient.result(PATIENCE_S)
+            impatient.result(TIMEOUT_S)
         end(app, price=5)
-        assert [each.result(PATIENCE_S) for each in asked] == [5] * 5
+        assert [each.result(TIMEOUT_S) for each in asked] == [5] * 5
 
 
 def test_a_wait_without_time_finds_what_is_there(app: Celery) -> None:
@@ -74,15 +74,15 @@ def test_a_group_is_joined_whether_its_results_came_before_or_after(app: Celery)
     group = GroupResult("all", [app.AsyncResult(name) for name in "abc"])
     group.save()
     end(app, a=1, b=2)
-    assert group[0].get(timeout=PATIENCE_S) == 1
+    assert group[0].get(timeout=TIMEOUT_S) == 1
     with pytest.raises(CeleryTimeoutError):
         group.get(timeout=0)
     end(app, c=3)
     for _ in range(2):
-        assert group.get(timeout=PATIENCE_S) == [1, 2, 3]
+        assert group.get(timeout=TIMEOUT_S) == [1, 2, 3]
         restored = GroupResult.restore("all", app=app)
-        assert restored.get(timeout=PATIENCE_S) == [1, 2, 3]
-    assert ResultSet(list(group), app=app).get(timeout=PATIENCE_S) == [1, 2, 3]
+        assert restored.get(timeout=TIMEOUT_S) == [1, 2, 3]
+    assert ResultSet(list(group), app=app).get(timeout=TIMEOUT_S) == [1, 2, 3]
     assert list(ResultSet([], app=app).iter_native()) == []
 
 
@@ -90,16 +90,16 @@ def test_threads_that_join_the_same_group_all_get_its_results(app: Celery) -> No
     names = [f"task-{number}" for number in range(40)]
     groups = [GroupResult("all", list(map(app.AsyncResult, names))) for _ in range(4)]
     with ThreadPoolExecutor(len(groups)) as threads:
-        joined = [threads.submit(group.get, timeout=PATIENCE_S) for group in groups]
+        joined = [threads.submit(group.get, timeout=TIMEOUT_S) for group in groups]
         end(app, **{name: number for number, name in enumerate(names)})
-        assert [each.result(PATIENCE_S) for each in joined] == [list(range(40))] * len(groups)
+        assert [each.result(TIMEOUT_S) for each in joined] == [list(range(40))] * len(groups)
 
 
 def test_an_inner_group_is_joined_as_a_list(app: Celery) -> None:
     inner = GroupResult("inner", [app.AsyncResult("b"), app.AsyncResult("c")])
     group = GroupResult("outer", [app.AsyncResult("a"), inner])
     end(app, a=1, b=2, c=3)
-    assert group.get(timeout=PATIENCE_S) == [1, [2, 3]]
+    assert group.get(timeout=TIMEOUT_S) == [1, [2, 3]]
 
 
 def test_a_callback_is_called_while_another_result_is_awaited(app: Celery) -> None:
@@ -108,7 +108,7 @@ def test_a_callback_is_called_while_another_result_is_awaited(app: Celery) -> No
     end(app, first=1, second=2)
     for number in range(100):
         end(app, **{str(number): number})
-        app.AsyncResult(str(number)).get(timeout=PATIENCE_S)
+        app.AsyncResult(str(number)).get(timeout=TIMEOUT_S)
         if called:
             break
     assert [each.id for each in called] == ["first"]
@@ -123,11 +123,11 @@ def test_each_state_is_passed_on_before_the_result(app: Celery) -> None:
         done.set()
 
     with ThreadPoolExecutor(1) as threads:
-        result = threads.submit(app.AsyncResult("price").get, timeout=PATIENCE_S, on_message=note)
+        result = threads.submit(app.AsyncResult("price").get, timeout=TIMEOUT_S, on_message=note)
         app.backend.store_result("price", {"done": 1}, "PROGRESS")
-        assert done.wait(PATIENCE_S)
+        assert done.wait(TIMEOUT_S)
         end(app, price=5)
-        assert result.result(PATIENCE_S) == 5
+        assert result.result(TIMEOUT_S) == 5
     assert seen == ["PROGRESS", "SUCCESS"]
 
 
@@ -138,7 +138,7 @@ from celery import Celery
 app = Celery("threads", backend=sys.argv[1])
 
 def ask():
-    answers.append(app.AsyncResult("price").get(timeout={PATIENCE_S}))
+    answers.append(app.AsyncResult("price").get(timeout={TIMEOUT_S}))
 
 answers = []
 ask()
@@ -167,7 +167,7 @@ with Celery("brief", backend=sys.argv[1], set_as_current=False) as app:
     app.backend.mark_as_done("price", 5)
     pending = app.AsyncResult("never")
     pending.then(print)  # which leaves a watch
-    assert app.AsyncResult("price").get(timeout={PATIENCE_S}) == 5
+    assert app.AsyncResult("price").get(timeout={TIMEOUT_S}) == 5
     portal, connection = app.backend.cluster._portal, weakref.ref(app.backend.cluster)
 del app, pending
 
@@ -175,7 +175,7 @@ def is_closed():
     gc.collect()
     return not portal.alive
 
-wait_for(is_closed, {PATIENCE_S}, lambda: f"still open; not collected: {{connection()}}")
+wait_for(is_closed, {TIMEOUT_S}, lambda: f"still open; not collected: {{connection()}}")
 """
 
 
@@ -200,7 +200,7 @@ def test_a_group_that_is_sent_and_dropped_is_forgotten(
     tasks = [weakref.ref(each) for each in sent.results]
     if waits_for_another:
         end(app, price=5)
-        assert app.AsyncResult("price").get(timeout=PATIENCE_S) == 5
+        assert app.AsyncResult("price").get(timeout=TIMEOUT_S) == 5
     del sent
     gc.collect()
     assert [each() for each in tasks] == [None] * 3
@@ -219,7 +219,7 @@ def test_the_callback_of_a_group_is_called_while_another_result_is_awaited(app: 
     end(app, **{each.id: 1 for each in sent.results})
     for number in range(100):
         end(app, **{str(number): number})
-        app.AsyncResult(str(number)).get(timeout=PATIENCE_S)
+        app.AsyncResult(str(number)).get(timeout=TIMEOUT_S)
         if called:
             break
     assert [each.id for each in called] == [sent.id]
@@ -229,16 +229,16 @@ def test_the_callback_of_a_group_is_called_while_another_result_is_awaited(app: 
 def test_a_forked_child_waits_on_its_own(app: Celery) -> None:
     group = GroupResult("all", [app.AsyncResult("a"), app.AsyncResult("b")])
     end(app, a=1)
-    assert group[0].get(timeout=PATIENCE_S) == 1
+    assert group[0].get(timeout=TIMEOUT_S) == 1
     child = os.fork()
     if child == 0:
         try:
-            os._exit(10 + sum(group.get(timeout=PATIENCE_S)))
+            os._exit(10 + sum(group.get(timeout=TIMEOUT_S)))
         finally:
             os._exit(1)
     end(app, b=2)
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 13
-    assert group.get(timeout=PATIENCE_S) == [1, 2]
+    assert group.get(timeout=TIMEOUT_S) == [1, 2]
 
 
 def test_large_results_of_any_names_stay_apart(app: Celery) -> None:
@@ -246,10 +246,10 @@ def test_large_results_of_any_names_stay_apart(app: Celery) -> None:
     for name, value in large.items():
         app.backend.mark_as_done(name, value)
     for name, value in large.items():
-        assert app.AsyncResult(name).get(timeout=PATIENCE_S) == value
+        assert app.AsyncResult(name).get(timeout=TIMEOUT_S) == value
     app.AsyncResult("report/7").forget()
     assert app.AsyncResult("report/7").state == "PENDING"
-    assert app.AsyncResult("report/7/part1").get(timeout=PATIENCE_S) == large["report/7/part1"]
+    assert app.AsyncResult("report/7/part1").get(timeout=TIMEOUT_S) == large["report/7/part1"]
 
 
 def test_many_results_are_watched_under_a_key_prefix(app: Celery) -> None:
@@ -318,7 +318,7 @@ def test_the_body_of_a_chord_whose_header_was_saved_is_not_sent_after_a_failure(
     GroupResult("g", [app.AsyncResult("a"), app.AsyncResult("b")]).save()
     assert body_of("g", a=200, b=ValueError("sold out")) is None
     with pytest.raises(Exception, match="sold out"):
-        app.AsyncResult("b").get(timeout=PATIENCE_S)
+        app.AsyncResult("b").get(timeout=TIMEOUT_S)
 
 
 def test_the_body_of_a_chord_gets_the_results_of_inner_groups_as_lists(

@@ -17,10 +17,10 @@ from coord.transport.zeromq_channel import ZmqDialer
 from coord.transport.zmtp import NodeTransport, open_node_transport
 from coord.transport.zmtp_channel import ZmtpDialer
 from tests.transport.certificates import Authority
+from tests.waiting import TIMEOUT_S
 
 T = TypeVar("T")
 
-PATIENCE_S = 60.0
 SETTINGS = LinkSettings(
     queue_messages=8,
     receive_bytes_max=200_000,
@@ -91,7 +91,7 @@ class MemoryWorld:
         return self.dialer()
 
     def settle(self, reached: Callable[[], bool]) -> None:
-        end_ms = self._schedule.now_ms + 1000 * PATIENCE_S
+        end_ms = self._schedule.now_ms + 1000 * TIMEOUT_S
         while not reached():
             assert self._schedule.now_ms < end_ms, "not reached"
             self._schedule.step(self._schedule.now_ms + 1.0)
@@ -143,7 +143,7 @@ class SocketWorld:
         return self._dialers[-1]
 
     def settle(self, reached: Callable[[], bool]) -> None:
-        end_s = time.monotonic() + PATIENCE_S
+        end_s = time.monotonic() + TIMEOUT_S
         while not reached():
             assert time.monotonic() < end_s, "not reached"
             for node in self._nodes.values():

@@ -18,8 +18,8 @@ from pathlib import Path
 
 import httpx
 
-from coord.testing.local_cluster import wait_for
 from tests.docs.pages import blocks, shows
+from tests.waiting import until
 
 _PROMPT = "-- ready --\n"
 _CONSOLE = "127.0.0.1:7480"
@@ -81,7 +81,7 @@ class Terminal:
 
     def _wait_until_logged(self, text: str) -> None:
         self._log.touch()
-        wait_for(lambda: text in self._log.read_text(), 120, self._log.read_text)
+        until(lambda: text in self._log.read_text(), self._log.read_text)
 
     def wait_for_console(self) -> str:
         """Return the URL of the console once it answers."""

@@ -13,12 +13,13 @@ import pytest
 import coord
 from coord.simulation.chaos.node_fleet import started_fleet
 from coord.testing import started_cluster
-from coord.testing.local_cluster import stop, wait_for
+from coord.testing.local_cluster import stop
 from coord.workers import Flow, Kit, LifecycleEvent, Pipeline, Signal, Stage, Unique, listed
 from tests.docs.command_lines import CommandLines
 from tests.docs.pages import ROOT
 from tests.docs.stubs import job, steps
 from tests.docs.test_command_lines import LINES, runnable
+from tests.waiting import until
 
 pytestmark = [pytest.mark.usefixtures("isolated"), pytest.mark.integration]
 UNCLAIMED = dict.fromkeys(
@@ -312,7 +313,7 @@ def test_examples_run_on_a_worker(lines, member, shell):
     start = ["worker", "start", "-A", "idle:app", "-c1", "--name", "box-4711"]
     worker = subprocess.Popen([sys.executable, "-m", "coord.cli", *start])
     try:
-        wait_for(lambda: "box-4711" in shell("worker list"), 60, lambda: "no worker")
+        until(lambda: "box-4711" in shell("worker list"), "no worker")
         shell(*lines)
         assert worker.wait(60) == 0
     finally:

@@ -19,9 +19,10 @@ from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.client.config.credentials import Access
 from coord.errors import CoordError, ErrorCode, Refused
 from coord.simulation.cluster.actors.users import ROOT_PASSWORD, apply_change, users_on
-from coord.testing.local_cluster import free_base_port, wait_for
+from coord.testing.local_cluster import free_base_port
 from coord.transport.zmtp_channel import ZmtpDialer
 from tests import shifted_clock
+from tests.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
 DEPLOY = ROOT / "deploy"
@@ -203,7 +204,7 @@ class Site:
             return voters == names == {each.name for each in members}
 
         with self.connect(machines) as client:
-            wait_for(are_there, 60.0, lambda: seen[-1])
+            until(are_there, lambda: seen[-1])
             for machine in machines:
                 client.get("a", endpoint=machine.client)  # it has applied all that came before
         for machine in machines:
@@ -224,9 +225,7 @@ class Site:
 def _refuses_plain(machine: Machine) -> None:
     with closing(ZmtpDialer()) as dialer:
         channel = dialer.dial(machine.client.replace("tls:", "tcp:"))
-        wait_for(
-            lambda: not channel.link_events() and "speaks TLS" in channel.fault, 60, machine.log
-        )
+        until(lambda: not channel.link_events() and "speaks TLS" in channel.fault, machine.log)
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from pathlib import Path
 import attrs
 import psutil
 
-from coord.testing.local_cluster import wait_for
+from tests.waiting import until
 
 SYSTEMCTL = Path(__file__).with_name("systemctl.py")
 SHOP = """
@@ -84,7 +84,7 @@ class Host:
         return "".join(f"\n{file.name}:\n{file.read_text()}" for file in self.root.glob("*.log"))
 
     def wait_for_log(self, unit: str, text: str) -> None:
-        wait_for(lambda: text in (self.root / f"{unit}.log").read_text(), 90, self.logs)
+        until(lambda: text in (self.root / f"{unit}.log").read_text(), self.logs)
 
     def processes(self) -> list[psutil.Process]:
         """Return those of its services, with their children."""

@@ -7,11 +7,11 @@ import pytest
 
 from coord.process.exits import wait_for_exit
 from coord.testing.local_cluster import free_base_port
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
 COORD = ("-m", "coord.cli")
 WORKER = (*COORD, "worker", "start", "-A", "shop:app", "-c", "1")
-PATIENCE_S = 30
 HOUR = "3600"
 SHOP = """
 import os, subprocess
@@ -72,7 +72,7 @@ def test_a_cluster_with_tls_runs_a_job_and_ends_with_its_killed_parent(mac):
     assert mac.run(*COORD, "lock", "door", "--", "echo", "inside") == "inside\n"
     nodes = psutil.Process(up.pid).children()
     up.kill()
-    assert [wait_for_exit(node.pid, PATIENCE_S) for node in nodes] == [True] * 3
+    assert [wait_for_exit(node.pid, TIMEOUT_S) for node in nodes] == [True] * 3
 
 
 def test_the_embedded_store_starts_in_a_long_folder_and_stops(mac):
@@ -88,7 +88,7 @@ def test_a_killed_worker_takes_a_stuck_child_and_its_programs_along(mac, cluster
     mac.environment |= {"COORD_ENDPOINTS": cluster.endpoints, "SPACE": "killed/"}
     worker, pids = hanging_job(mac)
     worker.kill()
-    assert [wait_for_exit(pid, PATIENCE_S) for pid in pids] == [True, True]
+    assert [wait_for_exit(pid, TIMEOUT_S) for pid in pids] == [True, True]
 
 
 def test_a_worker_that_wakes_ends_the_job_that_others_have_by_now(mac, cluster):
@@ -98,7 +98,7 @@ def test_a_worker_that_wakes_ends_the_job_that_others_have_by_now(mac, cluster):
     # Only the worker's clock jumps. Without the option, the cluster would confirm its claim.
     worker, pids = hanging_job(mac, "--ttl", "600", "--stop-at-lease-end", MASK_SLEEP_S=HOUR)
     worker.send_signal(signal.SIGPROF)
-    assert [wait_for_exit(pid, PATIENCE_S) for pid in pids] == [True, True]
+    assert [wait_for_exit(pid, TIMEOUT_S) for pid in pids] == [True, True]
 
 
 def test_the_holder_of_a_lock_that_wakes_ends_its_command_and_what_that_started(mac, cluster):
@@ -111,7 +111,7 @@ def test_the_holder_of_a_lock_that_wakes_ends_its_command_and_what_that_started(
     )  # fmt: skip
     program = int(until(holder, "started").split()[1])
     holder.send_signal(signal.SIGPROF)
-    *_, cause, last = holder.communicate(timeout=PATIENCE_S)[0].splitlines()
+    *_, cause, last = holder.communicate(timeout=TIMEOUT_S)[0].splitlines()
     assert "the process was suspended" in cause
     assert last == "coord: the lock was lost"
     assert wait_for_exit(program, 0)
@@ -190,7 +190,7 @@ def test_a_store_that_does_not_sync_says_so_and_outlives_its_process(mac):
         assert "--unsafe-no-fsync" in (mac.folder / "home" / "node.log").read_text()
         node = psutil.Process(int((mac.folder / "home" / "lock").read_text()))
         node.kill()
-        assert wait_for_exit(node.pid, PATIENCE_S)
+        assert wait_for_exit(node.pid, TIMEOUT_S)
         assert mac.run(*COORD, "get", "a").endswith("a\nb\n")
     finally:
         mac.run(*COORD, "embedded", "stop")

@@ -16,10 +16,9 @@ from coord.client.blocking import Client, Session
 from coord.client.retrying import keep_running, until_answered
 from coord.errors import CoordError
 from coord.recipes import SessionLost, Signal, Size, blocking
-from coord.testing.local_cluster import wait_for
+from tests.waiting import until
 
 F = TypeVar("F")
-WAIT_S = 60.0
 COVERED: set[str] = set()
 
 
@@ -30,7 +29,7 @@ def covers(names: str) -> Callable[[F], F]:
 
 
 def eventually(holds: Callable[[], object]) -> None:
-    wait_for(lambda: bool(holds()), WAIT_S, lambda: "it did not happen")
+    until(lambda: bool(holds()), "it did not happen")
 
 
 class Watched(NamedTuple):

@@ -35,7 +35,6 @@ from tests.recipes.adversities import (
     HOLDS,
     USES,
     VIEWS,
-    WAIT_S,
     Holding,
     MakeHold,
     MakeView,
@@ -46,6 +45,7 @@ from tests.recipes.adversities import (
     latch,
 )
 from tests.recipes.lone_member import LoneMember
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [
     pytest.mark.integration,
@@ -69,7 +69,7 @@ def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @pytest.fixture
 def client(endpoints: str) -> Iterator[Client]:
-    with coord.connect(endpoints, timeout=WAIT_S) as made:
+    with coord.connect(endpoints, timeout=TIMEOUT_S) as made:
         yield made
 
 
@@ -83,7 +83,7 @@ def child(work: Callable[[], object]) -> Iterator[None]:
     """Do `work` in a forked process during the block; it must succeed."""
     if not (pid := os.fork()):
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
-        signal.alarm(2 * int(WAIT_S))
+        signal.alarm(2 * int(TIMEOUT_S))
         try:
             work()
             os._exit(0)
@@ -110,7 +110,7 @@ def counted(client: Client, key: str) -> int:
 
 
 def contend(client: Client, holding: Holding, name: str, threads: int = 3) -> None:
-    with client.session(ttl=WAIT_S) as session, ThreadPoolExecutor(threads) as pool:
+    with client.session(ttl=TIMEOUT_S) as session, ThreadPoolExecutor(threads) as pool:
         list(pool.map(lambda _: count_up(client, holding, session, f"n/{name}"), range(threads)))
 
 
@@ -153,7 +153,7 @@ def test_a_hold_excludes_a_forked_child(row: MakeHold, client: Client, name: str
 def test_a_child_that_leaves_the_block_of_its_parent_releases_nothing(
     row: MakeHold, client: Client, name: str
 ) -> None:
-    with client.session(ttl=WAIT_S) as session, ExitStack() as block:
+    with client.session(ttl=TIMEOUT_S) as session, ExitStack() as block:
         block.enter_context(row(client, name)(session))
         before = client.get(f"{name}/", prefix=True).kvs
         with child(lambda: (client.get("any"), block.close(), session.close())):  # type: ignore[func-returns-value]
@@ -189,7 +189,7 @@ def test_a_child_does_not_wait_for_a_computation_of_its_parent(client: Client, n
 
     def overtaken(_: object) -> str:
         client.put(f"{name}/result", "of another")
-        ending.wait(3 * WAIT_S)
+        ending.wait(3 * TIMEOUT_S)
         return "dropped"
 
     try:
@@ -239,7 +239,7 @@ def test_a_fork_of_a_computation_is_no_candidate(client: Client, name: str) -> N
             wait_for(lambda: client.get(f"{name}/line/", prefix=True).count > 1, 0.5, str)
 
     def compute(_: object) -> str:
-        entered.wait(WAIT_S)
+        entered.wait(TIMEOUT_S)
         try:
             with child(work):
                 return "alone"
@@ -330,7 +330,7 @@ def test_a_hold_ignores_foreign_keys_and_ends_with_a_block_that_raises(
 @pytest.fixture(scope="module")
 def burdened(endpoints: str) -> Iterator[Client]:
     """Return a client with a watch whose 20 MB nobody reads."""
-    with coord.connect(endpoints, timeout=WAIT_S) as made, made.watch("unread"):
+    with coord.connect(endpoints, timeout=TIMEOUT_S) as made, made.watch("unread"):
         for _ in range(40):
             made.put("unread", bytes(500_000))
         yield made
@@ -383,12 +383,12 @@ def aftermath(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Aftermath]:
         for watched in views.values():
             stack.enter_context(watched.view)
         eventually(lambda: all(each.view.error is None for each in views.values()))  # a first build
-        inside, down = threading.Barrier(len(holds) + 1, timeout=WAIT_S), threading.Event()
+        inside, down = threading.Barrier(len(holds) + 1, timeout=TIMEOUT_S), threading.Event()
 
         def hold(holding: Holding) -> None:
             with contextlib.suppress(coord.recipes.SessionLost), holding(session):
                 inside.wait()
-                down.wait(WAIT_S)
+                down.wait(TIMEOUT_S)
 
         with ThreadPoolExecutor(len(holds)) as pool:
             blocks = pool.map(hold, holds.values())
@@ -485,7 +485,7 @@ def story(tmp_path_factory: pytest.TempPathFactory) -> Story:
             made = Program(stack.enter_context(client), prefix)
             return stack.enter_context(contextlib.closing(made))
 
-        early = program("early", WAIT_S)
+        early = program("early", TIMEOUT_S)
         before = [early.work(1)]
         member.save()
         before.append(early.work(2))
@@ -506,14 +506,14 @@ def story(tmp_path_factory: pytest.TempPathFactory) -> Story:
         late.close()
 
         root = stack.enter_context(
-            coord.connect(member.endpoints, timeout=WAIT_S, user="root", password="of root")
+            coord.connect(member.endpoints, timeout=TIMEOUT_S, user="root", password="of root")
         )
         root.auth.add_user("root", "of root", ["root"])
         root.auth.add_role("all")
         root.auth.grant_permission("all", "readwrite", "", prefix=True)
         root.auth.add_user("app", "of the app", ["all"])
         root.auth.enable()
-        limited = program("limited", WAIT_S, user="app", password="of the app")
+        limited = program("limited", TIMEOUT_S, user="app", password="of the app")
         before.append(limited.work(1))
         root.auth.revoke_role("app", "all")
 

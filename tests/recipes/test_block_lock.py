@@ -16,7 +16,8 @@ from coord import aio, ops
 from coord.client.blocking import Client
 from coord.errors import Misuse
 from coord.recipes import NotHolder, SessionLost, StillHeld, blocking
-from coord.testing.local_cluster import started_cluster, stop, wait_for
+from coord.testing.local_cluster import started_cluster, stop
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -63,7 +64,7 @@ def test_a_thread_enters_again_and_holds_it_until_the_outer_block_ends(client: C
         assert outer.is_lost
         with blocking.Lock(client, "again").acquire(session) as hold:
             assert hold.token > outer.token
-    wait_for(lambda: set(client.leases().leases) <= before, 60, lambda: "a lease was left")
+    until(lambda: set(client.leases().leases) <= before, "a lease was left")
 
 
 def test_tasks_exclude_each_other_and_their_parent(endpoints: str) -> None:
@@ -107,7 +108,7 @@ def test_no_nested_block_enters_a_lock_that_is_lost(client: Client) -> None:
     def lose_and_enter_again() -> None:
         with client.lock("lost", ttl=2) as outer:
             client.revoke(client.get("lost/", prefix=True).kvs[0].lease)
-            wait_for(lambda: outer.is_lost, 60, lambda: "the loss was not noticed")
+            until(lambda: outer.is_lost, "the loss was not noticed")
             with client.lock("lost") as inner:
                 entered.append(inner)
 

@@ -19,9 +19,9 @@ from coord.recipes import blocking
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld
 from coord.recipes.gates.conditions import Signal
 from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
+from tests.waiting import TIMEOUT_S
 
 NODE = "tcp://node:1"
-WAIT_S = 10.0
 
 
 @pytest.fixture
@@ -55,7 +55,7 @@ def test_a_lock_is_taken_held_and_released_by_threads(client: Client) -> None:
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(WAIT_S)
+        thread.join(TIMEOUT_S)
     assert count == 20
     assert client.get("l/", prefix=True).count == 0
 
@@ -122,7 +122,7 @@ def test_gates_and_queues_of_every_kind_have_faces(client: Client) -> None:
             gate.force("me")
             (item,) = blocking.Consumer(queue, session, "me", gate).take()
             assert gate.wait().by == "me"
-    moving.join(WAIT_S)
+    moving.join(TIMEOUT_S)
     assert not moving.is_alive()
 
 

@@ -14,9 +14,9 @@ from coord.recipes import blocking
 from coord.recipes.monitor import ChangeKind, KeyChange
 from coord.recipes.registry import Instance
 from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
+from tests.waiting import TIMEOUT_S
 
 NODE = "tcp://node:1"
-WAIT_S = 10.0
 
 
 @pytest.fixture
@@ -58,7 +58,7 @@ def test_settings_are_values_kept_up_by_the_clients_thread(client: Client) -> No
     rate.on_change(told.put)
     with config:
         config.set("rate", 250)
-        assert told.get(timeout=WAIT_S) == 250
+        assert told.get(timeout=TIMEOUT_S) == 250
         assert rate.value == 250
 
 
@@ -79,4 +79,4 @@ def test_sightings_come_to_a_queue(client: Client) -> None:
     with blocking.Monitor(client, "g/") as monitor:
         monitor.on(seen.put)
         client.put("g/a", "1")
-        assert seen.get(timeout=WAIT_S).what is ChangeKind.CAME
+        assert seen.get(timeout=TIMEOUT_S).what is ChangeKind.CAME

@@ -15,9 +15,9 @@ from coord.recipes import BlobStore, Build, Leadership, StorageUnavailable, Unde
 from coord.recipes.blobs import CHUNK_BYTES
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import LargeValues
+from tests.waiting import TIMEOUT_S
 
 LARGE = os.urandom(CHUNK_BYTES + 1)
-WAIT_S = 10.0
 GOLDEN = Path(__file__).parents[1] / "golden" / "build-blob-1.json"
 
 
@@ -37,7 +37,7 @@ async def test_a_plain_function_computes_while_the_loop_goes_on() -> None:
     def compute(leadership: Leadership) -> str:
         turned = threading.Event()
         loop.call_soon_threadsafe(turned.set)
-        return f"{turned.wait(WAIT_S)} {leadership.has_ended()}"
+        return f"{turned.wait(TIMEOUT_S)} {leadership.has_ended()}"
 
     async with client.session() as session:
         assert (await Build(client, "b/").take_part(session, compute)).value == b"True False"
@@ -66,12 +66,12 @@ async def test_a_deposed_plain_function_is_told_and_ends_before_the_next_begins(
         offices.append(leadership)
         number = len(offices)
         begun.set()
-        let.wait(WAIT_S)
+        let.wait(TIMEOUT_S)
         return f"computation {number}"
 
     async with client.session() as session:
         building = asyncio.create_task(Build(client, "b/").take_part(session, compute))
-        await asyncio.to_thread(begun.wait, WAIT_S)
+        await asyncio.to_thread(begun.wait, TIMEOUT_S)
         await client.delete("b/line/", prefix=True)
         await settle(200)
         assert [office.has_ended() for office in offices] == [True]
@@ -231,13 +231,13 @@ async def test_a_slow_follower_gets_the_version_that_superseded_its_own(tmp_path
     class Slow(BlobStore):
         def read(self, blob):
             reading.set()
-            let.wait(WAIT_S)
+            let.wait(TIMEOUT_S)
             return super().read(blob)
 
     build = Build(cluster.client(), "b/", blobs=BlobStore(tmp_path, create=True))
     first = await publish(cluster, build, LARGE)
     following = asyncio.create_task(Build(cluster.client(), "b/", blobs=Slow(tmp_path)).wait())
-    await asyncio.to_thread(reading.wait, WAIT_S)
+    await asyncio.to_thread(reading.wait, TIMEOUT_S)
     second = await publish(cluster, build, LARGE + b"2", after=first.revision)
     third = await publish(cluster, build, LARGE + b"3", after=second.revision)
     let.set()

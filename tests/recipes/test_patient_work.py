@@ -10,9 +10,9 @@ import pytest
 import coord
 from coord.recipes import blocking
 from coord.testing.local_cluster import free_base_port, started_cluster
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(300)]
-WAIT_S = 120.0
 
 
 def test_builds_and_consumers_deliver_when_the_cluster_is_back(tmp_path: Path) -> None:
@@ -22,7 +22,7 @@ def test_builds_and_consumers_deliver_when_the_cluster_is_back(tmp_path: Path) -
     def compute(leadership: blocking.Leadership) -> str:
         computed.append(leadership.token)
         computing.set()
-        down.wait(WAIT_S)
+        down.wait(TIMEOUT_S)
         return "index"
 
     with ExitStack() as store, ThreadPoolExecutor() as pool:
@@ -35,14 +35,16 @@ def test_builds_and_consumers_deliver_when_the_cluster_is_back(tmp_path: Path) -
             (item,) = consumer.take()
             taking = pool.submit(blocking.Consumer(queue, patient, "idle").take)
             builds = [pool.submit(build.take_part, each, compute) for each in (None, patient)]
-            assert computing.wait(WAIT_S)
+            assert computing.wait(TIMEOUT_S)
             store.close()
             down.set()
             completing = pool.submit(consumer.complete, item)
-            assert hasty.lost.wait(WAIT_S)
+            assert hasty.lost.wait(TIMEOUT_S)
             store.enter_context(started_cluster(tmp_path, nodes=1, base_port=base))
-            assert completing.result(WAIT_S)
-            assert [each.result(WAIT_S).value for each in builds] == [b"index"] * 2
+            assert completing.result(TIMEOUT_S)
+            assert [each.result(TIMEOUT_S).value for each in builds] == [b"index"] * 2
             queue.put("more")
-            assert [(each.body, each.attempt) for each in taking.result(WAIT_S)] == [(b"more", 1)]
+            assert [(each.body, each.attempt) for each in taking.result(TIMEOUT_S)] == [
+                (b"more", 1)
+            ]
     assert len(computed) == 1

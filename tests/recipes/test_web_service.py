@@ -15,14 +15,15 @@ from typing import Any
 import pytest
 
 import coord
-from coord.testing.local_cluster import free_base_port, started_cluster, wait_for
+from coord.testing.local_cluster import free_base_port, started_cluster
+from tests import waiting
+from tests.waiting import TIMEOUT_S
 
 httpx = pytest.importorskip("httpx")
 pytest.importorskip("gunicorn")
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(600)]
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "web_service"
-WAIT_S = 120.0
 
 
 @contextlib.contextmanager
@@ -48,7 +49,7 @@ def serving(server: str, port: int, endpoints: str, log: Path) -> Iterator[Calla
     def kill(number: int = signal.SIGKILL) -> None:
         if process.returncode is None:
             os.killpg(process.pid, number)
-            process.wait(WAIT_S)
+            process.wait(TIMEOUT_S)
 
     try:
         yield kill
@@ -68,7 +69,7 @@ def test_no_update_is_lost_when_an_instance_dies_and_the_store_restarts(tmp_path
         return {}
 
     def until(holds: Callable[[], bool]) -> None:
-        wait_for(holds, WAIT_S, log.read_text)
+        waiting.until(holds, log.read_text)
 
     def order(port: int) -> None:
         number = next(numbers)
@@ -86,11 +87,11 @@ def test_no_update_is_lost_when_an_instance_dies_and_the_store_restarts(tmp_path
 
     with contextlib.ExitStack() as stack:
         http = stack.enter_context(
-            httpx.Client(timeout=WAIT_S, trust_env=False, headers={"connection": "close"})
+            httpx.Client(timeout=TIMEOUT_S, trust_env=False, headers={"connection": "close"})
         )
         store = stack.enter_context(contextlib.ExitStack())
         cluster = store.enter_context(started_cluster(tmp_path, nodes=1, base_port=base))
-        client = stack.enter_context(coord.connect(cluster.endpoints, timeout=WAIT_S))
+        client = stack.enter_context(coord.connect(cluster.endpoints, timeout=TIMEOUT_S))
         *stops, kill = [
             stack.enter_context(serving(server, port, cluster.endpoints, log))
             for server, port in zip(("gunicorn", "uvicorn", "gunicorn"), ports, strict=True)

@@ -8,7 +8,8 @@ import pytest
 
 import coord
 from coord.recipes import BlobStore, blocking
-from coord.testing.local_cluster import started_cluster, wait_for
+from coord.testing.local_cluster import started_cluster
+from tests.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(300)]
 # Receives the newest version, and builds the next.
@@ -56,7 +57,7 @@ def test_an_old_program_receives_a_rolled_back_folder_and_builds_on(previous_rel
                 env=os.environ | {"PYTHONPATH": str(previous_release)},
                 check=True,
             )
-            wait_for(lambda: view.wait().version == 4, 60, lambda: str(view.error))
+            until(lambda: view.wait().version == 4, lambda: str(view.error))
             assert view.wait().value == bytes(2_000_000)
         assert (into / "file").read_bytes() == b"1" * 2_000_000
         build.roll_back()  # to the version that the old program has kept
@@ -93,7 +94,7 @@ def test_old_and_new_views_take_over_from_each_other(previous_release, tmp_path)
         ) as old:
             try:
                 old_one_has("2 old")
-                wait_for(lambda: (view.error, view.wait().value) == (None, b"old"), 60, str)
+                until(lambda: (view.error, view.wait().value) == (None, b"old"))
                 is_failing = False
                 build.rebuild()
                 old_one_has("3 new")

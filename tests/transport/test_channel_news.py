@@ -14,15 +14,15 @@ from coord.transport.zeromq_channel import ZmqDialer
 from coord.transport.zmtp import NodeTransport, open_node_transport
 from coord.transport.zmtp_channel import ZmtpChannel
 from coord.transport.zmtp_poller import monotonic_ms
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
 ANY_PORT = "tcp://127.0.0.1:0"
-PATIENCE_S = 30.0
 NO_HEARTBEATS = LinkSettings(heartbeat_ms=600_000, heartbeat_timeout_ms=700_000)
 
 
 def _serve_until(node: NodeTransport, holds: Callable[[], object]) -> None:
-    end_s = time.monotonic() + PATIENCE_S
+    end_s = time.monotonic() + TIMEOUT_S
     while not holds():
         assert time.monotonic() < end_s
         node.poller.wait(1)

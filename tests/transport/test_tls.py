@@ -16,7 +16,8 @@ from coord.transport.zmtp_connection import Connection
 from coord.transport.zmtp_wire import GREETING, ready
 from tests.contracts.conftest import Taken
 from tests.transport.certificates import Authority
-from tests.transport.tls_net import PATIENCE_S, SETTINGS, Net
+from tests.transport.tls_net import SETTINGS, Net
+from tests.waiting import TIMEOUT_S
 
 
 def test_a_client_is_known_by_the_name_in_its_certificate(net: Net, authority: Authority) -> None:
@@ -102,7 +103,7 @@ def test_two_hundred_clients_come_at_once(net: Net, authority: Authority) -> Non
         waiting.difference_update(one for one in list(waiting) if LinkEvent.UP in one.link_events())
         return not waiting
 
-    net.settle(all_are_up, 3 * PATIENCE_S)
+    net.settle(all_are_up, 3 * TIMEOUT_S)
     for number, channel in enumerate(channels):
         assert channel.send(b"%d" % number)
     asked: Taken[tuple[bytes, bytes]] = Taken()
@@ -119,7 +120,7 @@ def test_who_waits_for_the_other_side_of_a_handshake_sleeps(net: Net, authority:
         net.settle(lambda: channel.link_events() == [] and _has_arrived(mute))
         caller, _ = mute.accept()
         with caller:
-            caller.settimeout(PATIENCE_S)
+            caller.settimeout(TIMEOUT_S)
             net.settle(lambda: channel.link_events() == [] and _has_arrived(caller))
             assert select.select(channel.filenos(), [], [], 0.1) == ([], [], [])
     node = net.node(authority.member())
@@ -155,7 +156,7 @@ def test_who_hangs_up_in_the_middle_of_a_handshake_is_let_go_at_once(
 ) -> None:
     node = net.node(authority.member(), settings=replace(SETTINGS, handshake_ms=60_000))
     host, _, port = node.listener.address.removeprefix("tls://").rpartition(":")
-    with network.create_connection((host, int(port)), timeout=PATIENCE_S) as half:
+    with network.create_connection((host, int(port)), timeout=TIMEOUT_S) as half:
         half.sendall(b"\x16\x03\x01\x02\x00\x01")
         half.shutdown(network.SHUT_WR)
         net.settle(lambda: net.refusals != [])
@@ -189,7 +190,7 @@ def test_a_slow_line_gets_a_long_message_through_on_one_connection(
         received = bytearray()
         began_s = time.monotonic()
         while payload[-8:] not in received:
-            assert time.monotonic() - began_s < PATIENCE_S
+            assert time.monotonic() - began_s < TIMEOUT_S
             end_s = time.monotonic() + 0.025
             while time.monotonic() < end_s:  # 12 KiB at a time: far longer than silence is borne
                 node.poller.wait(5)

@@ -9,8 +9,8 @@ import pytest
 
 from coord.process.usage import open_files
 from coord.transport.waker import Waker
+from tests.waiting import TIMEOUT_S
 
-PATIENCE_S = 20.0
 ROUNDS = 300
 
 
@@ -18,11 +18,11 @@ def test_a_ring_before_or_during_a_wait_ends_it_once() -> None:
     waker = Waker()
     waker.ring()
     waker.ring()
-    assert waker.wait(PATIENCE_S)
+    assert waker.wait(TIMEOUT_S)
     assert not waker.wait(0)
     bell = threading.Thread(target=waker.ring)
     bell.start()
-    assert waker.wait(PATIENCE_S)
+    assert waker.wait(TIMEOUT_S)
     bell.join()
 
 
@@ -45,7 +45,7 @@ def test_after_its_end_a_waker_touches_no_file_that_got_its_number(tmp_path: Pat
 
 def test_a_waiting_thread_learns_that_its_waker_was_closed() -> None:
     waker, outcomes = Waker(), list[bool]()
-    waiting = threading.Thread(target=lambda: outcomes.append(waker.wait(PATIENCE_S)))
+    waiting = threading.Thread(target=lambda: outcomes.append(waker.wait(TIMEOUT_S)))
     waiting.start()
     waker.close()
     waiting.join()
@@ -68,7 +68,7 @@ def test_files_opened_beside_wakers_that_end_stay_empty(tmp_path: Path) -> None:
             before.close()
             path = tmp_path / str(number)
             with path.open("w+b"):
-                wakers[0].wait(PATIENCE_S)
+                wakers[0].wait(TIMEOUT_S)
             found += [path.read_bytes()]
     finally:
         is_over.set()
@@ -95,4 +95,4 @@ def test_a_forked_child_neither_keeps_nor_wakes_the_waker_of_its_parent() -> Non
     assert os.waitpid(child, 0)[1] == 0
     assert not waker.wait(0)
     waker.ring()
-    assert waker.wait(PATIENCE_S)
+    assert waker.wait(TIMEOUT_S)

@@ -15,11 +15,11 @@ from coord.transport.base import Refusal, SendResult
 from coord.transport.framing import CLIENT_HEADER, PEER_HEADER
 from coord.transport.settings import LinkSettings
 from coord.transport.zmtp import NodeTransport, open_node_transport
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
 
 Socket: TypeAlias = "zmq.Socket[bytes]"
-PATIENCE_S = 60.0
 SETTINGS = LinkSettings(
     heartbeat_ms=20, heartbeat_timeout_ms=500, reconnect_ms=10, reconnect_ms_max=50
 )
@@ -113,7 +113,7 @@ class World:
 
     def settle(self, reached: Callable[[], bool]) -> None:
         """Run the node's loop until `reached`, or fail."""
-        end_s = time.monotonic() + PATIENCE_S
+        end_s = time.monotonic() + TIMEOUT_S
         while not reached():
             assert time.monotonic() < end_s, "not reached"
             self.turn()
@@ -209,7 +209,7 @@ def test_many_dealer_sockets_are_answered_each_its_own(tcp: World) -> None:
         assert tcp.node.listener.send(route, payload) is SendResult.SENT
     tcp.node.listener.flush()
     for number, dealer in enumerate(dealers):
-        assert dealer.poll(int(PATIENCE_S * 1000))
+        assert dealer.poll(int(TIMEOUT_S * 1000))
         assert drain(dealer, []) == [CLIENT_HEADER + b"%d" % number]
 
 
@@ -237,7 +237,7 @@ def test_idle_connections_live_by_their_beats_and_end_without(tcp: World) -> Non
     tcp.settle(lambda: bool(dealer.poll(0) and pull.poll(0)) and len(tcp.from_peers) > 1)
 
     # The node answers no more: that they notice shows that they had asked all the time.
-    assert all(ending.poll(int(PATIENCE_S * 1000)) for ending in endings)
+    assert all(ending.poll(int(TIMEOUT_S * 1000)) for ending in endings)
 
 
 def test_a_link_to_an_idle_socket_that_does_not_beat_lives_by_its_own_beats(tcp: World) -> None:
@@ -247,7 +247,7 @@ def test_a_link_to_an_idle_socket_that_does_not_beat_lives_by_its_own_beats(tcp:
     assert not ending.poll(0)
 
     # The last beat told how long to wait for another.
-    assert ending.poll(int(PATIENCE_S * 1000))
+    assert ending.poll(int(TIMEOUT_S * 1000))
 
 
 # --- ends and refusals ------------------------------------------------------------------------
@@ -269,7 +269,7 @@ def test_a_dealer_socket_finds_a_node_that_was_away(world: World) -> None:
     ending = world.watch(dealer, zmq.EVENT_DISCONNECTED)
     client_address = world.node.listener.address
     world.node.close()
-    assert ending.poll(int(PATIENCE_S * 1000))
+    assert ending.poll(int(TIMEOUT_S * 1000))
     world.from_clients.clear()
     world.node = open_node_transport(world.free_address(), client_address)
     dealer.send(CLIENT_HEADER + b"after")

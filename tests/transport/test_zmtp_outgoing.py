@@ -21,11 +21,11 @@ from coord.transport.zmtp_outgoing import Lookup
 from coord.transport.zmtp_wire import GREETING, ready
 from tests.contracts.conftest import Taken
 from tests.transport.tls_net import Net
+from tests.waiting import TIMEOUT_S
 
 SETTINGS = LinkSettings(
     heartbeat_ms=50, heartbeat_timeout_ms=200, reconnect_ms=10, reconnect_ms_max=50
 )
-PATIENCE_S = 60.0
 PEER = """
 from coord.transport.zmtp import open_node_transport
 node = open_node_transport("tcp://127.0.0.1:0", "tcp://127.0.0.1:0")
@@ -43,7 +43,7 @@ def _node() -> NodeTransport:
 def _accept(listening: network.socket, node: NodeTransport) -> tuple[network.socket, object]:
     """Return the next connection, turning the loop of the one that makes it."""
     listening.setblocking(False)
-    end_s = time.monotonic() + PATIENCE_S
+    end_s = time.monotonic() + TIMEOUT_S
     while True:
         node.poller.wait(2)
         try:
@@ -51,7 +51,7 @@ def _accept(listening: network.socket, node: NodeTransport) -> tuple[network.soc
         except BlockingIOError:
             assert time.monotonic() < end_s, "nobody came"
             continue
-        made.settimeout(PATIENCE_S)
+        made.settimeout(TIMEOUT_S)
         return made, address
 
 
@@ -69,7 +69,7 @@ def _narrow_peer() -> tuple[NodeTransport, network.socket, network.socket]:
 
 
 def _settle(reached: Callable[[], bool], *nodes: NodeTransport) -> None:
-    end_s = time.monotonic() + PATIENCE_S
+    end_s = time.monotonic() + TIMEOUT_S
     while not reached():
         assert time.monotonic() < end_s, "not reached"
         for node in nodes:
@@ -124,7 +124,7 @@ def test_a_slow_line_gets_a_long_message_through_on_one_connection() -> None:
     began_s = time.monotonic()
     with slow:
         while payload[-8:] not in received:
-            assert time.monotonic() - began_s < PATIENCE_S
+            assert time.monotonic() - began_s < TIMEOUT_S
             node.poller.wait(5)
             pause.wait(0.02)  # 12 KiB each 25 ms: far longer than silence is borne
             with contextlib.suppress(BlockingIOError):
@@ -193,12 +193,12 @@ def test_a_slow_name_server_holds_up_nothing(monkeypatch: pytest.MonkeyPatch) ->
         if options.get("flags"):
             raise network.gaierror("not a number")
         asked.set()
-        answer.wait(PATIENCE_S)
+        answer.wait(TIMEOUT_S)
         raise network.gaierror("no such host")
 
     monkeypatch.setattr(network, "getaddrinfo", slow)
     lookup = Lookup(parse("tcp://nowhere.example:1"))
-    assert asked.wait(PATIENCE_S)
+    assert asked.wait(TIMEOUT_S)
     assert lookup.is_over is False
     answer.set()
     _settle(lambda: lookup.is_over)

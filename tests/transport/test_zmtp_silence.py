@@ -15,11 +15,11 @@ from coord.transport.base import LinkEvent, SendResult
 from coord.transport.settings import LinkSettings
 from coord.transport.zeromq_channel import ZmqDialer
 from coord.transport.zmtp import open_node_transport
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
 
 SETTINGS = LinkSettings(heartbeat_ms=50, heartbeat_timeout_ms=200, reconnect_ms=10)
-PATIENCE_S = 60.0
 
 # Only an idle client is missed this soon: what it says stops the count until its next beat.
 CLIENT = """
@@ -56,7 +56,7 @@ def _program(text: str, *args: str) -> Iterator["subprocess.Popen[bytes]"]:
 
 
 def _settle(reached: Callable[[], bool], wait: Callable[[], object]) -> None:
-    end_s = time.monotonic() + PATIENCE_S
+    end_s = time.monotonic() + TIMEOUT_S
     while not reached():
         assert time.monotonic() < end_s, "not reached"
         wait()

@@ -11,11 +11,11 @@ from coord.transport.settings import LinkSettings, TlsFiles
 from coord.transport.zmtp import NodeTransport, open_node_transport
 from coord.transport.zmtp_channel import ZmtpChannel, ZmtpDialer
 from tests.contracts.conftest import Taken
+from tests.waiting import TIMEOUT_S
 
 SETTINGS = LinkSettings(
     heartbeat_ms=100, heartbeat_timeout_ms=2_000, reconnect_ms=10, reconnect_ms_max=50
 )
-PATIENCE_S = 60.0
 
 
 class Net:
@@ -49,7 +49,7 @@ class Net:
         self._dialers.append(ZmtpDialer(replace(settings, tls=tls)))
         return self._dialers[-1].dial(address)
 
-    def settle(self, reached: Callable[[], bool], patience_s: float = PATIENCE_S) -> None:
+    def settle(self, reached: Callable[[], bool], patience_s: float = TIMEOUT_S) -> None:
         """Turn the nodes' loops until `reached`, or fail."""
         end_s = time.monotonic() + patience_s
         while not reached():

@@ -14,9 +14,9 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
 from coord.errors import Misuse, Unavailable
-from coord.testing.local_cluster import wait_for
 from coord.workers import App, Outbox, Relay, Unique
 from coord.workers.outbox.databases import connector, execute
+from tests.waiting import until
 from tests.web.outbox_shop import DRIVERS, Shop
 
 pytestmark = pytest.mark.integration
@@ -99,7 +99,7 @@ def test_relays_and_the_writer_together_enqueue_each_row_once(shop):
             pending = shop.outbox.add(connection, shop.ship.call(order))
             connection.commit()
             pending.enqueue()
-        wait_for(lambda: not shop.relay.waiting(), 60, str)
+        until(lambda: not shop.relay.waiting())
     assert shop.orders() == list(range(30))
     assert "outbox relay" not in [each.name for each in set(threading.enumerate()) - before]
 
@@ -261,7 +261,7 @@ def test_the_commands_create_count_and_relay(start, environment, tmp_path):
             pending = Outbox(app).add(connection, app.job(name=name)(lambda: None).call())
         connection.commit()
         relay = outbox("relay")
-        wait_for(lambda: Outbox(app).find(pending.id) is not None, 60, (tmp_path / "log").read_text)
+        until(lambda: Outbox(app).find(pending.id) is not None, (tmp_path / "log").read_text)
         relay.terminate()
         assert (relay.wait(), outbox("status", "-w", "json").wait()) == (0, 1)
     log = (tmp_path / "log").read_text()

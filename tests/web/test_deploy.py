@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from coord.testing.local_cluster import wait_for
 from coord.workers import App, State
 from coord.workers.worker_registry import living_workers
+from tests.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(400)]
 GOLDEN = Path(__file__).parents[1] / "golden" / "django-releases-1.json"
@@ -102,7 +102,7 @@ class Deploy:
         return (self._folder / "log").read_text()
 
     def until(self, holds):
-        wait_for(holds, 120, self.log)
+        until(holds, self.log)
 
 
 @pytest.fixture

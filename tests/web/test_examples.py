@@ -6,7 +6,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from coord.testing.local_cluster import free_base_port, wait_for
+from coord.testing.local_cluster import free_base_port
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
@@ -53,16 +54,16 @@ def test_an_order_is_shipped_by_a_job_in_the_trace_of_its_request(shop, start, t
             except httpx.TransportError:
                 return ""
 
-        wait_for(lambda: "<form" in page(), 60, log.read_text)
+        until(lambda: "<form" in page(), log.read_text)
         token = {"csrfmiddlewaretoken": client.cookies.get("csrftoken") or ""}
         assert client.post("/", data={"item": "<tea>", **token}).status_code in (302, 303)
-        wait_for(lambda: "&lt;tea&gt;: shipped" in page(), 60, log.read_text)
+        until(lambda: "&lt;tea&gt;: shipped" in page(), log.read_text)
 
     def traces():
         spans = (line.split(" ", 2) for line in log.read_text().splitlines() if line[:5] == "span ")
         return {name: trace for _, trace, name in spans}
 
-    wait_for(lambda: "process default" in traces(), 60, log.read_text)
+    until(lambda: "process default" in traces(), log.read_text)
     assert traces()["order"] == traces()["enqueue default"] == traces()["process default"]
 
 

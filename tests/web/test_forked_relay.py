@@ -8,9 +8,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from coord.testing.local_cluster import wait_for
 from tests import shifted_clock
 from tests.processes import is_gone
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.integration,
@@ -60,10 +60,10 @@ def test_it_relays_without_an_import_of_its_own_also_if_the_log_is_on_a_full_dis
         subprocess.Popen(start, cwd=tmp_path, env=environment, stderr=full) as worker,
     ):
         try:
-            wait_for(lambda: (tmp_path / "shipped").exists() or bool(worker.poll()), 60, str)
+            until(lambda: (tmp_path / "shipped").exists() or bool(worker.poll()))
             family = [each.pid for each in psutil.Process(worker.pid).children(recursive=True)]
         finally:
             worker.terminate()
     assert (worker.returncode, (tmp_path / "imports").read_text()) == (0, ".")
     assert len(family) == 3  # the application, a child and the relay
-    wait_for(lambda: all(map(is_gone, family)), 10, str)
+    until(lambda: all(map(is_gone, family)))

@@ -20,8 +20,9 @@ from starlette.testclient import TestClient
 
 from coord.errors import Misuse
 from coord.integrations.flask import init_app
-from coord.testing.local_cluster import free_base_port, wait_for
+from coord.testing.local_cluster import free_base_port
 from coord.workers import App, AsyncKit, Kit, State
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.integration,
@@ -203,7 +204,7 @@ def test_each_request_to_a_server_with_several_processes_enqueues_one_job(
                 for _ in range(count)
             ]
 
-    wait_for(listens, 60, (tmp_path / "log").read_text)
+    until(listens, (tmp_path / "log").read_text)
     with ThreadPoolExecutor(8) as pool, App(endpoints, space=f"{tmp_path.name}/") as jobs:
         ids = {each for some in pool.map(post, [125] * 8) for each in some}
         assert len(ids) == jobs.jobs.counts("default")[State.READY] == 1000

@@ -18,7 +18,6 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from coord.integrations.opentelemetry import CoordInstrumentor
 from coord.integrations.sentry import Sentry
-from coord.testing.local_cluster import wait_for
 from coord.workers import (
     App,
     Backoff,
@@ -33,6 +32,7 @@ from coord.workers import (
     Schedule,
     Snooze,
 )  # fmt: skip
+from tests.waiting import until
 
 WORKER = ("-m", "coord.cli", "worker", "start", "-A", "observed_app", "-c", "1", "--ttl", "2")
 AUTOMATIC = ("-c", "from opentelemetry.instrumentation.auto_instrumentation import run; run()")
@@ -350,12 +350,12 @@ def test_attempts_that_end_with_their_process_are_reported(start, endpoints, tmp
             Job("hang", attempts_max=1, hard_limit_ms=50),
         ):
             app.handle(app.jobs.enqueue("default", job)).wait(60)
-        wait_for(lambda: len(lines(tmp_path / "event")) == 2, 60, (tmp_path / "log").read_text)
+        until(lambda: len(lines(tmp_path / "event")) == 2, (tmp_path / "log").read_text)
         due = Once(app.timer.now_unix_ms() + 3_000)
         app.schedules.set(Schedule("s", Job("die", {"how": "worker"}, attempts_max=1), due))
         first.wait(60)
     start(*WORKER)
-    wait_for(lambda: len(lines(tmp_path / "check_in")) == 2, 60, (tmp_path / "log").read_text)
+    until(lambda: len(lines(tmp_path / "check_in")) == 2, (tmp_path / "log").read_text)
     assert [each["message"].partition(",")[0] for each in lines(tmp_path / "event")] == [
         "job die: child process killed by SIGKILL",
         "job hang: hard limit of 50 ms exceeded",

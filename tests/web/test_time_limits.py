@@ -11,11 +11,11 @@ import pytest
 import sqlalchemy
 
 from coord.errors import Misuse
-from coord.testing.local_cluster import wait_for
 from coord.workers import App, Outbox, Relay, State
 from coord.workers.outbox import relay as relay_module
 from coord.workers.outbox.databases import connector, execute
 from tests import shifted_clock
+from tests.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
@@ -114,21 +114,21 @@ def test_it_gives_a_silent_connection_up_and_says_so(shop, proxy, driver, caplog
     url = proxy.url.replace("://", f"{driver}://")
     with Relay(shop.outbox, url, every=0.05, timeout=1) as relay:
         # After its report, which connects anew: only the driver can end a call that connects.
-        wait_for(lambda: relay.relayed == 1 and relay._next_report_s > 0, 60, lambda: caplog.text)
+        until(lambda: relay.relayed == 1 and relay._next_report_s > 0, lambda: caplog.text)
         proxy.fail_over()
         shop.order("after")
-        wait_for(lambda: "are enqueued again" in caplog.text, 60, lambda: caplog.text)
-        wait_for(lambda: relay.relayed == 2, 60, lambda: caplog.text)
+        until(lambda: "are enqueued again" in caplog.text, lambda: caplog.text)
+        until(lambda: relay.relayed == 2, lambda: caplog.text)
     assert shop.orders() == ["before", "after"]
     assert "has not answered for 1 s; the relay connects again" in caplog.text
-    wait_for(lambda: database_threads() <= before, 30, lambda: "a thread is left")
+    until(lambda: database_threads() <= before, "a thread is left")
 
 
 @pytest.mark.parametrize("kind", ["postgresql"])
 def test_it_stops_while_the_database_is_silent(shop, proxy, caplog):
     shop.order(1)
     with Relay(shop.outbox, proxy.url, every=0.05, timeout=3600) as relay:
-        wait_for(lambda: relay.relayed == 1, 60, lambda: caplog.text)
+        until(lambda: relay.relayed == 1, lambda: caplog.text)
         proxy.fail_over()
         assert proxy.has_swallowed.wait(60)
     assert not relay.waiting()
@@ -170,7 +170,7 @@ def test_another_relay_takes_the_rows_of_a_frozen_one(shop, kind):
         try:
             assert is_frozen.wait(60)
             with Relay(shop.outbox, shop.url, every=0.05) as other:
-                wait_for(lambda: other.relayed == 10, 60, lambda: "the rows stay locked")
+                until(lambda: other.relayed == 10, "the rows stay locked")
         finally:
             thaw.set()
     assert shop.orders() == list(range(10))

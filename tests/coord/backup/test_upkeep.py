@@ -17,8 +17,8 @@ from coord.backup.entries import Entries, merged
 from coord.errors import Unavailable
 from coord.protocol import requests as op
 from coord.recipes import BlobStore
-from coord.testing.local_cluster import wait_for
 from tests.coord.backup.one_node import DAY_MS, START_MS, Cluster, faults, objects
+from tests.waiting import until
 
 GOLDEN = Path(__file__).parents[2] / "golden"
 
@@ -184,7 +184,7 @@ def test_saving_goes_on_without_a_listing_while_a_pass_runs(cluster, archive):
         following.start_tidying()
         go_on.set()
         with pytest.raises(RuntimeError, match="unexpected"):
-            wait_for(following.start_tidying, 60, str)
+            until(following.start_tidying)
 
 
 def test_a_storage_that_forbids_deletes_gets_only_one_copy(cluster, archive):

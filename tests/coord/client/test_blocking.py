@@ -16,9 +16,9 @@ from coord.errors import HistoryCompacted, Misuse, Unavailable
 from coord.protocol.frames import WriteFrame
 from coord.protocol.requests import LeaseRevoke
 from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
+from tests.waiting import TIMEOUT_S
 
 NODE = "tcp://node:1"
-WAIT_S = 10.0
 
 
 def connected(timeout_ms: float = 5_000.0) -> tuple[blocking.Client, InstantNode]:
@@ -92,7 +92,7 @@ def test_canceling_ends_the_iteration_of_another_thread() -> None:
         thread = threading.Thread(target=lambda: list(watch))
         thread.start()
         watch.cancel()
-        thread.join(WAIT_S)
+        thread.join(TIMEOUT_S)
         assert not thread.is_alive()
         assert watch.ended
 
@@ -123,8 +123,8 @@ def test_the_loss_of_a_session_wakes_who_waits_for_it() -> None:
     with client:
         session = client.session(300, on_lost=told.set)
         node.apply(WriteFrame(1, 0, 1, (LeaseRevoke(session.lease),)))
-        assert session.lost.wait(WAIT_S)
-        assert told.wait(WAIT_S)
+        assert session.lost.wait(TIMEOUT_S)
+        assert told.wait(TIMEOUT_S)
 
 
 def test_a_closed_client_refuses() -> None:
@@ -168,7 +168,7 @@ def test_a_callback_that_waits_for_the_client_is_refused_instead_of_hanging() ->
     with client:
         session = client.session(300, on_lost=on_lost)
         node.apply(WriteFrame(1, 0, 1, (LeaseRevoke(session.lease),)))
-        assert told.wait(WAIT_S)
+        assert told.wait(TIMEOUT_S)
     assert len(found) == 1
 
 

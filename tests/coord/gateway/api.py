@@ -19,8 +19,6 @@ __all__ = [
     "Api", "authpb", "etcdserverpb", "healthpb", "mvccpb", "v3electionpb", "v3lockpb",
 ]  # fmt: skip
 
-TIMEOUT_S = 20.0
-
 
 class Api:
     """Every service at one address: `api.KV.Put(etcdserverpb.PutRequest(key=b"a"))`."""

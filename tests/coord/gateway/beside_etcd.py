@@ -15,9 +15,10 @@ import click
 import grpc
 
 from coord.testing.local_cluster import started_cluster
-from tests.coord.gateway.api import TIMEOUT_S, Api
+from tests.coord.gateway.api import Api
 from tests.coord.gateway.random_requests import RandomRequests
 from tests.coord.gateway.servers import running_etcd, running_gateway
+from tests.waiting import TIMEOUT_S
 
 SHOWN_MAX = 10
 STATE_FAULTS = {

@@ -8,7 +8,7 @@ from typing import Any, Self
 import hpack
 
 from coord.gateway.wire.http2 import PREFACE, frame
-from tests.coord.gateway.api import TIMEOUT_S
+from tests.waiting import TIMEOUT_S
 
 DATA, HEADERS, SETTINGS, GO_AWAY, WINDOW = 0, 1, 4, 7, 8
 END_STREAM, END_HEADERS = 1, 4

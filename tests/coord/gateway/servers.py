@@ -13,8 +13,7 @@ import grpc
 
 from coord.testing.local_cluster import LocalProcesses, free_base_port, stop
 from tests.coord.gateway.api import Api
-
-START_S = 90.0  # a loaded machine takes its time
+from tests.waiting import TIMEOUT_S
 
 
 def has_etcd() -> bool:
@@ -25,7 +24,7 @@ def has_etcd() -> bool:
 def wait_until_served(address: str, credentials: Any = None) -> None:
     """Return once a server of gRPC listens at `address`."""
     with Api(address, credentials) as api:
-        grpc.channel_ready_future(api.channel).result(START_S)
+        grpc.channel_ready_future(api.channel).result(TIMEOUT_S)
 
 
 @contextlib.contextmanager

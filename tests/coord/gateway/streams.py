@@ -6,7 +6,8 @@ from typing import Any, Self
 
 import grpc
 
-from tests.coord.gateway.api import TIMEOUT_S, etcdserverpb
+from tests.coord.gateway.api import etcdserverpb
+from tests.waiting import TIMEOUT_S
 
 
 class Stream:

@@ -8,10 +8,11 @@ import pytest
 
 from coord.cli.backups.snapshot_file import read_pieces
 from coord.errors import Misuse
-from coord.testing.local_cluster import started_cluster, wait_for
+from coord.testing.local_cluster import started_cluster
 from tests.coord.gateway.api import Api
 from tests.coord.gateway.beside_etcd import differences
 from tests.coord.gateway.servers import running_gateway
+from tests.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.foreign]
 
@@ -39,9 +40,9 @@ def test_make_mirror_copies_an_etcd_whose_snapshot_is_refused(fresh_etcd, fresh_
     mirror = ["etcdctl", "--endpoints", fresh_etcd, "make-mirror", fresh_gateway]
     with subprocess.Popen(mirror) as copying:
         try:
-            wait_for(lambda: is_copied("before"), 30, lambda: "the keys were not copied")
+            until(lambda: is_copied("before"), "the keys were not copied")
             etcdctl(fresh_etcd, "put", "meanwhile", "value")
-            wait_for(lambda: is_copied("meanwhile"), 30, lambda: "the change was not copied")
+            until(lambda: is_copied("meanwhile"), "the change was not copied")
         finally:
             copying.kill()
 

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from coord.testing.local_cluster import started_cluster, wait_for
+from coord.testing.local_cluster import started_cluster
 from tests.coord.gateway.api import Api, etcdserverpb
-from tests.coord.gateway.servers import START_S, wait_until_served
+from tests.coord.gateway.servers import wait_until_served
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -29,7 +30,7 @@ def test_each_node_has_a_gateway_that_tells_of_it_and_outlives_others(tmp_path: 
         apis = {name: Api(node["etcd"].removeprefix("http://")) for name, node in nodes.items()}
         everywhere = {name: [node["etcd"]] for name, node in nodes.items()}
         for api in apis.values():
-            wait_for(lambda api=api: listed(api) == everywhere, START_S, cluster.log)  # type: ignore[misc]
+            until(lambda api=api: listed(api) == everywhere, cluster.log)  # type: ignore[misc]
         leaders = []
         for name, api in apis.items():
             members = {

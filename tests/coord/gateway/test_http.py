@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.coord.gateway.api import TIMEOUT_S
 from tests.coord.gateway.http2_client import DATA, Http2Client
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
 

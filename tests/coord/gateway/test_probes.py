@@ -8,10 +8,11 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from coord.testing.local_cluster import started_cluster, wait_for
+from coord.testing.local_cluster import started_cluster
 from tests.coord.gateway.api import Api
 from tests.coord.gateway.rpc.test_users import set_up
-from tests.coord.gateway.servers import START_S, wait_until_served
+from tests.coord.gateway.servers import wait_until_served
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -42,7 +43,7 @@ def test_a_gateway_answers_as_its_member(reserve_bytes: int, tmp_path: Path) -> 
         (node,) = cluster.state["nodes"]
         wait_until_served(node["etcd"].removeprefix("http://"))
         healthy = 503 if reserve_bytes else 200
-        wait_for(lambda: ask(node["http"], "/health")[0] == healthy, START_S, cluster.log)
+        until(lambda: ask(node["http"], "/health")[0] == healthy, cluster.log)
         for probe in PROBES:
             ours, members = (ask(node[port], probe) for port in ("etcd", "http"))
             if members[0] == 200 and "health?" in f"{probe}?":
@@ -64,7 +65,7 @@ def test_without_a_quorum_a_gateway_lives_but_is_not_ready_also_to_strangers(
         assert ask(first["etcd"], "/health") == (200, '{"health":"true","reason":""}')
         for node in others:
             os.kill(node["pid"], signal.SIGKILL)
-        wait_for(lambda: ask(first["etcd"], "/health")[0] == 503, START_S, cluster.log)
+        until(lambda: ask(first["etcd"], "/health")[0] == 503, cluster.log)
         assert "RAFT NO LEADER" in ask(first["etcd"], "/health")[1]
         assert ask(first["etcd"], "/readyz")[0] == 503
         for alive in ("/livez", "/health?serializable=true", "/readyz?exclude=linearizable_read"):

@@ -11,9 +11,10 @@ import pytest
 
 import coord
 from coord.testing.local_cluster import started_cluster
-from tests.coord.gateway.api import TIMEOUT_S, Api, etcdserverpb
+from tests.coord.gateway.api import Api, etcdserverpb
 from tests.coord.gateway.servers import running_gateway
 from tests.coord.gateway.streams import WatchStream, refusal
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
 

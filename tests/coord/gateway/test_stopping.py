@@ -8,8 +8,9 @@ import grpc
 import pytest
 
 from coord.testing.local_cluster import LocalProcesses
-from tests.coord.gateway.api import TIMEOUT_S, Api, etcdserverpb
+from tests.coord.gateway.api import Api, etcdserverpb
 from tests.coord.gateway.servers import running_gateway
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
 

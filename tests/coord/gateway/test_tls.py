@@ -19,9 +19,10 @@ from coord.cli.nodes.gateway import gateway
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 from tests.coord.gateway.api import Api, etcdserverpb
 from tests.coord.gateway.http2_client import Http2Client
-from tests.coord.gateway.rpc.test_users import TIMEOUT_S, set_up, token
+from tests.coord.gateway.rpc.test_users import set_up, token
 from tests.coord.gateway.servers import running_gateway
 from tests.coord.gateway.streams import refusal
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
 

@@ -8,7 +8,7 @@ from typing import Any, Self
 from wsproto import ConnectionType, WSConnection
 from wsproto.events import BytesMessage, Event, Request, TextMessage
 
-from tests.coord.gateway.api import TIMEOUT_S
+from tests.waiting import TIMEOUT_S
 
 
 class WebSocketClient:

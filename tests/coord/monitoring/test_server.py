@@ -18,8 +18,7 @@ from coord.monitoring import server
 from coord.monitoring.address import host_and_port
 from coord.monitoring.server import HttpServer, Query, Response
 from coord.transport.settings import TlsFiles
-
-PATIENCE_S = 60.0
+from tests.waiting import TIMEOUT_S
 
 
 def fail(query: Query) -> Response:
@@ -40,7 +39,7 @@ def served(monkeypatch: pytest.MonkeyPatch) -> Iterator[HttpServer]:
 
 
 def ask(served: HttpServer, method: str, path: str, body: bytes = b"") -> http.client.HTTPResponse:
-    connection = http.client.HTTPConnection(*host_and_port(served.address), timeout=PATIENCE_S)
+    connection = http.client.HTTPConnection(*host_and_port(served.address), timeout=TIMEOUT_S)
     connection.request(method, path, body)
     response = connection.getresponse()
     connection.close()  # the response keeps its own hold on the socket
@@ -49,7 +48,7 @@ def ask(served: HttpServer, method: str, path: str, body: bytes = b"") -> http.c
 
 def tell(served: HttpServer, sent: bytes) -> bytes:
     """Send bytes as they are and return all that comes back."""
-    with socket.create_connection(host_and_port(served.address), PATIENCE_S) as connection:
+    with socket.create_connection(host_and_port(served.address), TIMEOUT_S) as connection:
         connection.sendall(sent)
         with connection.makefile("rb") as answer:
             return answer.read()
@@ -109,7 +108,7 @@ def test_a_fault_of_a_page_is_an_answer_and_is_seen(
 def test_half_requests_do_not_keep_others_out_for_long(served: HttpServer) -> None:
     address, before = host_and_port(served.address), set(threading.enumerate())
     halves = [
-        socket.create_connection(address, PATIENCE_S) for _ in range(2 * server.CONNECTIONS_MAX)
+        socket.create_connection(address, TIMEOUT_S) for _ in range(2 * server.CONNECTIONS_MAX)
     ]
     try:
         for half in halves:
@@ -130,7 +129,7 @@ def test_one_who_does_not_read_is_given_up(monkeypatch: pytest.MonkeyPatch) -> N
         "/large": lambda query: Response(b"x" * 50_000_000),
     }
     served = HttpServer("http://127.0.0.1:0", pages)
-    with socket.create_connection(host_and_port(served.address), PATIENCE_S) as connection:
+    with socket.create_connection(host_and_port(served.address), TIMEOUT_S) as connection:
         connection.sendall(b"GET /large HTTP/1.1\r\n\r\n")
         with ask(served, "GET", "/echo") as response:
             assert response.status == 200  # the only place is free again
@@ -191,7 +190,7 @@ def test_https_answers_those_who_show_a_certificate_and_no_others(tmp_path: Path
 
 def ask_securely(served: HttpServer, context: ssl.SSLContext) -> bytes:
     host, port = host_and_port(served.address)
-    connection = http.client.HTTPSConnection(host, port, timeout=PATIENCE_S, context=context)
+    connection = http.client.HTTPSConnection(host, port, timeout=TIMEOUT_S, context=context)
     try:
         connection.request("GET", "/")
         return connection.getresponse().read()
@@ -204,7 +203,7 @@ def test_a_star_means_both_kinds_of_addresses() -> None:
     running = HttpServer("http://*:0", {})
     try:
         for host in ("127.0.0.1", "::1"):
-            socket.create_connection((host, host_and_port(running.address)[1]), PATIENCE_S).close()
+            socket.create_connection((host, host_and_port(running.address)[1]), TIMEOUT_S).close()
     finally:
         running.close()
 
@@ -213,7 +212,7 @@ def test_a_long_poll_is_answered_later_or_ends_with_its_client(served: HttpServe
     answers = iter([None, Response("now")])
     served.show({"/later": lambda query: next(answers), "/never": lambda query: None})
     assert ask(served, "GET", "/later").read() == b"now"
-    with socket.create_connection(host_and_port(served.address), PATIENCE_S) as client:
+    with socket.create_connection(host_and_port(served.address), TIMEOUT_S) as client:
         client.sendall(b"GET /never HTTP/1.0\r\n\r\n")
         client.shutdown(socket.SHUT_WR)
         assert client.recv(1) == b""

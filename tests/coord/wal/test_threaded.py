@@ -29,8 +29,7 @@ from coord.wal.threaded import (
     ThreadedStorage,
     open_storage,
 )
-
-WAIT_S = 20.0
+from tests.waiting import TIMEOUT_S
 
 
 class Node:
@@ -48,7 +47,7 @@ class Node:
             self.answers += self.storage.poll()
             if len(self.answers) >= count:
                 return self.answers
-            assert self.woken.wait(WAIT_S)
+            assert self.woken.wait(TIMEOUT_S)
             self.woken.clear()
 
 
@@ -145,14 +144,14 @@ def test_writes_that_wait_share_one_sync(monkeypatch: pytest.MonkeyPatch) -> Non
     def enter(what: str, name: str, life: int) -> None:
         if what == "sync":
             reached.set()
-            assert gate.wait(WAIT_S)
+            assert gate.wait(TIMEOUT_S)
         inner(what, name, life)
 
     disk.enter = enter  # type: ignore[method-assign]
     calls = disk.calls
     node.storage.write(write(1, entry(1, size_bytes=101), term=1))
     assert not node.storage.flush()
-    assert reached.wait(WAIT_S)
+    assert reached.wait(TIMEOUT_S)
     for ticket in range(2, 12):
         node.storage.write(write(ticket, entry(ticket)))
         assert not node.storage.flush()  # small, yet not alone
@@ -181,7 +180,7 @@ def test_a_failed_write_or_sync_ends_the_process_and_acknowledges_nothing(
     disk.fail(call, errno.EIO)
     node.storage.write(write(2, entry(2, size_bytes=size_bytes)))
     node.storage.flush()
-    assert ended.wait(WAIT_S)
+    assert ended.wait(TIMEOUT_S)
     node.storage.write(write(3, entry(3)))
     node.storage.flush()
     node.storage.save_chunk(meta(1), b"state", last=True)
@@ -200,7 +199,7 @@ def test_a_failed_snapshot_sync_ends_the_process(tmp_path: Path) -> None:
     node = Node(lambda wake: ThreadedStorage(disk, OWNER, wake, lambda _: ended.set(), TINY_FILES))
     disk.fail(5, errno.EIO)
     node.storage.save_chunk(meta(1), b"state", last=True)
-    assert ended.wait(WAIT_S)
+    assert ended.wait(TIMEOUT_S)
     assert node.storage.poll() == []
     node.storage.close()
 

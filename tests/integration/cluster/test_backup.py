@@ -13,7 +13,8 @@ from coord.backup.replay import restore
 from coord.cli.main import main
 from coord.process.clock import unix_ms
 from coord.simulation.chaos.node_fleet import started_fleet
-from coord.testing.local_cluster import stop, wait_for
+from coord.testing.local_cluster import stop
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -26,7 +27,7 @@ def test_a_follower_continues_after_a_restore_and_refuses_another_cluster(tmp_pa
         def is_saved():
             return any(n.revision >= revision and n.kind != "part" for n in archive.names())
 
-        wait_for(is_saved, 90, log.read_text)
+        until(is_saved, log.read_text)
 
     with started_fleet(tmp_path, "n1") as fleet, log.open("w") as errors:
         follow = ["backup", "follow", archive.place, "--interval=0.1"]
@@ -37,7 +38,7 @@ def test_a_follower_continues_after_a_restore_and_refuses_another_cluster(tmp_pa
             wait_until_saved(1)
             client.put("key", "kept")
             before, before_ms = datetime.now(UTC), unix_ms()
-            wait_for(lambda: unix_ms() > before_ms, 5, str)
+            until(lambda: unix_ms() > before_ms)
             wait_until_saved(deleted := client.delete("key").revision)
 
             fleet.kill("n1")

@@ -28,17 +28,17 @@ from coord.protocol.frames import (
     WriteReply,
 )
 from coord.protocol.requests import ErrorReply, OpenWriter, Put, Range, WriterReply
-from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
+from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.transport.base import LinkEvent, ignore_refusal
 from coord.transport.settings import LinkSettings
 from coord.transport.zeromq_channel import ZmqChannel, ZmqDialer
 from coord.transport.zmtp import open_node_transport
 from tests.processes import runs
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.integration
 
 WRITER = 0x0BAD
-ANSWER_S = 10.0
 NEVER_READS = LinkSettings(
     send_bytes_max=64 * limits.MIB, receive_bytes_max=64 * limits.MIB, unread_messages=1
 )
@@ -86,7 +86,7 @@ def until_logged(cluster: LocalProcesses, act: Callable[[], None], *texts: str) 
         found.extend(line for line in lines if all(text in line for text in texts))
         return bool(found)
 
-    wait_for(is_logged, ANSWER_S, cluster.log)
+    until(is_logged, cluster.log)
     return found[0]
 
 
@@ -97,8 +97,8 @@ def address_of(cluster: LocalProcesses, port: str) -> str:
 def speak_raw(address: str, said: bytes) -> None:
     """Say something over bare TCP and wait until the node hangs up."""
     host, _, port = address.removeprefix("tcp://").rpartition(":")
-    with socket.create_connection((host, int(port)), ANSWER_S) as raw:
-        raw.settimeout(ANSWER_S)
+    with socket.create_connection((host, int(port)), TIMEOUT_S) as raw:
+        raw.settimeout(TIMEOUT_S)
         try:
             raw.sendall(said)
             while raw.recv(65536):
@@ -124,7 +124,7 @@ class Caller:
         return LinkEvent.DOWN in self.events
 
     def say(self, payload: bytes) -> None:
-        wait_for(self.is_up, ANSWER_S, lambda: "no connection")
+        until(self.is_up, "no connection")
         assert self._channel.send(payload)
 
     def ask(self, payload: bytes) -> NodeFrame:
@@ -137,7 +137,7 @@ class Caller:
             arrived.extend(self._channel.receive(1))
             return bool(arrived)
 
-        wait_for(has_answer, ANSWER_S, lambda: "no answer")
+        until(has_answer, "no answer")
         return node_frames.decode(arrived[0])
 
     def take(self) -> list[NodeFrame]:
@@ -169,7 +169,7 @@ def test_a_client_at_a_peer_port_gets_no_connection(cluster: LocalProcesses) -> 
     def dial() -> None:
         with closing(Caller(address)) as lost:
             pause_s = time.monotonic() + 0.3
-            wait_for(lambda: lost.is_up() or time.monotonic() > pause_s, ANSWER_S, str)
+            until(lambda: lost.is_up() or time.monotonic() > pause_s)
             assert not lost.is_up()
 
     until_logged(cluster, dial, "stranger refused", "port=peer")
@@ -188,7 +188,7 @@ def test_peers_messages_from_nobody_known_change_nothing(cluster: LocalProcesses
             transport.poller.wait(1)
             return transport.peers.send(1, strange)
 
-        wait_for(leaves, ANSWER_S, str)
+        until(leaves)
 
         def send() -> None:
             transport.peers.send(1, b"\x93\x01garbage")
@@ -272,7 +272,7 @@ def test_a_frame_of_nine_mebibytes_is_refused_unread_and_logged(
 
 def test_a_frame_far_too_large_costs_its_sender_the_connection(caller: Caller) -> None:
     caller.say(bytes(3 * limits.FRAME_BYTES_MAX))
-    wait_for(caller.was_cut, ANSWER_S, lambda: "still connected")
+    until(caller.was_cut, "still connected")
 
 
 def test_a_connection_that_sends_and_never_reads_or_says_goodbye_harms_nobody(
@@ -308,7 +308,7 @@ def test_answers_that_a_client_does_not_take_gather_up_to_a_window_and_it_is_tol
             rude.say(client_frames.encode(WriteFrame(WRITER + 1, 1, 1, (Put(b"all-asked"),))))
             return client.get("all-asked").count == 1
 
-        wait_for(has_asked_all, ANSWER_S, cluster.log)
+        until(has_asked_all, cluster.log)
         gathered_bytes = resident_bytes(node["pid"]) - before_bytes
         client.delete("large/", prefix=True)
         told: list[NodeFrame] = []
@@ -317,7 +317,7 @@ def test_answers_that_a_client_does_not_take_gather_up_to_a_window_and_it_is_tol
             told.extend(it for it in rude.take() if isinstance(it, ReadReply | ReadRejected))
             return isinstance(told[-1] if told else None, ReadRejected)
 
-        wait_for(is_told, ANSWER_S, cluster.log)
+        until(is_told, cluster.log)
     assert gathered_bytes < 4 * limits.ANSWER_WINDOW_BYTES
     answers = [frame for frame in told if isinstance(frame, ReadReply)]
     assert 4 <= len(answers) <= 6

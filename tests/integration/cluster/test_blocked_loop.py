@@ -18,11 +18,12 @@ from coord.errors import Misuse
 from coord.recipes import Build, Leadership, Lock, Presence, SessionLost
 from coord.simulation.cluster.actors.users import apply_change, user_ops, users_on
 from coord.testing.local import in_loop
-from coord.testing.local_cluster import started_cluster, wait_for
+from coord.testing.local_cluster import started_cluster
 from coord.workers.jobs.keys import Places
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -86,7 +87,7 @@ async def test_thousands_of_sessions_and_many_clients_survive_with_one_thread(en
     assert [session.lost.is_set() for session in sessions] == [False] * 3000
     assert {one.lease for one in sessions} <= set((await clients[0].leases()).leases)
     await asyncio.gather(*(client.close() for client in clients))
-    wait_for(lambda: set(threading.enumerate()) <= before, 10, lambda: "the thread goes on")
+    until(lambda: set(threading.enumerate()) <= before, "the thread goes on")
 
 
 @pytest.mark.parametrize(
@@ -131,7 +132,7 @@ async def test_a_grant_that_an_outage_has_delayed_is_not_blamed_on_the_loop(endp
 async def test_a_presence_ends_with_a_loop_that_hangs(endpoints) -> None:
     def wait_until_gone() -> None:
         with coord.connect(endpoints) as other:
-            wait_for(lambda: not other.get("present").count, 15, lambda: "still present")
+            until(lambda: not other.get("present").count, "still present")
 
     async with aio.connect(endpoints) as client, Presence(client, "present", ttl_ms=TTL_MS):
         assert (await client.get("present")).count == 1
@@ -149,7 +150,7 @@ async def test_a_worker_whose_loop_hangs_loses_its_lease(endpoints) -> None:
             lease = (await anext(watch)).events[0].kv.lease
         with coord.connect(endpoints) as other:
             assert lease in other.leases().leases
-            wait_for(lambda: lease not in other.leases().leases, 15, lambda: "still renewed")
+            until(lambda: lease not in other.leases().leases, "still renewed")
         worker.shutdown.request(Urgency.NOW)
         await running
 
@@ -161,7 +162,7 @@ def test_the_session_of_a_stopped_loop_ends(endpoints) -> None:
     client = aio.connect(endpoints)
     with asyncio.Runner() as runner, coord.connect(endpoints) as other:
         lease = runner.run(begin()).lease
-        wait_for(lambda: lease not in other.leases().leases, 15, lambda: "still renewed")
+        until(lambda: lease not in other.leases().leases, "still renewed")
         runner.run(client.close())
 
 

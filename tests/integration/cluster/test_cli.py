@@ -16,9 +16,9 @@ from coord.testing.local_cluster import (
     free_base_port,
     started_cluster,
     stop,
-    wait_for,
 )
 from tests.processes import is_gone
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -124,7 +124,7 @@ def test_status_shows_every_member_to_who_knows_one(cluster: LocalProcesses, coo
     # Longer than the usual two seconds: a disk that stalls for as long must not fail this.
     asked = ("status", "-w", "json", "--timeout", "20")
     # A member that started just now makes its address known a moment later.
-    wait_for(lambda: len(json.loads(one(*asked).stdout)) == 3, 30, cluster.log)
+    until(lambda: len(json.loads(one(*asked).stdout)) == 3, cluster.log)
     shown = one(*asked)
     assert shown.returncode == 0, shown.stdout + cluster.log()
     found = json.loads(shown.stdout)
@@ -184,7 +184,7 @@ def test_nodes_do_not_outlive_a_killed_up(tmp_path: Path) -> None:
         pid = cluster.pid("n1")
         cluster.process.kill()
         cluster.process.wait()
-        wait_for(lambda: is_gone(pid), 60.0, cluster.log)
+        until(lambda: is_gone(pid), cluster.log)
 
 
 def test_up_refuses_ports_that_are_taken(tmp_path: Path, cluster: LocalProcesses) -> None:

@@ -12,8 +12,8 @@ import pytest
 
 import coord
 from coord.client.config.embedded import place_of
-from coord.testing.local_cluster import wait_for
 from tests.processes import is_gone
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -57,7 +57,7 @@ def test_after_a_crash_the_next_client_starts_it_again_with_its_data(home: Path)
         client.put("k", "kept")
     pid = node_pid(home)
     os.kill(pid, signal.SIGKILL)
-    wait_for(lambda: is_gone(pid), 60.0, lambda: "the node did not end")
+    until(lambda: is_gone(pid), "the node did not end")
     with coord.connect(timeout_ms=30_000) as client:
         assert client.get("k").kvs[0].value == b"kept"
     assert node_pid(home) != pid
@@ -77,7 +77,7 @@ def test_programs_that_use_it_go_on_when_it_has_ended_and_share_one_again(home: 
         one.put("k", "before")
         pid = node_pid(home)
         os.kill(pid, signal.SIGTERM)  # as a service manager does to all that a service started
-        wait_for(lambda: is_gone(pid), 60.0, lambda: "the node did not end")
+        until(lambda: is_gone(pid), "the node did not end")
         one.put("k", "after")
         seen = [event.kv.value for _ in range(2) for event in next(changes).events]
         assert seen == [b"before", b"after"]

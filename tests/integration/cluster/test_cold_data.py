@@ -10,8 +10,8 @@ import coord
 from coord import ops
 from coord.protocol.requests import RangeReply
 from coord.simulation.chaos.node_fleet import started_fleet
-from coord.testing.local_cluster import wait_for
 from tests.integration.cluster.test_sick_machines import THREE, follow, last_words, shell
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -43,7 +43,7 @@ def fill(fleet, name):
             client.put("filler", bytes(600_000))
             return cold_file(fleet, name)
 
-        wait_for(is_cold, 30.0, lambda: fleet.log(name))
+        until(is_cold, lambda: fleet.log(name))
 
 
 def values_at(endpoint):
@@ -70,7 +70,7 @@ def test_a_member_that_meets_a_damaged_block_stops_and_is_repaired_from_the_othe
 
         fleet.stop("n3")
         fleet.start("n3", "--feature-level", "5")
-        wait_for(lambda: not any(tmp_path.rglob("parts-*")), 60.0, lambda: fleet.log("n3"))
+        until(lambda: not any(tmp_path.rglob("parts-*")), lambda: fleet.log("n3"))
         assert values_at(fleet.client("n3")) == VALUES
 
 

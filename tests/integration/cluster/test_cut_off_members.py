@@ -9,7 +9,7 @@ import pytest
 
 import coord
 from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
-from coord.testing.local_cluster import wait_for
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -31,7 +31,7 @@ def cut_off(fleet: NodeFleet, name: str) -> None:
     fleet.stop(name)
     fleet.start(name, "--peer-auto-tls")
     with coord.connect(fleet.client(name)) as client:
-        wait_for(lambda: client.status().leader == 0, 10.0, lambda: fleet.log(name))
+        until(lambda: client.status().leader == 0, lambda: fleet.log(name))
 
 
 def _slow_reads(endpoints: str) -> list[float]:

@@ -15,10 +15,10 @@ import coord
 from coord.node.data_folder.folder import Folder
 from coord.raft.messages import Write
 from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
-from coord.testing.local_cluster import wait_for
 from coord.wal.disk import RealDisk
 from coord.wal.wal import Wal
 from tests.host_warnings import doctor_findings
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 HEALTHY = ["note workers: none lives"]
@@ -53,7 +53,7 @@ def _doctor_until(endpoints: str, text: str) -> str:
         answers.append(_coord(endpoints, "doctor"))
         return text in answers[-1].stdout and answers[-1].returncode == 1
 
-    wait_for(is_told, 60.0, lambda: answers[-1].stdout)
+    until(is_told, lambda: answers[-1].stdout)
     return answers[-1].stdout
 
 
@@ -125,7 +125,7 @@ def test_a_member_with_an_emptied_folder_is_told_with_what_helps(fleet: NodeFlee
         client.replace_member(name)
     fleet.start_again(name)
     fleet.await_voters("n1", "n2", "n3")
-    wait_for(lambda: _findings(fleet) == HEALTHY, 60.0, lambda: str(_findings(fleet)))
+    until(lambda: _findings(fleet) == HEALTHY, lambda: str(_findings(fleet)))
 
 
 def test_a_member_that_began_a_cluster_of_its_own_is_named(fleet: NodeFleet) -> None:
@@ -139,6 +139,6 @@ def test_a_member_that_began_a_cluster_of_its_own_is_named(fleet: NodeFleet) -> 
     def is_named() -> bool:
         return f"{name} at tcp://" in _coord(others, "status").stderr
 
-    wait_for(is_named, 30.0, lambda: fleet.log(name))
+    until(is_named, lambda: fleet.log(name))
     told = _doctor_until(others, f"error    member {name}: {name} at tcp://")
     assert "belongs to another cluster" in told

@@ -12,7 +12,8 @@ import pytest
 import coord
 from coord import ops
 from coord.recipes import blocking
-from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
+from coord.testing.local_cluster import LocalProcesses, started_cluster
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -72,7 +73,7 @@ def read_line(process: subprocess.Popen[str]) -> str:
 
 def wait_for_line(client: coord.Client, prefix: str, count: int) -> None:
     """Wait until so many stand in line."""
-    wait_for(lambda: client.get(prefix, prefix=True).count == count, 60.0, lambda: prefix)
+    until(lambda: client.get(prefix, prefix=True).count == count, lambda: prefix)
 
 
 def test_a_killed_holder_is_followed_when_its_lease_ends(
@@ -154,7 +155,7 @@ def test_term_while_waiting_leaves_no_place_in_line(
 
 
 def test_a_lock_taken_away_ends_the_command(cluster: LocalProcesses, client: coord.Client) -> None:
-    ran = run_coord(cluster, "lock", "taken", "--", "sh", "-c", "echo ready; exec sleep 60")
+    ran = run_coord(cluster, "lock", "taken", "--", "sh", "-c", "echo ready; exec sleep 600")
     assert read_line(ran) == "ready"
     client.delete("taken/", prefix=True)
     _, errors = ran.communicate(timeout=30)

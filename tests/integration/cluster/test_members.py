@@ -9,7 +9,7 @@ import pytest
 import coord
 from coord.errors import ErrorCode, Refused, Unavailable
 from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
-from coord.testing.local_cluster import wait_for
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -123,7 +123,7 @@ def test_a_member_moves_with_its_folder(fleet: NodeFleet) -> None:
         fleet.stop(name)
         client.move_member(name, fleet.move(name))
         fleet.start(name)
-        wait_for(lambda: _behind(client, name) == 0, 60.0, lambda: str(client.members()))
+        until(lambda: _behind(client, name) == 0, lambda: str(client.members()))
         with coord.connect(fleet.client(name)) as there:
             assert there.get("a", serializable=True).kvs[0].value == b"1"
 
@@ -155,7 +155,7 @@ def test_an_older_copy_of_a_folder_is_noticed(fleet: NodeFleet, tmp_path: Path) 
     with coord.connect(fleet.endpoints()) as client:
         for number in range(20):
             client.put(f"later/{number}", "x")
-        wait_for(lambda: _behind(client, name) == 0, 60.0, lambda: str(client.members()))
+        until(lambda: _behind(client, name) == 0, lambda: str(client.members()))
     fleet.kill(name)
     fleet.empty(name)
     shutil.copytree(tmp_path / "copy", fleet.machines[name].folder)
@@ -172,9 +172,8 @@ def test_a_new_cluster_waits_for_all_of_its_first_members(tmp_path: Path) -> Non
         cluster = ",".join(f"{name}={fleet.peer(name)}" for name in ("n1", "n2", "n3"))
         fleet.start("n1", "--initial-cluster", cluster)
         fleet.start("n2", "--initial-cluster", cluster)
-        wait_for(
+        until(
             lambda: "waits without a vote" in fleet.log("n1") and "n3 at" in fleet.log("n1"),
-            15.0,
             lambda: fleet.log("n1"),
         )
         assert "role=LEADER" not in fleet.log("n1") + fleet.log("n2")

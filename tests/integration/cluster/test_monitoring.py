@@ -17,8 +17,9 @@ from coord.monitoring.address import host_and_port
 from coord.monitoring.metrics import Kind
 from coord.node.server.metrics import METRICS
 from coord.simulation.chaos.node_fleet import NodeFleet
-from coord.testing.local_cluster import LocalProcesses, started_cluster, stop, wait_for
+from coord.testing.local_cluster import LocalProcesses, started_cluster, stop
 from tests.host_warnings import HOST_WARNING
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -66,9 +67,8 @@ def test_a_cluster_is_seen_through_the_death_of_its_members(cluster: LocalProces
     with coord.connect(cluster.endpoints) as client:
         for number in range(20):
             client.put(f"seen/{number}", "x" * 100)
-        wait_for(  # the followers may still be connecting to each other
+        until(
             lambda: all(get(each, "/readyz") == (200, "ok\n") for each in addresses.values()),
-            60.0,
             cluster.log,
         )
         for name, address in addresses.items():
@@ -90,7 +90,7 @@ def test_a_cluster_is_seen_through_the_death_of_its_members(cluster: LocalProces
         assert all(f"coord_peer_behind_entries{name}" in found for name in others)
         assert sum(scrape(address)["coord_is_leader"] for address in addresses.values()) == 1
         timed = f"coord_peer_round_trip_seconds_count{others[0]}"
-        wait_for(lambda: scrape(addresses[leader]).get(timed, 0) > 0, 60.0, cluster.log)
+        until(lambda: scrape(addresses[leader]).get(timed, 0) > 0, cluster.log)
 
     ports = {node["name"]: node["client"] for node in cluster.state["nodes"]}
     kill(cluster, others[0])
@@ -122,16 +122,12 @@ def test_a_member_that_waits_for_the_others_is_live_and_says_for_whom(tmp_path: 
             except ConnectionError:
                 return False
 
-        wait_for(is_told, 30.0, lambda: fleet.log("n1"))
+        until(is_told, lambda: fleet.log("n1"))
         assert get(fleet.http("n1"), "/livez") == (200, "ok\n")
         assert get(fleet.http("n1"), "/readyz")[0] == 503
         assert json.loads(get(fleet.http("n1"), "/health")[1])["health"] == "false"
         fleet.start("n2", "--initial-cluster", members)
-        wait_for(
-            lambda: get(fleet.http("n1"), "/readyz") == (200, "ok\n"),
-            30.0,
-            lambda: fleet.log("n1"),
-        )
+        until(lambda: get(fleet.http("n1"), "/readyz") == (200, "ok\n"), lambda: fleet.log("n1"))
         assert scrape(fleet.http("n1"))["coord_has_leader"] == 1
     finally:
         fleet.end()
@@ -164,8 +160,8 @@ def test_a_worker_is_seen_from_outside(cluster: LocalProcesses) -> None:
     with log.open("ab") as written:
         worker = subprocess.Popen(command, stdout=written, stderr=written, env=environment)
     try:
-        wait_for(lambda: is_ready(address) or worker.poll() is not None, 30, log.read_text)
-        wait_for(lambda: scrape(address).get("coord_workers") == 1, 30, log.read_text)
+        until(lambda: is_ready(address) or worker.poll() is not None, log.read_text)
+        until(lambda: scrape(address).get("coord_workers") == 1, log.read_text)
         assert scrape(address)["coord_worker_is_steward"] == 1
     finally:
         assert stop(worker) == 0

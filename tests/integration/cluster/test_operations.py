@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from coord.errors import MaybeDone
-from coord.testing.local_cluster import wait_for
 from tests.integration.machines import (
     DEPLOY,
     ROOT,
@@ -21,6 +20,7 @@ from tests.integration.machines import (
     run_code,
     site,
 )
+from tests.waiting import until
 
 __all__ = ["site"]
 
@@ -149,7 +149,7 @@ def test_the_container_file_makes_a_member_that_counts_as_healthy(site: Site) ->
     machine.install(f"{UNITS}/coord@n1.service", "\n".join(lines))
     machine.run("systemctl", "start", "coord@n1")
     check = json.loads(placed(told["HEALTHCHECK"].removeprefix("CMD ")))
-    wait_for(lambda: subprocess.run(check, capture_output=True).returncode == 0, 60, machine.log)
+    until(lambda: subprocess.run(check, capture_output=True).returncode == 0, machine.log)
     site.require_log_ins([machine])
     site.check([machine])
 

@@ -14,7 +14,7 @@ import pytest
 
 import coord
 from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
-from coord.testing.local_cluster import wait_for
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -39,7 +39,7 @@ def told(command, endpoints, text):
         answers.append(shell(f"coord {command}", COORD_ENDPOINTS=endpoints))
         return text in answers[-1]
 
-    wait_for(is_told, 60.0, lambda: answers[-1])
+    until(is_told, lambda: answers[-1])
     return answers[-1]
 
 
@@ -167,7 +167,7 @@ def test_clients_cannot_take_the_files_that_the_log_needs(tmp_path, monkeypatch)
             stack.enter_context(socket.create_connection(("127.0.0.1", port)))
 
         def wait(holds):
-            wait_for(holds, 30.0, lambda: fleet.log("n1"))
+            until(holds, lambda: fleet.log("n1"))
 
         wait(lambda: "crowded" in dict(client.status().machine.troubles))
         for _ in range(3):

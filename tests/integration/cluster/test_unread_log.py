@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.testing.local_cluster import free_base_port, wait_for
+from coord.testing.local_cluster import free_base_port
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -43,17 +44,16 @@ def test_a_cluster_goes_on_and_ends_though_nobody_reads_its_log(
     ]
     with subprocess.Popen(command, stdout=full_pipe, stderr=full_pipe) as up:
         try:
-            wait_for(ready.exists, 60.0, lambda: "the cluster does not start")
+            until(ready.exists, "the cluster does not start")
             told = json.loads(ready.read_text())
             pids = {node["name"]: node["pid"] for node in told["nodes"]}
             with coord.connect(",".join(node["client"] for node in told["nodes"])) as client:
                 client.put("before", "1")
                 os.kill(pids[told["leader"]], signal.SIGKILL)
                 client.put("after", "2", timeout_ms=30_000)
-            wait_for(
+            until(
                 lambda: json.loads(ready.read_text())["leader"] != told["leader"],
-                60.0,
-                lambda: "no new leader is told",
+                "no new leader is told",
             )
             up.terminate()
             assert up.wait(60) == 0

@@ -12,8 +12,9 @@ import pytest
 
 import coord
 from coord.simulation.chaos.node_fleet import started_fleet
-from coord.testing.local_cluster import stop, wait_for
+from coord.testing.local_cluster import stop
 from tests.house.test_chart import ON, needs_helm, only, rendered
+from tests.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, needs_helm]
 
@@ -47,7 +48,7 @@ def test_what_the_follower_saves_is_verified_and_restored(tmp_path, request):
         client.put("key", "kept")
         follower = subprocess.Popen(command("Deployment"), env=env)
         request.addfinalizer(lambda: stop(follower))
-        wait_for(lambda: any(each.saved_unix_ms for each in client.status().backups), 90, str)
+        until(lambda: any(each.saved_unix_ms for each in client.status().backups))
         kept = client.delete("key").revision - 1
         subprocess.run(command("CronJob"), env=env, check=True, timeout=120)
         assert b'"faults":0' in client.get("coord-backup/", prefix=True).kvs[-1].value

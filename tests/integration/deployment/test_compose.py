@@ -17,8 +17,9 @@ import coord
 from coord.backup.archive import Archive
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.certificates.issuer import renew
-from coord.testing.local_cluster import free_base_port, wait_for
+from coord.testing.local_cluster import free_base_port
 from tests.integration.servers import Host
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.integration,
@@ -95,7 +96,7 @@ class Containers:
     def stop(self):
         for process in self.started:
             process.terminate()
-        wait_for(lambda: None not in [each.poll() for each in self.started], 90, self.host.logs)
+        until(lambda: None not in [each.poll() for each in self.started], self.host.logs)
 
 
 def wait_until_saved(host):
@@ -103,10 +104,8 @@ def wait_until_saved(host):
     with coord.connect(str(host.root / "server/etc/coord/root.conn"), timeout=120) as client:
         revision = client.get("any").revision
     archive = Archive(str(host.root / "backup"))
-    wait_for(
-        lambda: any(each.last_revision >= revision for each in archive.listing().spans),
-        120,
-        host.logs,
+    until(
+        lambda: any(each.last_revision >= revision for each in archive.listing().spans), host.logs
     )
 
 

@@ -14,7 +14,8 @@ import coord
 from coord.auth.records import Access, Permission
 from coord.certificates.folder import AUTHORITY
 from coord.simulation.cluster.actors.users import apply_change, user_ops, users_on
-from coord.testing.local_cluster import started_cluster, stop, wait_for
+from coord.testing.local_cluster import started_cluster, stop
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -55,7 +56,7 @@ class Project:
         return output.strip()
 
     def until_logged(self, text):
-        wait_for(lambda: text in self.log.read_text(), 120, self.log.read_text)
+        until(lambda: text in self.log.read_text(), self.log.read_text)
 
 
 def test_dev_runs_everything_follows_edits_and_ends_with_control_c(tmp_path):

@@ -8,8 +8,9 @@ import pytest
 import coord
 from coord.errors import Refused
 from coord.machine.layout import Machine
-from coord.testing.local_cluster import free_base_port, wait_for
+from coord.testing.local_cluster import free_base_port
 from tests.integration.servers import Host
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.integration,
@@ -53,13 +54,13 @@ def test_all_servers_follow_a_password_and_a_restore_keeps_it(hosts, tmp_path):
         one.run(f"coord user passwd {user} --new-password-file {tmp_path / 'new'}")
 
     change("backup")
-    wait_for(lambda: second.passwords()["backup"] == "a new/one for backup", 60, two.logs)
+    until(lambda: second.passwords()["backup"] == "a new/one for backup", two.logs)
     two.run("systemctl stop coord-passwords")
     change("root")
     assert second.passwords()["root"] == leaked["root"]
     two.run("systemctl start coord-passwords")
     change("app")
-    wait_for(lambda: second.passwords() == first.passwords(), 60, two.logs)
+    until(lambda: second.passwords() == first.passwords(), two.logs)
     assert two.run("coord server connection app --only-password") == "a new/one for app"
     elsewhere = {
         "COORD_ROOT": str(tmp_path),
@@ -76,7 +77,7 @@ def test_all_servers_follow_a_password_and_a_restore_keeps_it(hosts, tmp_path):
         def have_saved():
             return [it.host for it in root.status().backups if it.saved_unix_ms > changed_ms]
 
-        wait_for(lambda: sorted(have_saved()) == ["n1", "n2"], 90, two.logs)
+        until(lambda: sorted(have_saved()) == ["n1", "n2"], two.logs)
         restore = f"coord member restore {first.backups} --until"
         assert "or stopped" in one.run(f"{restore} 2001-01-01T00:00Z", fails=True)
         assert root.put("still", "serving")

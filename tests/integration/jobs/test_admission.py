@@ -11,7 +11,7 @@ import coord
 from coord.cli.main import main
 from coord.simulation.chaos.node_fleet import READY_S, started_fleet
 from coord.simulation.cluster.actors.users import ROOT_PASSWORD, users_on
-from coord.testing.local_cluster import wait_for
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 SECRET = b"the card of ann"
@@ -35,7 +35,7 @@ def test_a_new_member_gets_no_data_until_root_approves(fleet):
         root.put("card", SECRET)
         fleet.start("guest", "--log-level", "info", "--initial-cluster", f"n1={fleet.peer('n1')}")
         approval = f"member add guest {fleet.peer('guest')}"
-        wait_for(lambda: approval in fleet.log("guest"), READY_S, lambda: fleet.log("guest"))
+        until(lambda: approval in fleet.log("guest"), lambda: fleet.log("guest"))
         assert [each.name for each in root.members().members] == ["n1"]
         assert not has_data()
         env = {"COORD_ENDPOINTS": at, "COORD_USER": "root", "COORD_PASSWORD": ROOT_PASSWORD}

@@ -7,7 +7,8 @@ import sys
 import pytest
 
 import coord
-from coord.testing.local_cluster import stop, wait_for
+from coord.testing.local_cluster import stop
+from tests.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
@@ -31,7 +32,7 @@ def test_no_job_starts_before_the_release(tmp_path, monkeypatch):
         return subprocess.check_output([*program, *words.split()], text=True, timeout=120)
 
     def has_waited(times):
-        wait_for(lambda: log.read_text().count("the space is held") == times, 90, log.read_text)
+        until(lambda: log.read_text().count("the space is held") == times, log.read_text)
 
     with contextlib.ExitStack() as stack:
         stack.callback(run, "embedded stop")
@@ -49,7 +50,7 @@ def test_no_job_starts_before_the_release(tmp_path, monkeypatch):
         assert "workers that wait are not listed" in doctor.stdout
         assert not (tmp_path / "charged").exists()
         assert "released" in run("backup release")
-        wait_for((tmp_path / "charged").exists, 90, log.read_text)
+        until((tmp_path / "charged").exists, log.read_text)
 
         # A worker whose entry is deleted does not go on beside a hold.
         hold = coord.ops.put("coord/hold/copy/coord/")

@@ -14,10 +14,10 @@ import attrs
 import pytest
 
 from coord.testing.local_cluster import started_cluster
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
 
-TIMEOUT_S = 60.0
 APP = """
 import asyncio
 import os

@@ -10,7 +10,8 @@ import pytest
 
 import coord
 from coord.recipes import blocking
-from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
+from coord.testing.local_cluster import LocalProcesses, started_cluster
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -49,13 +50,13 @@ def test_the_item_of_a_killed_taker_goes_to_the_next(
     cluster: LocalProcesses, client: coord.Client
 ) -> None:
     blocking.Queue(client, "queues/killed/").put("precious")
-    script = "echo $COORD_ITEM_ATTEMPT; exec sleep 60"
+    script = "echo $COORD_ITEM_ATTEMPT; exec sleep 600"
     words = ("queue", "take", "killed", "--ttl", str(TTL_S), "--exec", "sh", "-c")
     doomed = start(cluster, *words, script)
     assert read_line(doomed) == "1"
     following = start(cluster, *words, "echo $COORD_ITEM_ATTEMPT; cat")
     in_line = "queues/killed/idle/"
-    wait_for(lambda: client.get(in_line, prefix=True).count == 1, 60.0, lambda: in_line)
+    until(lambda: client.get(in_line, prefix=True).count == 1, lambda: in_line)
     doomed.kill()
     told, errors = following.communicate(timeout=30)
     assert (told, errors, following.returncode) == ("2\nprecious", "", 0)

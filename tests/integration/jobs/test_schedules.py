@@ -13,12 +13,13 @@ import pytest
 import coord
 from coord.recipes.parts.timer import WallTimer
 from coord.simulation.jobs.harness.schedule_world import due_of
-from coord.testing.local_cluster import started_cluster, stop, wait_for
+from coord.testing.local_cluster import started_cluster, stop
 from coord.workers.blocking import ScheduleStore
 from coord.workers.jobs.job import Job, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.schedule import Every, Overlap, Schedule
 from coord.workers.timetable.times import parse_time
+from tests import waiting
 
 pytestmark = pytest.mark.integration
 
@@ -82,11 +83,11 @@ def test_each_due_time_is_fired_once_while_stewards_and_the_leader_are_killed(
 
         def go_on(more: int) -> None:
             until = len(_fired(client)) + more
-            wait_for(lambda: len(_fired(client)) >= until, 30, cluster.log)
+            waiting.until(lambda: len(_fired(client)) >= until, cluster.log)
 
         def kill_the_steward() -> None:
             # The line is empty for a moment where every lease of a slow machine ran out.
-            wait_for(lambda: _killed(processes.get(_steward(client))), 30, cluster.log)
+            waiting.until(lambda: _killed(processes.get(_steward(client))), cluster.log)
 
         go_on(5)
         kill_the_steward()
@@ -98,7 +99,7 @@ def test_each_due_time_is_fired_once_while_stewards_and_the_leader_are_killed(
         go_on(40)
         # Those may be catch-up runs, and a pause counts all that are still due as missed.
         now_unix_ms = WallTimer().now_unix_ms()
-        wait_for(lambda: _fired(client)[-1] >= now_unix_ms, 30, cluster.log)
+        waiting.until(lambda: _fired(client)[-1] >= now_unix_ms, cluster.log)
         schedules.pause("tick")
         fired = _fired(client)
         state = schedules.find("tick").state

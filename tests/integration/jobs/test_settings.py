@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.testing.local_cluster import free_base_port, started_cluster, stop, wait_for
+from coord.testing.local_cluster import free_base_port, started_cluster, stop
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -69,7 +70,7 @@ def test_a_local_cluster_runs_from_variables_that_its_nodes_do_not_see(tmp_path:
         "COORD_SERVE_CONFIG": "missing.toml",
     }
     with running(tmp_path, "up", **variables) as log:
-        wait_for(ready.exists, 30, log.read_text)
+        until(ready.exists, log.read_text)
         assert len(json.loads(ready.read_text())["nodes"]) == 2
 
 
@@ -81,7 +82,7 @@ def test_a_worker_runs_from_a_file(tmp_path: Path) -> None:
             f'endpoints = "{cluster.endpoints}"\n'
         )
         with running(tmp_path, "worker", "start", COORD_WORKER_CONFIG="coord.toml") as log:
-            wait_for(lambda: "worker w1: 1 slots for" in log.read_text(), 30, log.read_text)
+            until(lambda: "worker w1: 1 slots for" in log.read_text(), log.read_text)
         told = log.read_text()
     assert "coord: settings from coord.toml, COORD_WORKER_CONFIG" in told
     assert "worker w1: 1 slots for mail, post" in told

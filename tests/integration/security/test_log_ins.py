@@ -19,10 +19,11 @@ from coord.protocol.requests import Txn
 from coord.recipes import Election
 from coord.recipes.blocking import Lock
 from coord.simulation.cluster.actors.users import ROOT_PASSWORD, apply_change, user_ops, users_on
-from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
+from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.transport.settings import TlsFiles
 from coord.workers import App
 from tests.transport.certificates import Authority, authority
+from tests.waiting import until
 
 __all__ = ["authority"]
 
@@ -200,7 +201,7 @@ def test_a_cluster_with_users_starts_again_and_says_who_leads(tmp_path: Path) ->
         names = {member.name for member in client.status().members}
         assert again.leader in names
         # It is known by name once it has said where it serves clients.
-        wait_for(lambda: bool(client.put("k")) and client.leader in names, 60.0, again.log)
+        until(lambda: bool(client.put("k")) and client.leader in names, again.log)
 
 
 def test_users_are_set_up_from_a_folder_of_passwords_again_and_again(tmp_path: Path) -> None:

@@ -19,7 +19,8 @@ from coord.protocol.codec import client_frames
 from coord.protocol.frames import Hello
 from coord.protocol.requests import StatusReply
 from coord.simulation.cluster.actors.users import apply_change, user_ops, users_on
-from coord.testing.local_cluster import started_cluster, wait_for
+from coord.testing.local_cluster import started_cluster
+from tests.waiting import until
 from tests.workers.console.served import serving
 
 
@@ -36,7 +37,7 @@ def test_the_doctor_names_a_console_with_a_members_certificate(
         everything = Permission(Access.READWRITE, b"\0", b"\0")
         apply_change(client, users_on(0, *user_ops("bob", "bobs", everything)))
         with serving(cluster.endpoints, tmp_path, options=three_options[:2]):
-            wait_for(lambda: bool(client.status().exposed_pages), 60, cluster.log)
+            until(lambda: bool(client.status().exposed_pages), cluster.log)
         command = [sys.executable, "-m", "coord.cli", "doctor", "--endpoints", cluster.endpoints]
         command += ["--user", "bob", "--password-file", str(tmp_path / "password")]
         doctor = subprocess.run(command, capture_output=True, text=True)

@@ -6,8 +6,9 @@ import coord
 from coord.auth import scram
 from coord.errors import ErrorCode, Refused
 from coord.simulation.cluster.actors.users import ITERATIONS, ROOT_PASSWORD, user_ops, users_on
-from coord.testing.local_cluster import started_cluster, wait_for
+from coord.testing.local_cluster import started_cluster
 from coord.workers import roles
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -42,4 +43,4 @@ def test_a_client_logs_in_again_with_the_new_password(tmp_path, monkeypatch):
         root.auth.set_password(user, "third")
         assert not is_let_in(client)
         file.write_text("third\n")
-        wait_for(lambda: is_let_in(client), 30, lambda: "the file was not read again")
+        until(lambda: is_let_in(client), "the file was not read again")

@@ -16,7 +16,7 @@ from coord.auth import records
 from coord.cli.main import main
 from coord.client.auth import permission
 from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
-from coord.testing.local_cluster import started_cluster, wait_for
+from coord.testing.local_cluster import started_cluster
 from coord.workers import (
     App,
     Encryption,
@@ -28,6 +28,7 @@ from coord.workers import (
     Stage,
     listed,
 )
+from tests.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
@@ -103,7 +104,7 @@ def test_programs_under_the_roles_of_0_4_work_and_are_protected(endpoints: str, 
     signal = f"job signal {job} code secret"
     assert "cannot tell whether" in run("signaller-mail", signal).output, "no worker has run yet"
     with working("worker", log), coord.connect(user="viewer", password="viewer") as client:
-        wait_for(lambda: bool(client.get("coord/application/", prefix=True).kvs), 60, log.read_text)
+        until(lambda: bool(client.get("coord/application/", prefix=True).kvs), log.read_text)
         assert "would not be: name its application" in run("signaller-mail", signal).output
         assert "cannot tell whether" in run("sender", signal).output
         start = client.get("coord/").revision

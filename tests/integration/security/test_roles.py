@@ -16,9 +16,10 @@ from coord.cli.main import main
 from coord.client.auth import permission
 from coord.errors import ErrorCode, Refused
 from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
-from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
+from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.workers import App, roles
 from coord.workers.jobs.keys import Places
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -73,7 +74,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalProcesses
             try:
                 with coord.connect(cluster.endpoints, user="worker", password="worker") as client:
                     living = partial(client.get, SPACE + b"worker/", prefix=True)
-                    wait_for(lambda: bool(living().kvs), 60, log.read_text)
+                    until(lambda: bool(living().kvs), log.read_text)
                 yield cluster
             finally:
                 worker.terminate()
@@ -140,7 +141,7 @@ def test_an_operator_edits_and_it_is_said_who_did(run: Callable[..., Result]) ->
     (worker,) = json.loads(edit("worker list -w json").stdout)
     edit(f"worker inspect {worker['name']}")
     edit("schedule run nightly")
-    wait_for(lambda: " dead" in edit("job list --state dead -w table").stdout, 30, lambda: "")
+    until(lambda: " dead" in edit("job list --state dead -w table").stdout)
     edit("queue replay default --all --yes --force")  # the schedule is paused
     assert run("operator", "user list").exit_code == 1
 
@@ -237,7 +238,7 @@ def test_a_role_that_does_not_cover_the_index_of_errors_still_changes_failed_job
     must("operator", "queue purge default --state dead --yes --space shop/")
     submit = "job submit fail --space shop/"
     dead = [must("operator", f"{submit} --attempts 1").strip() for _ in range(2)]
-    wait_for(lambda: groups() == [(2, 0)], 60, lambda: str(groups()))
+    until(lambda: groups() == [(2, 0)], lambda: str(groups()))
     must("operator", "queue pause default --space shop/")
     must("narrow", f"job retry {dead[0]} --space shop/")
     must("narrow", "queue purge default --state dead --yes --space shop/")
@@ -245,7 +246,7 @@ def test_a_role_that_does_not_cover_the_index_of_errors_still_changes_failed_job
     must("narrow", f"job cancel {dead[0]} --space shop/")
     must("operator", "queue resume default --space shop/")
     retrying = must("operator", "job submit fail_slowly -A shop_of_roles:app").strip()
-    wait_for(lambda: groups() == [(0, 1)], 60, lambda: str(groups()))
+    until(lambda: groups() == [(0, 1)], lambda: str(groups()))
     must("narrow", f"job cancel {retrying} --space shop/")
     assert groups() == []
 

@@ -18,7 +18,8 @@ from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.errors import Unavailable
 from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
 from coord.simulation.cluster.actors.users import apply_change, user_ops, users_on
-from coord.testing.local_cluster import started_cluster, wait_for
+from coord.testing.local_cluster import started_cluster
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 MEMBERS = ("n1", "n2", "n3")
@@ -40,7 +41,7 @@ class Load:
     def await_more(self, writes: int = 20) -> None:
         """Wait until so many more were acknowledged."""
         goal = self.written + writes
-        wait_for(lambda: self.written >= goal, 30.0, lambda: f"stuck at {self.written}")
+        until(lambda: self.written >= goal, lambda: f"stuck at {self.written}")
 
     def end(self) -> None:
         self._is_over.set()
@@ -95,9 +96,8 @@ def test_a_running_cluster_is_switched_over_member_by_member(
             load.await_more()
         told = {(fleet.peer(name), fleet.client(name)) for name in MEMBERS}
         with coord.connect(fleet.endpoints()) as client:
-            wait_for(
+            until(
                 lambda: {(one.peer, one.client) for one in client.members().members} == told,
-                30.0,
                 lambda: f"{client.members()}",
             )
         plain = fleet.client("n1").replace("tls://", "tcp://")
@@ -143,7 +143,7 @@ def test_members_that_cannot_meet_say_what_is_wrong_with_a_certificate(
     try:
         fleet.found("n1", "n2")
         reason = "certificate is not valid for '127.0.0.1'"
-        wait_for(lambda: reason in fleet.log("n1"), 60.0, lambda: fleet.log("n1"))
+        until(lambda: reason in fleet.log("n1"), lambda: fleet.log("n1"))
     finally:
         fleet.end()
 

@@ -4,6 +4,7 @@ import textwrap
 
 from coord.testing.local_cluster import wait_for
 from coord.workers import App, Job, State
+from tests.waiting import until
 from tests.web.test_django import SITE
 from tests.web.test_telemetry import WORKER, lines
 
@@ -70,7 +71,7 @@ def test_a_job_that_is_killed_after_its_neighbour_does_not_begin_again(start, en
     with App(endpoints, space=f"{tmp_path.name}/") as app:
         for limit_ms in (3000, 500):
             app.jobs.enqueue("default", Job("hang_once", attempts_max=1, hard_limit_ms=limit_ms))
-        wait_for(lambda: len(lines(tmp_path / "event")) == 2, 120, (tmp_path / "log").read_text)
+        until(lambda: len(lines(tmp_path / "event")) == 2, (tmp_path / "log").read_text)
         assert app.jobs.counts("default")[State.DEAD] == 2
 
 

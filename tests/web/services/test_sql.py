@@ -12,9 +12,9 @@ import sqlmodel
 from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
 
-from coord.testing.local_cluster import wait_for
 from coord.workers import App, Kit, Relay, Unique
 from tests.databases import started_pooler
+from tests.waiting import until
 from tests.web.outbox_shop import DRIVERS
 from tests.web.test_databases import KINDS
 
@@ -25,7 +25,7 @@ def relay_with_two(shop, database):
         for order in range(20):
             shop.outbox.add(connection, shop.ship.call(order))
             connection.commit()
-            wait_for(lambda: not shop.relay.waiting(), 60, str)
+            until(lambda: not shop.relay.waiting())
     assert shop.orders() == list(range(20))
 
 

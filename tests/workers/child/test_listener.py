@@ -13,8 +13,7 @@ import pytest
 from coord.workers.child import channel
 from coord.workers.child.channel import POLL_S, Channel, Listener
 from coord.workers.child_protocol import Cancel, Recall, ToChild, pack
-
-DEADLINE_S = 60.0
+from tests.waiting import TIMEOUT_S
 
 
 @attrs.define
@@ -54,7 +53,7 @@ class Pipe:
         self.news.release()
 
     def wait(self) -> None:
-        assert self.news.acquire(timeout=DEADLINE_S)
+        assert self.news.acquire(timeout=TIMEOUT_S)
 
 
 def at_once(_duration_s: float) -> None:
@@ -115,12 +114,12 @@ def test_it_reads_beside_a_job_that_runs_from_one_look_to_the_next(pipe: Pipe) -
 
     def look() -> None:
         go_on.release()
-        assert paused.acquire(timeout=DEADLINE_S)
+        assert paused.acquire(timeout=TIMEOUT_S)
 
     listener = pipe.listen(pause)
     listener.begin()
     pipe.ask(Recall())
-    assert paused.acquire(timeout=DEADLINE_S)
+    assert paused.acquire(timeout=TIMEOUT_S)
     for _ in range(10):  # short ones: another runs at each look
         listener.end()
         listener.begin()
@@ -167,13 +166,13 @@ def test_it_does_not_wait_for_a_message_that_the_main_thread_has_taken(pipe: Pip
     listener = pipe.listen(pause)
     listener.begin()
     pipe.ask(Recall())
-    assert paused.acquire(timeout=DEADLINE_S)
+    assert paused.acquire(timeout=TIMEOUT_S)
     assert pipe.channel.read() == [Recall()]
     go_on.release()
     assert not pipe.news.acquire(timeout=0.05)
     ending = threading.Thread(target=listener.end, daemon=True)
     ending.start()
-    ending.join(DEADLINE_S)
+    ending.join(TIMEOUT_S)
     assert not ending.is_alive()
 
 

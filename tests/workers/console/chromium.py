@@ -15,12 +15,13 @@ import os
 import re
 import shutil
 import subprocess
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime, time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+
+from tests.waiting import until
 
 if TYPE_CHECKING:
     import httpx
@@ -30,8 +31,6 @@ BROWSER = shutil.which("chromium")
 # The same engine without a browser's interface, which costs more than the pages. Debian's script in
 # /usr/bin would leave it running when the driver ends that script.
 _SHELL = shutil.which("chromium-headless-shell", path="/usr/lib/chromium")
-_WAIT_S = 30.0
-_LOOK_S = 0.05
 _TABS_MAX = 400
 _KEYS = {
     "Backspace": "\ue003", "Tab": "\ue004", "Enter": "\ue007", "Control": "\ue009", "Space": " ",
@@ -130,13 +129,13 @@ class Page:
         return self.run(_FIND, selector, text) is not None
 
     def wait_for(self, selector: str, text: str = "") -> Any:
-        """Return the first element that `shows` would find; raise TimeoutError after 30 s."""
-        for _ in range(int(_WAIT_S / _LOOK_S)):
-            if (found := self.run(_FIND, selector, text)) is not None:
-                return found
-            threading.Event().wait(_LOOK_S)
-        seen = self.run("return document.body.innerText")
-        raise TimeoutError(f"no {selector} with {text!r} in:\n{seen}")
+        """Return the first element that `shows` would find."""
+
+        def explain() -> str:
+            seen = self.run("return document.body.innerText")
+            return f"no {selector} with {text!r} in:\n{seen}"
+
+        return until(lambda: self.run(_FIND, selector, text), explain)
 
     def click(self, selector: str, text: str = "") -> None:
         """Wait for an element and click it."""
@@ -163,12 +162,8 @@ class Page:
         return [x + width / 2, y + height / 2]
 
     def until(self, condition: str) -> None:
-        """Wait until an expression is true in the page; raise TimeoutError after 30 s."""
-        for _ in range(int(_WAIT_S / _LOOK_S)):
-            if self.run(f"return Boolean({condition})"):
-                return
-            threading.Event().wait(_LOOK_S)
-        raise TimeoutError(f"never true: {condition}")
+        """Wait until an expression is true in the page."""
+        until(lambda: self.run(f"return Boolean({condition})"), condition)
 
     def confirm(self, selector: str, text: str) -> None:
         """Press a button, and agree to its question."""

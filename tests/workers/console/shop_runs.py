@@ -7,7 +7,6 @@ from datetime import date, datetime, timedelta
 from typing import Any, Literal
 from zoneinfo import ZoneInfo
 
-from coord.testing.local_cluster import wait_for
 from coord.workers import App, AsyncFlow, Backoff, Context, Cron, Job, Schedule, Signal
 from coord.workers.flows.store import FlowStore
 from coord.workers.gates import AnyOf, Gate, GateStore, QueueSize, Waited
@@ -16,6 +15,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
+from tests.waiting import until
 from tests.workers.console.served import Served
 
 app = App(space="shop/")
@@ -146,7 +146,7 @@ def fill_runs(served: Served) -> dict[str, str]:
         return revenues == ["done"] and any("packed" in name for name, _ in waits)
 
     run, order = served.do(start)
-    wait_for(lambda: served.do(has_settled), 120, lambda: "the runs have not come to their waits")
+    until(lambda: served.do(has_settled), "the runs have not come to their waits")
     return {
         "push": "schedules/push-offer", "grid": "schedules/sales", "day": "schedules?view=day",
         "import": "schedules?view=import", "run": f"pipelines/{run}?stage=orders",

@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 
-from coord.testing.local_cluster import wait_for
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
@@ -17,6 +16,7 @@ from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.schedules.store import ScheduleStore
+from tests.waiting import until
 from tests.workers.console.chromium import Page
 from tests.workers.console.served import IN_BROWSER, Served, bury
 from tests.workers.console.shop import running_worker, served_shop
@@ -286,4 +286,4 @@ def test_a_schedule_starts_its_pipeline_whose_stage_is_run_anew(shop: Served, pa
     page.wait_for("h1", "done")
     page.click("button", "Run first anew")
     page.click("dialog button", "Run first anew")
-    wait_for(lambda: shop.do(retries) == 1, 30, lambda: "it was not run anew")
+    until(lambda: shop.do(retries) == 1, "it was not run anew")

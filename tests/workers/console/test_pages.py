@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from coord.client import ops
-from coord.testing.local_cluster import started_cluster, wait_for
+from coord.testing.local_cluster import started_cluster
 from coord.workers.flows.records import Kind, Record, Status, encode_record
 from coord.workers.flows.steps import encode_value
 from coord.workers.gates.conditions import Signal
@@ -24,6 +24,7 @@ from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.views.schedule_text import rule_text
+from tests.waiting import until
 from tests.workers.console.chromium import Page, chromium
 from tests.workers.console.served import IN_BROWSER, Served, bury, serving
 
@@ -213,10 +214,9 @@ def test_a_durable_function_is_signalled_from_its_journal(served: Served, page: 
     page.click("dialog button", "No, leave it")
     page.click(".lane", "Wait for packed")
     page.confirm("button", "Send")
-    wait_for(
+    until(
         lambda: served.do(lambda jobs: jobs.client.get(jobs.places.signals, prefix=True)).count > 0,
-        30,
-        lambda: "the signal was not stored",
+        "the signal was not stored",
     )
 
 

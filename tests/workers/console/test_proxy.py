@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.testing.local_cluster import wait_for
 from coord.workers import Job
+from tests.waiting import until
 from tests.workers.console.served import IN_BROWSER, serving
 
 pytestmark = [*IN_BROWSER, pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
@@ -29,7 +29,7 @@ def nginx(folder, location):
     )
     with subprocess.Popen(["nginx", "-p", folder, "-c", "nginx.conf", "-e", "stderr"]) as process:
         try:
-            wait_for((folder / "pid").exists, 30, lambda: "nginx has not started")
+            until((folder / "pid").exists, "nginx has not started")
             yield f"http://localhost:{port}"
         finally:
             process.kill()

@@ -6,10 +6,10 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from coord.testing.local_cluster import wait_for
 from coord.workers import Cron, Job, Schedule, ScheduleStore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
+from tests.waiting import until
 from tests.workers.console.pushes_app import APP
 from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.shop import running_worker
@@ -182,7 +182,7 @@ def test_a_push_that_has_gone_out_is_moved_without_a_second_one(shop, page):
         return store.set(offer("daily", Cron(f"{at:%S %M %H} * * *", str(now.tzinfo))))
 
     do(shop, set_soon)
-    wait_for(lambda: stored(shop, "daily").state.firings, 30, lambda: "it has not fired")
+    until(lambda: stored(shop, "daily").state.firings, "it has not fired")
     page.open(f"{shop.address}/schedules/daily")
     page.type("[name=line]", "30 23 * * *")
     page.click("form button", "Save")

@@ -1,16 +1,16 @@
 """Runs and backfills in the console: its API, and the page of a schedule."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
 from coord.simulation.jobs.harness.steward_term import new_term
-from coord.testing.local_cluster import wait_for
 from coord.workers import Cron, Job, Overlap, Schedule, ScheduleStore, Signal
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.schedules.starting.chore import ScheduleChore
+from tests.waiting import until
 from tests.workers.console.chromium import Page
 from tests.workers.console.conftest import Browser
 from tests.workers.console.served import IN_BROWSER, Served, bury
@@ -31,10 +31,6 @@ def steward(browser: Browser) -> Iterator[None]:
     yield
     for task in tasks:
         task.cancel()
-
-
-def until(holds: Callable[[], object], what: str) -> None:
-    wait_for(lambda: bool(holds()), 30, lambda: f"waited in vain until {what}")
 
 
 def declare(browser: Browser, stage: Stage, rule: Cron = YEARLY) -> None:

@@ -6,7 +6,6 @@ import pytest
 
 from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import in_loop
-from coord.testing.local_cluster import wait_for
 from coord.workers import App
 from coord.workers.gates.conditions import Signal
 from coord.workers.jobs.calls.new_job import NewJob
@@ -16,6 +15,7 @@ from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.schedules.store import ScheduleStore
+from tests.waiting import until
 from tests.workers.console.served import IN_BROWSER, bury, serving
 from tests.workers.console.shop import running_worker
 
@@ -239,7 +239,7 @@ def test_the_charts_of_the_overview_go_on_while_nothing_changes(served, page):
     page.open(served.address)
     page.click("summary", "Second by second")
     points = "return document.querySelector('.samples .line').getAttribute('d').split('L').length"
-    wait_for(lambda: page.run(points) >= 3, 30, lambda: "no further samples")
+    until(lambda: page.run(points) >= 3, "no further samples")
 
 
 @in_browser

@@ -25,11 +25,11 @@ from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 from tests.tiers import sampled
+from tests.waiting import TIMEOUT_S
 from tests.workers.flows.both import Shop, do
 
 R = TypeVar("R")
 Hook = Callable[[Callable[[], Any]], Any]
-PATIENCE_S = 60
 
 
 @pytest.fixture(autouse=True)
@@ -91,7 +91,7 @@ class World(LocalClient):
         running = asyncio.create_task(worker.run())
         self.worker, self.running, self.pool = worker, running, pool
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 with patch("coord.workers.worker.session.reclaim", AsyncMock(return_value={})):
                     yield
         finally:
@@ -380,7 +380,7 @@ async def tasks_killed_at_random(seed: int) -> None:
     @shop.app.job(attempts_max=100)
     async def tasks(flow: AsyncFlow) -> list[str]:
         found = list(await asyncio.gather(chain(flow, "a"), chain(flow, "b")))
-        async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as group:
+        async with asyncio.timeout(TIMEOUT_S), asyncio.TaskGroup() as group:
             started = [group.create_task(chain(flow, name)) for name in "cd"]
         started += [asyncio.create_task(chain(flow, name)) for name in "ef"]
         first, _ = await asyncio.wait(started[2:], return_when=asyncio.FIRST_COMPLETED)
@@ -417,7 +417,7 @@ async def test_a_worker_that_stops_hands_over_between_steps(shop: Shop) -> None:
         shop.note(name)
         if name == "a":
             loop.call_soon_threadsafe(world.worker.shutdown.request, Urgency.STOP)
-            assert flow.stopping.wait(PATIENCE_S)
+            assert flow.stopping.wait(TIMEOUT_S)
 
     async def order(flow: Any) -> None:
         for name in "ab":

@@ -12,8 +12,9 @@ import pytest
 from coord.testing.local import in_loop, settle
 from coord.workers.child.programs import last_term
 from coord.workers.worker.shutdown import Urgency
+from tests.waiting import TIMEOUT_S
 from tests.workers.flows.both import Shop, do
-from tests.workers.flows.test_crashes import PATIENCE_S, World
+from tests.workers.flows.test_crashes import World
 
 
 async def interrupted(shop, body, started):
@@ -35,7 +36,7 @@ async def test_a_step_that_returns_because_it_is_interrupted_runs_again(is_corou
         if started.is_set():
             return "all"
         loop.call_soon_threadsafe(started.set)
-        flow.cancelled.wait(PATIENCE_S)
+        flow.cancelled.wait(TIMEOUT_S)
         return "half"
 
     async def count_async(flow):
@@ -61,7 +62,7 @@ async def test_a_step_that_finishes_unaware_of_an_interruption_is_not_repeated()
         shop.note("charged")
         if not started.is_set():
             loop.call_soon_threadsafe(started.set)
-            threading.Event.wait(flow.cancelled, PATIENCE_S)  # which does not count as a look
+            threading.Event.wait(flow.cancelled, TIMEOUT_S)  # which does not count as a look
 
     async def body(flow):
         flow.step(charge, flow)
@@ -78,7 +79,7 @@ async def test_an_interrupted_function_keeps_its_job_until_the_thread_of_its_ste
     def book():
         shop.note("begun")
         loop.call_soon_threadsafe(started.set)
-        go.wait(PATIENCE_S)
+        go.wait(TIMEOUT_S)
         shop.note("ended")
 
     async def body(flow):
@@ -112,7 +113,7 @@ async def test_a_step_whose_program_dies_with_its_worker_has_not_failed(
     world, loop = World(shop), asyncio.get_running_loop()
     monkeypatch.setattr(last_term, "at_s", -math.inf)
     monkeypatch.setattr("coord.workers.child.attempt.TERM_SPREAD_S", 0)
-    monkeypatch.setattr("coord.workers.child.programs.TERM_GRACE_S", PATIENCE_S)
+    monkeypatch.setattr("coord.workers.child.programs.TERM_GRACE_S", TIMEOUT_S)
 
     def build(flow):
         if shop.effects:
@@ -120,7 +121,7 @@ async def test_a_step_whose_program_dies_with_its_worker_has_not_failed(
         shop.note("begun")
         if stops:
             loop.call_soon_threadsafe(world.worker.shutdown.request, Urgency.STOP)
-            assert flow.stopping.wait(PATIENCE_S)
+            assert flow.stopping.wait(TIMEOUT_S)
         if got_term:
             last_term.note(signal.SIGTERM, None)
         raise CalledProcessError(-signal.SIGTERM, "cc")

@@ -15,13 +15,14 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
+from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.workers.blocking import GateStore, PipelineStore
 from coord.workers.gates.conditions import QueueSize
 from coord.workers.gates.gate import Gate
 from coord.workers.jobs.job import decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.run import RunState
+from tests.waiting import until
 from tests.workers.pipelines.piped_app import squares
 
 pytestmark = pytest.mark.integration
@@ -60,7 +61,7 @@ def workers(cluster: LocalProcesses) -> Iterator[list[subprocess.Popen[bytes]]]:
                 )
             )
             count = len(started)
-            wait_for(partial(_stand_for_steward, client, count), 30, lambda: "no worker came")
+            until(partial(_stand_for_steward, client, count), "no worker came")
     yield started
     for process in started:
         if process.poll() is None:
@@ -77,7 +78,7 @@ def test_killed_steward_and_leader_neither_lose_nor_double_a_job(
         gates.set(Gate("first", QueueSize("default", 1), queue="default"))
         made = pipelines.start(spec, once="squares")
         assert gates.wait("first").by == ("at least 1 jobs ready in queue default",)
-        wait_for(lambda: _ran(tmp_path)["parse 100"] > 0, 60, lambda: "too few jobs")
+        until(lambda: _ran(tmp_path)["parse 100"] > 0, "too few jobs")
         workers[0].kill()
         held = _held_by(client, "first")
         leader = cluster.pid(cluster.leader)

@@ -1,22 +1,17 @@
 """One job never harms the others of its worker; real child processes."""
 
 import asyncio
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from coord.testing.local import in_loop
-from coord.testing.local_cluster import wait_for
 from coord.workers import Job, JobStore, State
-from coord.workers.testing.running_worker import DEADLINE_S, ended, result, shows, working
+from coord.workers.testing.running_worker import ended, result, shows, working
+from tests.waiting import until_async
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.usefixtures("app")]
 APP = "crash_app:app"
-
-
-async def until(holds: Callable[[], object]) -> None:
-    await asyncio.to_thread(wait_for, lambda: bool(holds()), DEADLINE_S, str)
 
 
 @in_loop
@@ -49,7 +44,7 @@ async def test_a_kill_waits_for_neighbours_and_lets_programs_clean_up(
         for message in ("waiting", "blocking"):
             await shows(store, message)
         await store.cancel(blocked, "no")
-        await until(lambda: len(worker.pids) == 3)  # the shared child has a replacement
+        await until_async(lambda: len(worker.pids) == 3)  # the shared child has a replacement
         end.touch()
         assert (await store.wait(healthy)).state is State.DONE
         assert (await store.wait(blocked)).state is State.CANCELLED
@@ -90,11 +85,11 @@ async def test_a_worker_whose_children_cannot_start_says_so(
     )
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
     async with working(store.client, "fragile:app") as worker:
-        await until(lambda: worker.has_session)
+        await until_async(lambda: worker.has_session)
         assert not worker.fault
         model.unlink()
         worker.restart_children()
-        await until(lambda: worker.fault)
+        await until_async(lambda: worker.fault)
         assert "FileNotFoundError" in worker.entry().warnings[0]
         model.touch()
-        await until(lambda: not worker.fault)
+        await until_async(lambda: not worker.fault)

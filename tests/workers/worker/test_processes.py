@@ -17,12 +17,13 @@ from click.testing import CliRunner, Result
 import coord
 from coord.cli.exits import ExitCode
 from coord.cli.main import main
-from coord.testing.local_cluster import started_cluster, wait_for
+from coord.testing.local_cluster import started_cluster
 from coord.workers import App
 from coord.workers.jobs.job import Job, JobOutcome, decode_ending, encode_job
 from coord.workers.jobs.states import State
 from coord.workers.testing.running_worker import result
 from tests.processes import runs
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -396,7 +397,7 @@ def test_children_are_replaced_when_the_source_changes(shop: Shop, tmp_path: Pat
         found.append(bytes(shop.ending(shop.enqueue(Job("which"))).result))
         return found[-1] == b"22"
 
-    wait_for(has_changed, 20, lambda: repr(found))
+    until(has_changed, lambda: repr(found))
     assert bytes(first.result) == b"1"
 
 
@@ -431,7 +432,7 @@ def test_the_programs_of_jobs_end_with_a_killed_worker(
         for child in json.loads(shop.wait("worker/w").value)["children"]:
             os.kill(child, signal.SIGKILL)
     worker.kill()
-    wait_for(lambda: not any(map(runs, programs)), 60.0, lambda: "a program goes on")
+    until(lambda: not any(map(runs, programs)), "a program goes on")
 
 
 def test_log_and_doctor_name_the_job_and_line_that_block_the_loop(

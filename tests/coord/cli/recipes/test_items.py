@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from coord import ops
-from coord.testing.local_cluster import wait_for
+from tests.waiting import until
 
 
 def _put(coord_command: Any, *bodies: str, name: str = "mail") -> list[str]:
@@ -151,7 +151,7 @@ def _end_when_it_stands(coord_command: Any, tmp_path: Path, then: str) -> list[s
     ready = tmp_path / "ready"
 
     def end() -> None:
-        wait_for(ready.exists, 60.0, lambda: "the command did not begin")
+        until(ready.exists, "the command did not begin")
         os.kill(os.getpid(), signal.SIGTERM)
 
     coord_command.steps += [end]

@@ -6,8 +6,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from unittest.mock import Mock
 
 from coord.client.concurrency.loop_caller import LoopCaller
-
-PATIENCE_S = 20.0
+from tests.waiting import TIMEOUT_S
 
 
 def test_closing_waits_for_a_call_in_progress_and_refuses_later_ones() -> None:
@@ -15,12 +14,12 @@ def test_closing_waits_for_a_call_in_progress_and_refuses_later_ones() -> None:
 
     def wake(_: object) -> None:
         begun.set()
-        may_end.wait(PATIENCE_S)
+        may_end.wait(TIMEOUT_S)
 
     caller = LoopCaller(Mock(call_soon_threadsafe=wake, is_closed=lambda: False))
     with ThreadPoolExecutor(2) as threads:
         called = threads.submit(caller.call_soon, print)
-        assert begun.wait(PATIENCE_S)
+        assert begun.wait(TIMEOUT_S)
         assert wait([threads.submit(caller.close)], timeout=0.05).not_done
         may_end.set()
     assert called.result()

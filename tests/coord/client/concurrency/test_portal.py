@@ -17,8 +17,7 @@ import pytest
 from coord.client.concurrency.event_loop import new_event_loop, run
 from coord.client.concurrency.portal import Portal, _PortalTask
 from coord.errors import CoordError, Misuse
-
-PATIENCE_S = 60.0
+from tests.waiting import TIMEOUT_S
 
 
 @pytest.fixture
@@ -62,7 +61,7 @@ def test_tasks_end_on_the_loops_thread_so_that_no_signal_is_lost_in_them(portal:
 
     for _ in range(100):
         portal.run(watch())
-    ended = {ended_by.get(timeout=PATIENCE_S) for _ in watched}
+    ended = {ended_by.get(timeout=TIMEOUT_S) for _ in watched}
     assert len(ended) == 1
     assert threading.get_ident() not in ended
 
@@ -95,7 +94,7 @@ def test_who_is_interrupted_leaves_nothing_running(portal: Portal) -> None:
             portal.run(for_ever())
     finally:
         signal.signal(signal.SIGALRM, before)
-    assert ended.wait(PATIENCE_S)
+    assert ended.wait(TIMEOUT_S)
     assert portal.run(_double(1)) == 2
 
 
@@ -132,7 +131,7 @@ def test_a_call_that_stops_a_loop_for_long_is_told(
     monkeypatch.setattr(caplog.handler, "emit", records.put)
 
     async def until_told() -> logging.LogRecord:
-        return await asyncio.to_thread(records.get, timeout=PATIENCE_S)
+        return await asyncio.to_thread(records.get, timeout=TIMEOUT_S)
 
     async def web_page() -> logging.LogRecord:
         return portal.run(until_told())
@@ -151,10 +150,10 @@ def test_who_still_waits_when_it_is_stopped_is_told(portal: Portal) -> None:
 
     with ThreadPoolExecutor(1) as threads:
         waiting = threads.submit(portal.run, for_ever())
-        assert begun.wait(PATIENCE_S)
+        assert begun.wait(TIMEOUT_S)
         portal.stop()
         with pytest.raises(CoordError, match="closed"):
-            waiting.result(PATIENCE_S)
+            waiting.result(TIMEOUT_S)
 
 
 def test_a_loop_is_uvloops_where_there_is_one(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -195,4 +194,4 @@ def test_threads_that_call_while_it_stops_are_all_answered_or_told(
             callers = [threads.submit(call_until_told, portal) for _ in range(4)]
             portal.run(_double(1))
             portal.stop()
-            assert all("closed" in caller.result(PATIENCE_S) for caller in callers)
+            assert all("closed" in caller.result(TIMEOUT_S) for caller in callers)

@@ -6,7 +6,6 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -22,6 +21,7 @@ from coord.client.config.embedded import (
     start_if_gone,
 )
 from coord.errors import Misuse, Unavailable
+from tests.waiting import until
 
 
 def test_its_folder_is_made_for_this_user_alone(tmp_path: Path) -> None:
@@ -105,10 +105,8 @@ def test_its_process_finds_modules_as_the_program_does_but_not_in_the_programs_f
 @pytest.mark.skipif(sys.platform != "linux", reason="this machine restarts it a moment later")
 def test_a_process_that_is_dead_but_not_yet_gone_is_told_from_one_that_runs() -> None:
     with subprocess.Popen([sys.executable, "-c", ""]) as ended:
-        end_s = time.monotonic() + 10.0
         # Nobody has asked for its exit code yet, so it stays as a zombie.
-        while not _is_ending(f"{ended.pid}\n".encode()):
-            assert time.monotonic() < end_s
+        until(lambda: _is_ending(f"{ended.pid}\n".encode()))
     assert not _is_ending(f"{ended.pid}\n".encode())
     assert not _is_ending(f"{os.getpid()}\n".encode())
     assert not _is_ending(b"")

@@ -6,9 +6,10 @@ import json
 import grpc
 import pytest
 
-from tests.coord.gateway.api import TIMEOUT_S, Api, etcdserverpb, v3electionpb, v3lockpb
+from tests.coord.gateway.api import Api, etcdserverpb, v3electionpb, v3lockpb
 from tests.coord.gateway.streams import refusal
 from tests.coord.gateway.test_http import text
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
 

@@ -13,11 +13,11 @@ from tests.coord.gateway.api import Api, authpb, etcdserverpb
 from tests.coord.gateway.servers import running_gateway
 from tests.coord.gateway.streams import refusal
 from tests.coord.gateway.websocket_client import WebSocketClient
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
 
 rpc = etcdserverpb
-TIMEOUT_S = 30  # a password is made slow to check
 READ = 0
 
 

@@ -15,9 +15,10 @@ from wsproto.events import (
 from wsproto.frame_protocol import CloseReason
 
 from coord.gateway.wire.exchange import BODY_BYTES_MAX
-from tests.coord.gateway.api import TIMEOUT_S, Api, etcdserverpb
+from tests.coord.gateway.api import Api, etcdserverpb
 from tests.coord.gateway.test_http import text
 from tests.coord.gateway.websocket_client import WebSocketClient
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
 

@@ -16,11 +16,11 @@ from coord.aliases import alias_of
 from coord.auth import tokens
 from coord.auth.places import token_key
 from coord.errors import MaybeDone
-from coord.testing.local_cluster import wait_for
 from coord.workers import Quota, QuotaStore
 from coord.workers.jobs.admission.quota_guard import QuotaGuard
 from coord.workers.jobs.calls.options import OPTIONS
 from coord.workers.jobs.keys import Places
+from tests.waiting import until
 from tests.workers.console.api.service import SPACE, app, console, running
 from tests.workers.console.conftest import browse, reaching
 from tests.workers.console.test_proxy import DOCS, nginx
@@ -145,7 +145,7 @@ def test_a_temporary_token_expires_and_a_cookie_alone_does_not_count(api, monkey
 
         assert status(api.root.token(ttl=600)) == 200
         short = api.root.token(ttl=0.3)
-        wait_for(lambda: status(short) == 401, 30, lambda: "it has not expired")
+        until(lambda: status(short) == 401, "it has not expired")
         browser.post("/api/log-in", user="operator", password="operator")
         assert status("of.a.proxy") == 200
         assert browser.http.post("/api/v1/jobs", json=echo()).status_code == 401
@@ -249,7 +249,7 @@ def test_no_number_is_rounded_in_silence(api, path, body):
 
 def test_the_answer_to_a_signal_tells_whether_it_was_awaited(api):
     job, dead = ("/jobs/" + api("/jobs", {"name": name})["id"] for name in ("talk", "fail"))
-    wait_for(lambda: api(job)["state"] == "later", 50, lambda: "it does not wait")
+    until(lambda: api(job)["state"] == "later", "it does not wait")
     misspelt = api(f"{job}/signals", {"name": "wrod"})
     assert misspelt["awaited"] is False
     assert "waits for 'word'" in misspelt["warnings"][0]
@@ -379,7 +379,7 @@ def test_a_backfill_is_not_repeated_after_its_end(api):
     api(f"/..{path}/set", {"job": "total", "rule": {"type": "cron", "line": "0 3 1,2 1 *"}})
     dues = api(f"{path}/backfill/plan", days)["dues"]
     assert api.repeated(f"{path}/backfill", days, user="planner", key="b")["total"] == 2
-    wait_for(lambda: not api(f"{path}/runs")["backfill"], 50, lambda: "it has not ended")
+    until(lambda: not api(f"{path}/runs")["backfill"], "it has not ended")
     assert api(f"{path}/backfill", days, user="planner", key="b")["total"] == 2
     runs = api(f"{path}/runs")
     assert (runs["backfill"], [each["due"] for each in runs["runs"]]) == (None, dues)

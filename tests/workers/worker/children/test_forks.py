@@ -9,13 +9,13 @@ from unittest.mock import Mock
 import pytest
 
 from coord.testing.local import LocalCluster, in_loop
-from coord.testing.local_cluster import wait_for
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, working
 from coord.workers.worker.children.child_process import ChildProcess
 from tests.processes import is_gone
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -53,7 +53,7 @@ async def test_programs_a_job_has_started_die_with_it_and_hold_nobody_up(
         ending = await ended(store, job)
         after = await ended(store, Job("double", {"number": 1}))
     near, far = (int((tmp_path / name).read_text()) for name in ("near", "far"))
-    wait_for(lambda: is_gone(near), 60.0, lambda: f"process {near} goes on")
+    until(lambda: is_gone(near), lambda: f"process {near} goes on")
     assert not is_gone(far)
     os.kill(far, signal.SIGKILL)
     assert ending.cause == "hard limit of 1000 ms exceeded"

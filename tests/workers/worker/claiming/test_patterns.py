@@ -26,8 +26,8 @@ from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 from coord.workers.worker_registry import why_unrun
+from tests.waiting import TIMEOUT_S
 
-DEADLINE_S = 30
 NOTE = Job("note")
 
 
@@ -63,7 +63,7 @@ class Shop:
         worker = Worker(self.store.client, settings, crew=pool)
         task = asyncio.create_task(worker.run())
         try:
-            async with asyncio.timeout(DEADLINE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 yield worker
         finally:
             worker.shutdown.request(Urgency.NOW)

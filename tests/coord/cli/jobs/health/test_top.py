@@ -18,6 +18,7 @@ from coord.workers.overview.text import Part, fitted
 from coord.workers.overview.values import Overview, Rates
 from coord.workers.testing.hand_timer import HandTimer
 from tests.coord.cli.jobs.conftest import JobCommands
+from tests.waiting import TIMEOUT_S
 
 
 def test_without_a_terminal_it_prints_once(coord_command: JobCommands) -> None:
@@ -102,7 +103,7 @@ class _Counting(LocalClient):
 
 
 async def _until(so: Callable[[], bool]) -> None:
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(TIMEOUT_S):
         while not so():
             await settle(1)
 
