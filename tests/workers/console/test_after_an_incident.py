@@ -3,6 +3,7 @@
 import pytest
 
 from coord.workers import Cron, Job, Schedule, State
+from tests.dates import far_cron
 from tests.workers.console.served import IN_BROWSER, bury, serving
 from tests.workers.console.test_day_and_sheet_pages import choose_file, do
 
@@ -14,7 +15,7 @@ def test_no_wrong_price_goes_out_unless_the_question_says_so(endpoints, tmp_path
     async def fill(store):
         for name in ("coffee", "tea"):
             job = Job("push", {"text": f"{name} for 0.39"})
-            await store.set(Schedule(name, job, Cron("0 9 1 1 *"), queue="push"))
+            await store.set(Schedule(name, job, Cron(far_cron(9)), queue="push"))
             await store.run(name)
 
     def counts():

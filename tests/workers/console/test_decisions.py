@@ -21,12 +21,13 @@ from coord.workers.schedules.schedule import Cron, Schedule, ScheduleState, enco
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.times import previous_due
+from tests.dates import far_cron
 from tests.workers.console.served import IN_BROWSER, bury
 from tests.workers.console.shop import running_worker
 from tests.workers.console.test_flows import suspend
 
 pytestmark = [*IN_BROWSER, pytest.mark.long]
-YEARLY = Cron("0 9 1 1 *")
+YEARLY = Cron(far_cron(9))
 
 
 async def miss(jobs, name):

@@ -3,6 +3,7 @@
 import pytest
 
 from coord.workers import Cron, Job, Schedule, ScheduleStore
+from tests.dates import far_cron
 from tests.workers.console.api.service import APP, app
 from tests.workers.console.served import IN_BROWSER, serving
 
@@ -14,7 +15,7 @@ def test_an_empty_field_keeps_the_value_and_a_typed_one_replaces_it(endpoints, t
     assert app.codecs is not None
     job = Job("announce", app.codecs.encode_args("announce", args))
     with serving(endpoints, tmp_path, options=["--app", APP]) as served:
-        schedule = Schedule("s", job, Cron("@yearly"))
+        schedule = Schedule("s", job, Cron(far_cron()))
         served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).set(schedule))
         page.open(f"{served.address}/schedules/s")
         page.type("[name='args.text']", "x")

@@ -16,6 +16,7 @@ from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.schedules.store import ScheduleStore
+from tests.dates import far_cron
 from tests.waiting import until
 from tests.workers.console.chromium import Page
 from tests.workers.console.served import IN_BROWSER, Served, bury
@@ -269,7 +270,7 @@ def test_a_schedule_starts_its_pipeline_whose_stage_is_run_anew(shop: Served, pa
             "yearly", (Stage("first", (JobTemplate("send", {"to": "ann"}, queue="mail"),)),)
         )
         await ScheduleStore(jobs.client, jobs.places).set(
-            Schedule.of_pipeline("piped", pipeline, Cron("@yearly"))
+            Schedule.of_pipeline("piped", pipeline, Cron(far_cron()))
         )
 
     async def retries(jobs: JobStore) -> int:

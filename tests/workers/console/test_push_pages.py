@@ -9,13 +9,14 @@ import pytest
 from coord.workers import Cron, Job, Schedule, ScheduleStore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
+from tests.dates import far_cron
 from tests.waiting import until
 from tests.workers.console.pushes_app import APP
 from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.shop import running_worker
 
 pytestmark = [*IN_BROWSER, pytest.mark.long]
-YEARLY = Cron("0 9 1 1 *", "Asia/Shanghai")
+YEARLY = Cron(far_cron(9), "Asia/Shanghai")
 
 
 @pytest.fixture(scope="module")
@@ -92,7 +93,7 @@ def test_a_missing_member_is_named_and_the_message_leaves_the_button_free(shop, 
 
 
 def test_questions_name_the_title_and_the_second(shop, page):
-    do(shop, lambda it: it.set(offer("exact", Cron("20 0 9 1 1 *"), title="Frühstück")))
+    do(shop, lambda it: it.set(offer("exact", Cron(f"20 {far_cron(9)}"), title="Frühstück")))
     page.open(f"{shop.address}/schedules/exact")
     for button, text in (("Skip the next one", "09:00:20"), ("Run now", "“Frühstück” (exact)")):
         page.click("button", button)

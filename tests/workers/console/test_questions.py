@@ -5,6 +5,7 @@ from coord.workers import Cron, Job, Schedule, ScheduleStore, Signal, State
 from coord.workers.gates import Gate, GateStore
 from coord.workers.jobs.job import Attempt
 from coord.workers.jobs.lifecycle.transitions import retry
+from tests.dates import far_cron
 from tests.workers.console.served import IN_BROWSER, bury
 
 pytestmark = IN_BROWSER
@@ -71,7 +72,7 @@ def schedules(served, work):
 
 def test_an_edit_behind_the_question_is_not_undone_removed_or_run(page, served):
     def edit(to):
-        schedule = Schedule("push", Job("send", {"to": to}), Cron("@yearly"), "mail", paused=True)
+        schedule = Schedule("push", Job("send", {"to": to}), Cron(far_cron()), "mail", paused=True)
         schedules(served, lambda store: store.set(schedule))
 
     edit("staff")
@@ -133,7 +134,7 @@ def test_a_new_gate_replaces_none_and_an_edit_keeps_a_hidden_note(browser):
 
 def test_only_the_backfill_that_was_shown_is_started_or_cancelled(browser):
     path = "/api/schedules/s"
-    revision = browser.post(f"{path}/set", job="send", cron="@yearly")["revision"]
+    revision = browser.post(f"{path}/set", job="send", cron=far_cron())["revision"]
     browser.post(f"{path}/backfill", 409, first="2024-01-01", revision=revision - 1)
     browser.post(f"{path}/backfill", first="2024-01-01", revision=revision)
     assert "another" in browser.post(f"{path}/backfill/cancel", 409, period=[1, 2])["error"]

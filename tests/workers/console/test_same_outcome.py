@@ -18,6 +18,7 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.durable import FlowKeys, Mark, marked
 from coord.workers.pipelines.spec import JobTemplate
+from tests.dates import far_cron
 from tests.workers.console.conftest import browse, reaching
 
 pytestmark = pytest.mark.integration
@@ -38,7 +39,7 @@ def name(app):
 
 
 def schedule(app):
-    app.schedule(made := name(app), "0 9 1 1 *", push.call("Hello"), overlap="allow")
+    app.schedule(made := name(app), far_cron(9), push.call("Hello"), overlap="allow")
     return made
 
 
@@ -48,7 +49,7 @@ def used_key(app):
 
 
 def busy_schedule(app):
-    app.schedule(made := name(app), "0 9 1 1 *", push.call("Hello"))
+    app.schedule(made := name(app), far_cron(9), push.call("Hello"))
     app.schedules.run(made)
     return made
 

@@ -19,6 +19,7 @@ from coord.workers.schedules.schedule import encode
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.times import dues
 from tests.coord.cli.jobs.schedules.test_schedule import Schedules
+from tests.dates import far_cron
 from tests.workers.console.conftest import browse
 from tests.workers.reconcile.test_formats import GOLDEN
 
@@ -181,7 +182,7 @@ def test_a_schedule_and_its_history_are_of_one_moment(api, monkeypatch, is_remov
 
     async def after_an_edit(store, name):
         monkeypatch.undo()
-        await store.set(Schedule("s", Job("f"), Cron("@yearly")))
+        await store.set(Schedule("s", Job("f"), Cron(far_cron())))
         return await read(store, name)
 
     monkeypatch.setattr(ScheduleStore, "history", after_an_edit)

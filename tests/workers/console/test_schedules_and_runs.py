@@ -10,6 +10,7 @@ from coord.workers import Cron, Job, Schedule, ScheduleStore, Signal
 from coord.workers.gates import Gate, GateStore, QueueSize
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.timetable.times import dues
+from tests.dates import far_cron
 from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.shop import running_worker
 from tests.workers.console.shop_runs import APP, OFFER, QUEUE, SOON, ZONE, days_ago
@@ -178,7 +179,7 @@ def test_the_graph_leads_to_the_retries_and_log_of_a_job_and_back(shop, page):
         Stage("orders", (job,)),
         Stage("publish", (job,), after=("orders",), gate=Signal("go")),
     )
-    schedules(shop, "set", Schedule.of_pipeline("once", Pipeline("p", stages), Cron("@yearly")))
+    schedules(shop, "set", Schedule.of_pipeline("once", Pipeline("p", stages), Cron(far_cron())))
     page.open(f"{shop.address}/pipelines/{schedules(shop, 'run', 'once')}")
     page.wait_for(".details h3", "publish")
     page.click(".graph a", "orders")

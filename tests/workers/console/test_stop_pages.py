@@ -1,6 +1,7 @@
 """Stopping a wrong push and taking back mistakes, in a browser."""
 
 from coord.workers import Cron, Job, Schedule, ScheduleStore, State
+from tests.dates import far_cron
 from tests.workers.console.served import IN_BROWSER
 
 pytestmark = IN_BROWSER
@@ -14,7 +15,7 @@ def add(served, *names):
     async def fill(store):
         args = {"title": "Tea week", "text": "Everything for 10 euros", "audience": "regulars"}
         for name in names:
-            rule = Cron("0 9 1 1 *", "Europe/Berlin")
+            rule = Cron(far_cron(9), "Europe/Berlin")
             await store.set(Schedule(name, Job("push", {**args}), rule, title=f"Offer {name}"))
 
     do(served, fill)
@@ -71,7 +72,7 @@ def test_a_run_that_one_declines_to_stop_stays_in_sight(served, page):
 def test_one_undo_in_the_activity_brings_back_many_but_no_later_one(served, page):
     add(served, *(names := [f"cart-{number:02}" for number in range(13)]))
     do(served, lambda it: it.act_on_many("remove", names, by="ann"))
-    do(served, lambda it: it.set(Schedule(names[0], Job("mine"), Cron("@yearly")), by="bob"))
+    do(served, lambda it: it.set(Schedule(names[0], Job("mine"), Cron(far_cron())), by="bob"))
     page.open(f"{served.address}/activity?text=remove")
     page.click("td button", "Undo")
     page.wait_for("dialog", "cart-00: bob has edited it")

@@ -4,6 +4,7 @@ import pytest
 
 from coord.workers import Cron, Job, Schedule, ScheduleStore, Signal
 from coord.workers.gates import Gate, GateStore
+from tests.dates import far_cron
 from tests.workers.console.pushes_app import APP
 from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.shop import running_worker
@@ -21,7 +22,7 @@ def do(served, work):
 def add(served, *names):
     for name in names:
         job = Job("push", {"text": "old", "audience": "all"})
-        do(served, lambda it, name=name, job=job: it.set(Schedule(name, job, Cron("0 9 1 1 *"))))
+        do(served, lambda it, name=name, job=job: it.set(Schedule(name, job, Cron(far_cron(9)))))
 
 
 def paused(served):
@@ -98,7 +99,7 @@ def test_a_draft_outlasts_a_pause_a_reload_and_edits_of_other_settings(served, p
     )
     page.click("dialog button", "Pause")
     page.wait_for("button", "Resume")
-    do(served, lambda it: it.edit("offer", cron="0 10 1 1 *", args={"audience": "staff"}))
+    do(served, lambda it: it.edit("offer", cron=far_cron(10), args={"audience": "staff"}))
     page.open(f"{served.address}/schedules/offer")
     page.click("form button", "Save")
     page.wait_for("dialog", "新年快乐")
@@ -107,7 +108,7 @@ def test_a_draft_outlasts_a_pause_a_reload_and_edits_of_other_settings(served, p
     page.wait_for("#message", "is saved")
     saved = do(served, lambda it: it.find("offer")).schedule
     assert saved.job.args == {"text": "新年快乐", "audience": "staff"}
-    assert (saved.paused, saved.rule.line, saved.title[:5]) == (True, "0 10 1 1 *", "While")
+    assert (saved.paused, saved.rule.line, saved.title[:5]) == (True, far_cron(10), "While")
 
 
 def test_changes_of_the_same_setting_need_a_choice(served, page):

@@ -5,6 +5,7 @@ import pytest
 from coord.workers import App, Cron, Every, Job, Schedule, ScheduleStore, Signal
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
+from tests.dates import far_cron, far_day
 from tests.workers.console.served import IN_BROWSER, bury, serving
 from tests.workers.console.shop import running_worker
 from tests.workers.console.shop_runs import APP, OFFER, QUEUE
@@ -65,11 +66,11 @@ def test_an_edit_on_the_page_outlasts_a_deployment(shop, page):
 
 
 def test_a_waiting_run_names_its_day_on_every_page(shop, page):
-    schedules(shop, lambda store: store.set(Schedule.of_pipeline("y", GATED, Cron("@yearly"))))
-    run = schedules(shop, lambda store: store.run("y", due="2020-01-01"))
+    schedules(shop, lambda store: store.set(Schedule.of_pipeline("y", GATED, Cron(far_cron()))))
+    run = schedules(shop, lambda store: store.run("y", due=far_day(2020)))
     for path, selector in (("", ".need"), ("pipelines", "main"), (f"pipelines/{run}", "h1")):
         page.open(f"{shop.address}/{path}")
-        page.wait_for(selector, "etl of 2020-01-01")
+        page.wait_for(selector, f"etl of {far_day(2020)}")
 
 
 def test_skipped_due_times_are_on_the_page_of_the_schedule(shop, page):

@@ -20,6 +20,7 @@ from coord.workers import Quota, QuotaStore
 from coord.workers.jobs.admission.quota_guard import QuotaGuard
 from coord.workers.jobs.calls.options import OPTIONS
 from coord.workers.jobs.keys import Places
+from tests.dates import far_cron, far_day
 from tests.waiting import until
 from tests.workers.console.api.service import SPACE, app, console, running
 from tests.workers.console.conftest import browse, reaching
@@ -224,7 +225,7 @@ def test_a_whole_batch_can_be_dropped(api, queue):
     [
         ("/jobs", '{"name": "pay", "args": %s}'),
         ("/../jobs/start", '{"name": "pay", "args": %s}'),
-        ("/../schedules/pay/set", '{"job": "pay", "cron": "@yearly", "args": %s}'),
+        ("/../schedules/pay/set", '{"job": "pay", "cron": "@yearly", "paused": true, "args": %s}'),
         (
             "/pipelines",
             '{"pipeline": {"name": "p", "stages": [{"name": "s", "jobs": '
@@ -392,13 +393,13 @@ def test_a_backfill_is_not_repeated_after_its_end(api):
             "/pipelines",
             {"pipeline": {"name": "p", "stages": [{"name": "s", "jobs": [{"name": "echo"}]}]}},
         ),
-        ("/schedules/{}/backfill", {"first": "2026-01-01", "last": "2026-01-01"}),
-        ("/../schedules/{}/backfill", {"first": "2026-01-01", "last": "2026-01-01"}),
+        ("/schedules/{}/backfill", {"first": far_day(2025), "last": far_day(2025)}),
+        ("/../schedules/{}/backfill", {"first": far_day(2025), "last": far_day(2025)}),
         ("/../schedules/{}/run", {}),
     ],
 )
 def test_a_rounded_parameter_is_warned_of(api, queue, path, body):
-    yearly = {"type": "cron", "line": "0 3 1 1 *"}
+    yearly = {"type": "cron", "line": far_cron(3)}
     schedule = {"job": "total", "queue": queue, "rule": yearly, "params": {"rate": 0.5}}
     api(f"/../schedules/{queue}/set", schedule)
     text = json.dumps(body | {"params": {"rate": 1.5}}).replace("1.5", "1.50000000000000000001")
@@ -410,9 +411,9 @@ def test_a_rounded_parameter_is_warned_of(api, queue, path, body):
 
 
 def test_a_backfill_is_paused_resumed_and_cancelled(api, queue):
-    path, yearly = f"/schedules/{queue}", {"type": "cron", "line": "0 3 1 1 *"}
+    path, yearly = f"/schedules/{queue}", {"type": "cron", "line": far_cron(3)}
     api(f"/..{path}/set", {"job": "total", "queue": queue, "rule": yearly})
-    started = api(f"{path}/backfill", {"first": "2024-01-01", "last": "2026-01-01"})
+    started = api(f"{path}/backfill", {"first": far_day(2023), "last": far_day(2025)})
     assert started == {"total": 3, "warnings": []}
     for action, paused in (("pause", True), ("resume", False)):
         api(f"{path}/backfill/{action}", {})

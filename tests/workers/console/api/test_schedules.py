@@ -5,10 +5,11 @@ from functools import partial
 import pytest
 
 from coord.workers.jobs.states import State
+from tests.dates import far_cron
 
 pytestmark = pytest.mark.integration
 AT = "/api/v1/schedules"
-YEARLY = {"job": "push", "cron": "0 9 1 1 *", "overlap": "allow"}
+YEARLY = {"job": "push", "cron": far_cron(9), "overlap": "allow"}
 
 
 def create(browser, name, **settings):

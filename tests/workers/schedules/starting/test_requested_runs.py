@@ -37,6 +37,7 @@ from coord.workers.schedules.starting.requested_runs import RunRequest, RunReque
 from coord.workers.schedules.starting.unended import ALL_RUNS
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.intervals import Cause, Interval
+from tests.dates import far_cron, far_day
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 GOLDEN = Path(__file__).parents[3] / "golden" / "run-request-1.json"
@@ -63,7 +64,7 @@ async def acting(endpoints: str, user: str, *new: str) -> AsyncIterator[Schedule
     async with coord.aio.connect(endpoints, user=user, password=user) as client:
         store = ScheduleStore(client)
         for name in new:
-            await store.set(Schedule(name, Job("push"), Cron("0 9 1 1 *"), params={"to": "all"}))
+            await store.set(Schedule(name, Job("push"), Cron(far_cron(9)), params={"to": "all"}))
         yield store
 
 
@@ -109,7 +110,7 @@ def test_counting_begins_with_the_edit_unless_the_role_must_leave_it_to_the_stew
     stage = Stage("send", (JobTemplate("push"),), gate=QueueSize("uploads", 2, "done"))
 
     async def is_counted_after_an_edit_by(user: str) -> bool:
-        night = Schedule.of_pipeline(f"push-{user}", Pipeline("night", (stage,)), Cron("0 9 1 1 *"))
+        night = Schedule.of_pipeline(f"push-{user}", Pipeline("night", (stage,)), Cron(far_cron(9)))
         async with acting(endpoints, user) as store:
             await store.set(night)
             return bool((await store.client.get(Places().success_total("uploads"))).kvs)
@@ -127,7 +128,7 @@ def test_an_edit_warns_if_nobody_can_begin_its_count(
 ) -> None:
     name = f"push-{user}-{has_steward}".lower()
     stage = Stage("send", (JobTemplate("push"),), gate=QueueSize(name, 2, "done"))
-    night = Schedule.of_pipeline(name, Pipeline("night", (stage,)), Cron("0 9 1 1 *"))
+    night = Schedule.of_pipeline(name, Pipeline("night", (stage,)), Cron(far_cron(9)))
 
     async def work() -> None:
         async with (
@@ -165,8 +166,8 @@ def test_the_role_continues_a_failed_pipeline_but_no_other(endpoints: str) -> No
             pipelines, failed = PipelineStore(operator.client), {}  # type: ignore[arg-type]
             night = Pipeline("night", (Stage("send", (JobTemplate("push"),)),))
             for name in ("push-e", "wages"):
-                await operator.set(Schedule.of_pipeline(name, night, Cron("0 9 1 1 *")))
-                failed[name] = await operator.run(name, due="2020-01-01")
+                await operator.set(Schedule.of_pipeline(name, night, Cron(far_cron(9))))
+                failed[name] = await operator.run(name, due=far_day(2020))
                 await pipelines.cancel(failed[name])
             chore = PipelineChore(WallTimer())
             tenure = await new_term(operator.client, Places())  # type: ignore[arg-type]
@@ -182,7 +183,7 @@ def test_the_role_continues_a_failed_pipeline_but_no_other(endpoints: str) -> No
             other = msgspec.structs.replace(fired.firing, continues=failed["wages"])
             site = site_of(store._context)
             assert await requested_runs.request_run(site, known, other, overlap=True) is None
-            assert await store.run("push-e", due="2020-01-01") == failed["push-e"]
+            assert await store.run("push-e", due=far_day(2020)) == failed["push-e"]
             assert [it.job_id for it in await store.firings("push-e")] == [failed["push-e"]] * 2
 
     asyncio.run(work())
@@ -277,7 +278,7 @@ def test_a_killed_import_waits_for_an_editor_if_the_steward_is_none(
 
     async def work() -> None:
         name = f"push-killed-{way}"
-        file = f"name,job,cron\n{name},push,0 9 1 1 *".encode()
+        file = f"name,job,cron\n{name},push,{far_cron(9)}".encode()
         async with acting(endpoints, user) as store, acting(endpoints, "worker") as worker:
             removed = (await store.removed()).count
             with pytest.raises(asyncio.CancelledError):
@@ -321,7 +322,7 @@ def test_stopping_schedules_that_share_an_order_key_lets_no_job_advance(
         ):
             jobs = JobStore(owner.client)  # type: ignore[arg-type]
             for name in names:
-                await owner.set(Schedule(name, Job("push", limits=(limit,)), Cron("0 9 1 1 *")))
+                await owner.set(Schedule(name, Job("push", limits=(limit,)), Cron(far_cron(9))))
             ids = [await owner.run(name, overlap=True) for name in names * 2]
             if has_spawned:  # a job of a run that is in no history
                 parent = await jobs.find(ids[-1])

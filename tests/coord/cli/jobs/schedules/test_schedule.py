@@ -18,6 +18,7 @@ from coord.cli.main import main
 from coord.cli.recipes.connection import AioConnector
 from coord.testing.local import LocalCluster
 from tests.coord.cli.jobs.conftest import SteppingClient
+from tests.dates import far_cron
 
 SET = ("set", "report", "--cron", "0 7 * * MON-FRI", "--zone", "Europe/Berlin")
 JOB = ("--job", "send", "to=ann", "pages=[1, 2]")
@@ -119,7 +120,7 @@ def test_the_history_tells_who_when_why_and_what_changed_and_undo_takes_it_back(
 
 def test_several_names_are_one_action_with_one_undo(schedule: Schedules) -> None:
     for name in ("a", "b"):
-        schedule("set", name, "--cron", "@yearly", "--job", "send")
+        schedule("set", name, "--cron", far_cron(), "--job", "send")
     schedule("run", "a")
     assert "1 run has not ended" in schedule("pause", "a").stderr
     removal = schedule("remove", "a", "b", "none", "--stop-runs", "--by", "ann")
