@@ -143,6 +143,6 @@ def approve(order: int, approved: bool) -> None:
     if job is None:
         raise HTTPException(404)
     try:
-        job.signal("approved", approved)
+        job.signal("approved", approved, idempotency_key=f"order-{order}")  # one per decision
     except Refused:
         raise HTTPException(409, "the order has ended") from None

@@ -315,12 +315,41 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         """
         self._undo(Step(function, args, kwargs, PLAIN))
 
+    def patch(self, name: str) -> bool:
+        """Return whether to run the new code: `if flow.patch("fee"): NEW`, with `else: OLD`.
+
+        The result is False while the job replays history that was recorded without this patch, and
+        True otherwise. It is recorded, so every replay gets the same result. Each call decides
+        separately: in a loop, past iterations get False and future ones get True. If several places
+        must agree, call it once and keep the result in a variable. Do not await it.
+
+        While a worker older than 0.8.0 is running, it suspends the job.
+
+        Args:
+            name: identifies the change. Use a new name for each change to a function.
+
+        Raises:
+            Misuse: the name is invalid, the caller is a step, or the function is `lenient`.
+        """
+        return self._replay.patches.is_applied(self._strand(), name)
+
+    def deprecate_patch(self, name: str) -> None:
+        """Replace `if flow.patch(name):` when you delete the old branch.
+
+        A job that still needs the old branch is suspended. You can delete this call in a later
+        release. `coord job check` tells whether each of these two changes is safe yet.
+
+        Raises:
+            Misuse: as for `patch`.
+        """
+        self._replay.patches.deprecate(self._strand(), name)
+
     @contextmanager
     def added(self) -> Iterator[None]:
-        """Mark the calls in a `with` block as new: jobs that are past this place still make them.
+        """Mark the calls in a `with` block as new. This is an older form; use `patch` instead.
 
-        Without it, a call that has no record suspends a job that has not reached the end of its
-        journal. It can be deleted once those jobs have made the calls, or have ended.
+        Jobs that are past this place make the calls retroactively, in a loop once for every past
+        iteration. It can be deleted once those jobs have made the calls, or have ended.
         """
         self._strand()
         before = is_added_here.get()
@@ -333,7 +362,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
     def removed(self, name: str) -> None:
         """Stand in the place of a call that was deleted, for the jobs that have its record.
 
-        It can be deleted once those jobs have ended.
+        This is an older form; use `patch` instead. It can be deleted once those jobs have ended.
 
         Args:
             name: that of the step's function or its key, of the undo, signal or child job; or

@@ -52,12 +52,14 @@ class Forecast:
         cause: why it does not continue, in words that jobs with the same cause share.
         note: the details for this job, and what helps.
         suspension: the record that the job would get, if its next replay would be suspended.
+        retroactive: the calls that `flow.added` would make at places that the job has passed.
     """
 
     outcome: str
     cause: str = ""
     note: str = ""
     suspension: Record | None = None
+    retroactive: tuple[str, ...] = ()
 
 
 class DryRun:
@@ -82,6 +84,7 @@ class DryRun:
         self.on_flow_message: Callable[[bytes], None] | None = None
         self.guessed = ""
         """The added call that has returned None in place of its result."""
+        self.retroactive: list[str] = []
         self.waits: list[SignalWait] = []
         """The name, the type and the line of each signal that it has come to wait for."""
         self.declared: Declaration | None = None
@@ -123,10 +126,11 @@ class DryRun:
             found = Forecast("continues")
         else:
             found = Forecast("fails", f"it raises {type(error).__name__}", message_of(error))
-        if not self.guessed:
-            return found
-        then = f"with None, {found.cause}" if found.cause else "with None, it continues"
-        return Forecast("depends", f"the added {self.guessed} decides; {then}", found.note)
+        if self.guessed:
+            cause = f"the added {self.guessed} decides"
+            cause += f"; with None, {found.cause}" if found.cause else " how the job continues"
+            found = Forecast("depends", cause, found.note)
+        return evolve(found, retroactive=tuple(self.retroactive))
 
     def _unreadable_signal(self) -> Record | None:
         """Return the suspension for a stored signal that no wait of its name can read, if any."""
@@ -182,7 +186,7 @@ async def resolve_checked(
     view = await flows.view(job_id)
     like, foreseen = view.suspension, None
     if choice not in view.choices and view.found.job is not None:
-        like = foreseen = (await _forecasts(site, [view.found], _release(find)))[0].suspension
+        like = foreseen = await foreseen_suspension(site, find, view.found)
     await flows._resolve(job_id, choice, by, foreseen=foreseen)
     await flows.activity.record("resolve_all" if alike else "resolve", "job", job_id, choice, by)
     if not alike or like is None:
@@ -197,6 +201,12 @@ async def resolve_checked(
         if forecast.suspension and is_like(forecast.suspension, like)
     }
     return await flows._resolve_others(job_id, like, choice, by, others)
+
+
+async def foreseen_suspension(site: Site, find: Find, job: JobStatus) -> Record | None:
+    """Return the suspension that a release would give an unfinished job, if any."""
+    (forecast,) = await _forecasts(site, [job], _release(find))
+    return forecast.suspension
 
 
 def _release(find: Find) -> Release:
@@ -275,7 +285,8 @@ def _replay_all(runs: list[DryRun], release: Release) -> list[Forecast]:
         cancelled = run.if_cancelled() if found.outcome == "continues" else None
         if cancelled is None or (then := replay(cancelled)).outcome != "suspended":
             return found
-        return Forecast("suspended", f"if it is cancelled, {then.cause}", then.note)
+        cause = f"if it is cancelled, {then.cause}"
+        return Forecast("suspended", cause, then.note, retroactive=found.retroactive)
 
     return [with_cancel(each, replay(each)) for each in runs]
 

@@ -19,6 +19,7 @@ from coord.workers.jobs.lifecycle.durable import RECORDS
 WRITE_CHANGES_MAX = 400  # a write is nested in a transaction, beside those of other jobs
 WRITE_BYTES_MAX = 256 * 1024  # the first record always fits
 LINES_KEPT = 100
+_NO_PROGRESS = (Kind.NOW, Kind.REMOVAL, Kind.ARGUMENTS, Kind.PATCH)
 
 
 class Journal:
@@ -91,7 +92,7 @@ class Journal:
         record = self.numbered(record)
         self.amend(name, record, *beside)
         self.is_urgent |= not is_lazy
-        if record.is_final and record.kind not in (Kind.NOW, Kind.REMOVAL, Kind.ARGUMENTS):
+        if record.is_final and record.kind not in _NO_PROGRESS:
             self.note_progress()
         return record
 

@@ -155,12 +155,14 @@ class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):
         cancelled: the reason, if it ends as cancelled.
         lines: its last records, for its ending.
         has_pending_undos: whether planned undos have not run; None if that is not known.
+        is_interrupted: whether the worker has ended the run, for example at its soft limit.
     """
 
     sleep: Sleep | None = None
     cancelled: str | None = None
     lines: tuple[JournalLine, ...] = ()
     has_pending_undos: bool | None = None
+    is_interrupted: bool = False
 
 
 Request = (

@@ -255,6 +255,8 @@ class Recorder:
             self._append(held, question.mark, request)
         elif isinstance(request, Leave):
             conduct.left = request
+            if request.is_interrupted and conduct.steps is not None:
+                conduct.steps.interrupt()
             self.end_steps(held)
             job = marked(held.job, question.mark)
             conduct.is_mark_unstored |= job is not held.job

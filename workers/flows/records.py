@@ -7,10 +7,12 @@ record belongs to is decided by its fields, in `replay.matching`.
 """
 
 from enum import IntEnum
+from typing import Annotated
 
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JournalLine
 
@@ -58,6 +60,7 @@ class Kind(IntEnum):
     RANDOM = 15  #: a UUID or a random number, in version 0.4.0
     REMOVAL = 16  #: `flow.removed`, in a job that has never made that call
     ARGUMENTS = 17
+    PATCH = 18  #: a pass of `flow.patch`; needs format level 4
 
 
 class Status(IntEnum):
@@ -112,6 +115,8 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         is_mistake: whether a step has failed for good because of a mistake in the code. In a
             record of format level 1, only the note says so.
         attempts_max, retry_until_unix_ms: as of a job with `retry_for`, once a step has failed.
+        is_added: whether its call was within `flow.added`; None before version 0.8.0.
+        diverged_order: for a suspension, the order of the oldest record that the code has missed.
     """
 
     kind: Kind
@@ -148,6 +153,13 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     is_mistake: bool = False
     attempts_max: int = 0
     retry_until_unix_ms: int = 0
+    is_added: Annotated[bool | None, Since(4, is_optional=True)] = None
+    diverged_order: Annotated[int, Since(4, is_optional=True)] = 0
+
+    @property
+    def was_added(self) -> bool | None:
+        """Whether its call was within `flow.added`; None if an old record does not tell."""
+        return True if self.is_added is None and is_inserted(self.position) else self.is_added
 
     @property
     def is_legacy(self) -> bool:
@@ -162,6 +174,8 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     @property
     def is_shown(self) -> bool:
         """Whether it tells people anything."""
+        if self.kind is Kind.PATCH:
+            return self.status is Status.DONE
         return self.kind not in (Kind.ENDING, Kind.REMOVAL, Kind.ARGUMENTS)
 
     @property

@@ -1,7 +1,8 @@
 """The steps that a durable function is running, as its worker knows them.
 
 A record before each step would double the writes. So the worker keeps it in memory, and writes it
-only if the step takes a while, or its process dies. A checkpoint is a newer such record.
+only if the step takes a while, is interrupted, or its process dies. A checkpoint is a newer such
+record.
 """
 
 import asyncio
@@ -42,6 +43,11 @@ class RunningSteps:
         for change in write.changes:
             if self._steps.pop(change.name, None):
                 self._unwritten.pop(change.name, None)
+
+    def interrupt(self) -> None:
+        """Record the steps that were cut short, so that the next run can count their attempts."""
+        self._record(list(self._unwritten.values()), Status.RUNNING)
+        self._unwritten.clear()
 
     def close(self, crash: str = "", *, is_shared: bool = False) -> bool:
         """End the run; return whether steps were recorded as ended by the given crash."""

@@ -152,6 +152,16 @@ class FlowView:
         return [name for name, record in self.records.items() if record.order >= first]
 
 
+def finished_work(view: FlowView, from_order: int) -> list[str]:
+    """Return the completed steps and enqueues from a record on, which a remedy may repeat."""
+    return [
+        short_name(name)
+        for name, record in view.records.items()
+        if record.kind in (Kind.STEP, Kind.ENQUEUE) and record.status is Status.DONE
+        if record.order >= from_order
+    ]
+
+
 class FlowStore:
     """The durable jobs of one space. To signal, wake and cancel them, see JobStore."""
 

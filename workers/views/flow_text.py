@@ -9,7 +9,7 @@ import msgspec
 
 from coord.workers.flows.history import entry_of, plain
 from coord.workers.flows.records import ENDINGS, UNDOING, Kind, Record, Status, line_of, short_name
-from coord.workers.flows.store import FlowView
+from coord.workers.flows.store import FlowView, finished_work
 from coord.workers.jobs.fields.encoded import described
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JournalLine
@@ -217,6 +217,19 @@ def _cells(row: Row, full: bool) -> tuple[str, ...]:
     )
 
 
+def may_repeat(view: FlowView, suspension: Record | None) -> str:
+    """Return the completed steps that may run again after `resolve new`; "" if there are none."""
+    if suspension is None or b"new" not in suspension.hint.split():
+        return ""
+    return step_list(finished_work(view, suspension.diverged_order))
+
+
+def step_list(names: list[str]) -> str:
+    """Return the names of steps as a text of limited length."""
+    more = f" and {len(names) - ROWS_MAX} more" if len(names) > ROWS_MAX else ""
+    return ", ".join(names[:ROWS_MAX]) + more
+
+
 def journal_json(view: FlowView, *, full: bool = False) -> dict[str, Any] | None:
     """Return the journal of a job for JSON; None if it has none."""
     found = rows(view, full=full)
@@ -232,5 +245,6 @@ def journal_json(view: FlowView, *, full: bool = False) -> dict[str, Any] | None
         "is_cut": not full and _calls(view) > ROWS_MAX,
         "is_suspended": view.suspension is not None,
         "choices": view.choices,
+        "may_repeat": may_repeat(view, view.suspension),
         "waits": list(waits(view)),
     }

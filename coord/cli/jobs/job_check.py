@@ -38,6 +38,15 @@ class Group(msgspec.Struct):
     samples: list[str] = []
 
 
+class RetroactiveCall(msgspec.Struct):
+    """A call that `flow.added` would make at places that jobs have already passed."""
+
+    function: str
+    call: str
+    times: int = 0
+    jobs: int = 0
+
+
 @click.command(name="check")
 @click.argument("queue", required=False)
 @click.option("--name", help="Only jobs of this function.")
@@ -61,6 +70,9 @@ async def check(
     they were retried. The exit code is 0 if all jobs continue, else 1; a dead job that fails again
     does not count.
 
+    It also lists the calls that `flow.added` would make retroactively. They do not change the exit
+    code.
+
     \b
     Example:
         coord job check -A shop.jobs
@@ -75,6 +87,7 @@ async def check(
         return queue in (None, found.id.queue) and name in (None, found.name)
 
     groups: dict[tuple[str, str, str, bool], Group] = {}
+    retroactive: dict[tuple[str, str], RetroactiveCall] = {}
     counts, out = Counter(continues=0), sys.stdout
     with _progress() as show, silenced():
         async for found, forecast in check_jobs(store.site, loaded.app.find, is_wanted):
@@ -82,6 +95,12 @@ async def check(
             outcome = "dead" if is_dead and forecast.outcome == "fails" else forecast.outcome
             counts[outcome] += 1
             show(_summary(counts))
+            for call, times in Counter(forecast.retroactive).items():
+                total = retroactive.setdefault(
+                    (found.name, call), RetroactiveCall(found.name, call)
+                )
+                total.times += times
+                total.jobs += 1
             if outcome not in ("continues", "dead"):
                 key = outcome, found.name, forecast.cause
                 group = groups.setdefault((*key, is_dead), Group(*key, forecast.note, is_dead))
@@ -90,7 +109,8 @@ async def check(
                 if ids:
                     click.echo(str(found.id), out)
     if not ids:
-        _print(sorted(groups.values(), key=lambda each: -each.count), counts, form)
+        largest_first = sorted(groups.values(), key=lambda group: -group.count)
+        _print(largest_first, list(retroactive.values()), counts, form)
     if groups:
         raise click.exceptions.Exit(ExitCode.NOT_DONE)
 
@@ -99,10 +119,17 @@ def _summary(counts: Counter[str]) -> str:
     return f"{counts.total()} checked: " + ", ".join(f"{n} {each}" for each, n in counts.items())
 
 
-def _print(groups: list[Group], counts: Counter[str], form: Format) -> None:
+def _print(
+    groups: list[Group], retroactive: list[RetroactiveCall], counts: Counter[str], form: Format
+) -> None:
     if form is Format.JSON:
         print_json(
-            {"checked": counts.total(), "outcomes": counts, "groups": msgspec.to_builtins(groups)}
+            {
+                "checked": counts.total(),
+                "outcomes": counts,
+                "groups": msgspec.to_builtins(groups),
+                "retroactive": msgspec.to_builtins(retroactive),
+            }
         )
         return
     if form is Format.TABLE:
@@ -116,7 +143,12 @@ def _print(groups: list[Group], counts: Counter[str], form: Format) -> None:
                 click.echo(f"  {advice}")
     if any("coord job resolve" in each.note for each in groups):
         click.echo("for jobs that are not suspended yet, give `coord job resolve` the same -A")
-    click.echo(_summary(counts))
+    for total in retroactive:
+        click.echo(
+            f"flow.added in {total.function} would call {total.call} retroactively "
+            f"(calls: {total.times}, jobs: {total.jobs}); use flow.patch to change only the future"
+        )
+    click.echo(_summary(counts) + (", with retroactive calls" if retroactive else ""))
 
 
 def _outcome(group: Group) -> str:

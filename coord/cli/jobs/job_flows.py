@@ -8,16 +8,19 @@ import msgspec
 
 from coord.cli.jobs.job_check import silenced
 from coord.cli.jobs.parts.application import named_app, named_codecs
-from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.confirmation import YES, announce, confirm
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.known_names import known_option, refuse_unknown_signal
 from coord.cli.output import Format, print_json, write_out
 from coord.workers.app.rounding import rounding_warning
+from coord.workers.errors import Repetition
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
-from coord.workers.flows.store import Choice, FlowStore
+from coord.workers.flows.store import Choice, FlowStore, finished_work
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.jobs.operations.signals import is_awaited, signal_warning
 from coord.workers.jobs.store import JobStore
+from coord.workers.views.flow_text import may_repeat, step_list
 
 IDEMPOTENCY_KEY = click.option(
     "--idempotency-key",
@@ -147,8 +150,11 @@ async def redo(store: JobStore, form: Format, job_id: JobId, step: str, by: str,
         coord job redo orders:5000000000000012a0000 --from 'ship#1'
     """
     flows = flows_of(store)
-    count = len((await flows.view(job_id)).following(step))
-    confirm(f"forget {count} records of {job_id}, and run their steps again", yes)
+    view = await flows.view(job_id)
+    names = view.following(step)
+    steps = step_list(finished_work(view, view.records[names[0]].order))
+    what = f"forget {len(names)} records of {job_id}, and run their steps again"
+    confirm(f"{what} ({steps})" if steps else what, yes)
     count = await flows.redo(job_id, step, by=by)
     _print(form, job_id, f"continues without {count} records", forgotten=count)
 
@@ -186,6 +192,22 @@ async def answer(
     _print(form, job_id, f"continues after {name}", step=name)
 
 
+async def _announce_repetition(store: JobStore, job_id: JobId, *, alike: bool, yes: bool) -> None:
+    """List the completed steps that `resolve new` may repeat, and ask on a terminal."""
+    view = await flows_of(store).view(job_id)
+    suspension = view.suspension
+    loaded = named_app()
+    if loaded is not None and "new" not in view.choices and view.found.job is not None:
+        from coord.workers.flows.check import foreseen_suspension  # it imports the whole replay
+
+        with silenced():
+            suspension = await foreseen_suspension(store.site, loaded.app.find, view.found)
+    if steps := may_repeat(view, suspension):
+        text = f"these completed steps of {job_id} may run again, {WITH_NEW_KEYS}: {steps}"
+        others = ". The same applies to the other jobs with this cause" if alike else ""
+        announce([Repetition(text + others)], yes=yes)
+
+
 @click.command(name="resolve")
 @click.argument("job_id", type=JOB_ID, metavar="ID")
 @click.argument("choice", type=click.Choice(get_args(Choice)))
@@ -193,6 +215,7 @@ async def answer(
     "--all", "alike", is_flag=True, help="Decide all jobs that are suspended for the same cause."
 )
 @_BY
+@YES
 @write_out()
 @with_job_store
 async def resolve(
@@ -202,6 +225,7 @@ async def resolve(
     choice: Choice,
     by: str,
     alike: bool,
+    yes: bool,
 ) -> None:
     """Resolve a suspended durable function.
 
@@ -210,6 +234,8 @@ async def resolve(
     If its code has left its journal, `same` gives the call the recorded result. With `new`, the job
     follows the code: the call runs, or the records that it has missed are passed over. `again`
     begins a step again that may have had its effect. `drop` drops a signal that cannot be read.
+
+    `new` can repeat completed steps. The command lists them, and on a terminal it asks first.
 
     With -A, it also decides ahead for the causes that `coord job check` finds with that code.
     `coord errors` lists the present causes, each with the ID of a sample.
@@ -220,6 +246,8 @@ async def resolve(
         coord job resolve orders:5000000000000012a0000 new --all -A shop.jobs
     """
     flows, count = flows_of(store), 1
+    if choice == "new":
+        await _announce_repetition(store, job_id, alike=alike, yes=yes)
     if (loaded := named_app()) is not None:
         from coord.workers.flows.check import resolve_checked  # it imports the whole replay
 

@@ -22,6 +22,7 @@ const WORDS = {
   enqueue: "Start",
   undo: "Undo:",
   state: "Publish",
+  patch: "Patch:",
   now: "Read the time",
   saved: "Loop position",
 };

@@ -84,6 +84,9 @@ export function decisionChange(choice, subject, journal, remark = "") {
     ]);
   return [
     beforeAndAfter([[subject, "suspended", `the call ${after}`], ...rows], effect),
+    choice === "new" &&
+      journal?.may_repeat &&
+      h("p", { class: "bad" }, `These completed steps may run again: ${journal.may_repeat}.`),
     rows.length > 0 && remark && h("p", { class: "quiet" }, remark),
   ];
 }

@@ -5,12 +5,14 @@ Each call is a generator that yields effects and is sent their results. It does 
 
     lifecycle      Replay: loads the journal, owns the parts, and decides the outcome
     steps, timers, first, children, loops, compensation      one part for each kind of call
+    patches        `flow.patch`, which records the branch that a job takes after a code change
     step_attempts  runs a step until it has a result, has failed for good, or needs a person
     signals        reads and consumes signals
     run            the state that the parts share, and the path that each call takes
     calls          the identity of a call
     matching       which record a call gets
     divergence     the rule that a replay follows its journal, and the exceptions to it
+    added_calls    the safety checks for the older form `flow.added`
     legacy         what only the records of earlier versions need
     failures       what an exception of the body means
     effects        what the parts ask of a shell

@@ -14,6 +14,7 @@ from coord.workers.jobs.job import JOURNAL_FORMAT
 
 Identity = tuple[str, str, bytes]  # label, function, digest
 ENQUEUE_LABEL = "@enqueue."  # followed by the name of the first job
+PATCH_LABEL = "@patch."  # followed by the name of the patch
 
 is_added_here: ContextVar[bool] = ContextVar("within flow.added", default=False)
 
@@ -110,4 +111,5 @@ class Call:
             self.kind, status, 0, now_unix_ms, 0, self.line, self.digest, function=self.function,
             occurrence=self.occurrence, position=self.position, hint=self.hint,
             keyed_function=self.keyed_function, format=JOURNAL_FORMAT, parts=self.parts,
+            is_added=self.is_added,
         )  # fmt: skip

@@ -24,7 +24,8 @@ from coord.workers.flows.records import (
     is_inserted,
 )
 from coord.workers.flows.replay import legacy
-from coord.workers.flows.replay.calls import ENQUEUE_LABEL, Call, Strand
+from coord.workers.flows.replay.added_calls import AddedCalls, UncertainMatch
+from coord.workers.flows.replay.calls import ENQUEUE_LABEL, PATCH_LABEL, Call, Strand
 from coord.workers.flows.replay.matching import (
     TIMED,
     Entry,
@@ -39,9 +40,13 @@ from coord.workers.jobs.job import JOURNAL_FORMAT
 ARGUMENTS = "has other arguments than the recorded"
 _IDLE = (Kind.NOW, Kind.TIMEOUT)  # calls that are no work by themselves
 _PASSING = (*_IDLE, Kind.REMOVAL)
-_STEPS = (Kind.STEP, Kind.UNDO)
 _KINDS = ("@undo.", "@wait.", "@sleep.", "@asyncio.", ENQUEUE_LABEL)
-_MARK_ADDED = "If it is new, put it into `with flow.added():`"
+_PATCH_ADDED = (
+    'Put the new call under `if flow.patch("NAME"):`, and keep any old call under `else:`'
+)
+_PATCH_REMOVED = 'Restore the old call, and put it under `if not flow.patch("NAME"):`'
+_PATCH_CHANGED = 'Keep the old code for recorded calls: `NEW if flow.patch("NAME") else OLD`'
+_RESTORE = "Deploy the previous code again"
 
 
 @frozen
@@ -52,7 +57,7 @@ class Divergence:
         line: the line of the code.
         problem: what differs; the same for all jobs that meet this edit at this place.
         record: the name of the record that it concerns.
-        fix: what the code can say about it.
+        fix: the one recommended remedy, which repeats no recorded step; "" for the first choice.
         resolution: the name of the record with which a person can decide.
         choices: the possible decisions.
         call: the call, if that may be the recorded one with other arguments.
@@ -109,6 +114,7 @@ class Rule:
         self._used: set[str] = set()
         self._passed: list[Entry] = []
         self._last_old = ""
+        self._added = AddedCalls(matcher)
 
     def restore(self) -> None:
         """Read the decisions, once the matcher has the journal."""
@@ -124,6 +130,10 @@ class Rule:
         entry = matcher.find(strand, call)
         if strand.is_in_timeout and not self._is_lenient:
             entry = self._within_timeout(strand, call, entry)
+        if call.is_added and call.kind is not Kind.NOW:
+            entry = self._match_added(strand, call, entry)
+        elif entry is not None:
+            self._added.confirm(strand, entry)
         strand.is_in_timeout = entry is not None and call.kind is Kind.TIMEOUT
         if entry is None and (matcher.due or self._passed):
             entry = self._decided(strand, call)
@@ -133,6 +143,22 @@ class Rule:
         matcher.place(strand, call)
         if (matcher.due or self._passed or matcher.displaced) and call.kind not in _IDLE:
             self._strays.append(call)
+
+    def _match_added(self, strand: Strand, call: Call, found: Entry | None) -> Entry | None:
+        """Return the record of a call within `flow.added`; a person may decide an uncertain one."""
+        match = self._added.review(strand, call, found)
+        if not isinstance(match, UncertainMatch):
+            return match
+        entry = match.entry
+        if decision := self._use(resolution_name(call.label, call.line, entry.label)):
+            if decision.note == "new":
+                return None
+            self._journal.amend(entry.name, self._rebound(strand, call, entry))
+            return entry
+        if call.strict is False and entry.record.was_added:
+            match = match._replace(is_taken=True)
+        self._added.uncertain.append(match)
+        return entry if match.is_taken else None
 
     def _within_timeout(self, strand: Strand, call: Call, entry: Entry | None) -> Entry | None:
         """Return the record of the call that follows a recorded timeout, unless it has moved.
@@ -214,7 +240,7 @@ class Rule:
         return replace(
             entry.record, digest=call.digest, parts=call.parts, function=call.function,
             keyed_function=call.keyed_function, hint=call.hint, format=JOURNAL_FORMAT,
-            types=entry.record.shape,
+            types=entry.record.shape, is_added=call.is_added,
             occurrence=strand.occurrences.get(call.identity, 0) + 1,
             alias="" if alias == entry.name else alias,
         )  # fmt: skip
@@ -265,7 +291,7 @@ class Rule:
     @property
     def has_doubts(self) -> bool:
         """Whether `check` may find anything."""
-        return bool(self._matcher.due or self._strays)
+        return bool(self._matcher.due or self._strays or self._added.uncertain)
 
     @property
     def has_only_waits_left(self) -> bool:
@@ -277,6 +303,8 @@ class Rule:
         """Tell whether a call may do its work before the end of the journal."""
         if call.kind is Kind.POSITION:  # which forgets records
             return False
+        if self._added.blocking(call):
+            return False
         if call.is_added or (is_inserted(call.position) and call.name in self._matcher.entries):
             return True
         place = resolution_name(call.label, call.line, "").rpartition(".")[0]
@@ -286,9 +314,11 @@ class Rule:
     def check(self, call: Call | None, ending: str = "", line: str = "") -> Divergence | None:
         """Return why a call must not begin its work, or the function must not end as described."""
         matcher = self._matcher
+        if found := self._uncertain_match(call) or self._missed_patch(call, ending, line):
+            return found
         has_passed = bool(self._last_old) and self._last_old not in matcher.due
         for stray in self._strays:
-            if not self.may_run_early(stray) and (found := self._doubt(stray)):
+            if not (stray.is_added or self.may_run_early(stray)) and (found := self._doubt(stray)):
                 return found
         self._strays.clear()
         if has_passed:
@@ -306,10 +336,37 @@ class Rule:
             return None
         what = f"comes to {label}" if call else ending
         problem = f"it {what} at {line}, but has not come to the recorded {first.label}"
-        kind = next((each for each in _KINDS if first.label.startswith(each)), "@")
-        name = "result" if first.record.kind is Kind.RESULT else first.label.removeprefix(kind)
-        fix = f'If that was removed, write `flow.removed("{name}")` in its place'
+        fix = _RESTORE if self._is_lenient else _PATCH_REMOVED
         return Divergence(line, problem, first.name, fix, resolution, ("new",))
+
+    def _uncertain_match(self, call: Call | None) -> Divergence | None:
+        if (match := self._added.blocking(call)) is None:
+            return None
+        text = "is within flow.added, and may or may not be the recorded"
+        fix = "Undo this edit, and make it with `flow.patch` instead"
+        return self._found(match.call, match.entry, text, fix, ("same", "new"))
+
+    def _missed_patch(self, call: Call | None, ending: str, line: str) -> Divergence | None:
+        """Return the divergence of code that lacks a patch whose new branch the job has taken."""
+        matcher = self._matcher
+        # A marker that no call has followed binds nothing, so a broken branch can be rolled back.
+        for entry in reversed(matcher.entries.values()):
+            if entry.record.kind is not Kind.PATCH:
+                break
+            if entry.name in matcher.due:
+                matcher.reach(entry.name)
+                self._journal.forget(entry.name)
+        while (first := next(iter(matcher.due.values()), None)) and first.record.kind is Kind.PATCH:
+            line = call.line if call else line
+            resolution = resolution_name("patch", line, first.label)
+            if not self._use(resolution):
+                patch = f'`flow.patch("{first.label.removeprefix(PATCH_LABEL)}")`'
+                what = f"comes to {call.label}" if call else ending
+                problem = f"it {what} at {line}, but has not come to the recorded {first.label}"
+                fix = f"This job has taken the new branch of {patch}. {_RESTORE}"
+                return Divergence(line, problem, first.name, fix, resolution, ("new",))
+            self._excuse([first.name])
+        return None
 
     def _must_not_pass(self, call: Call) -> bool:
         """Tell whether even a lenient function must first come to the records that are due."""
@@ -328,21 +385,19 @@ class Rule:
         matcher, entry = self._matcher, self._candidate(call)
         if name := matcher.displaced.get((call.identity, call.hint)) if call.hint else None:
             entry = matcher.entries[name]
-            return self._found(
-                call, entry, "has the objects with which an earlier call has recorded", "", ("new",)
-            )
+            text = "has the objects with which an earlier call has recorded"
+            return self._found(call, entry, text, _RESTORE, ("new",))
         choices = ("same", "new")
         if entry and entry.label == call.label and entry.prefix != call.prefix:
             return self._found(
-                call, entry, "is in another task or loop than the recorded", "", choices
+                call, entry, "is in another task or loop than the recorded", _PATCH_CHANGED, choices
             )
         is_alike = entry and entry.label == call.label and call.kind not in TIMED
         if entry and is_alike and is_same_function(entry.record.function, call.function):
-            fix = "If the record is to stand, give it `strict=False`. " * (call.kind in _STEPS)
-            return self._found(call, entry, ARGUMENTS, fix + _MARK_ADDED, choices)
+            return self._found(call, entry, ARGUMENTS, _PATCH_CHANGED, choices)
         if entry and (_has_other_key(entry.record, call) or _is_gone(entry.record, call)):
             fix = f'If it is that one, give it `key="{entry.label.removeprefix("@undo.")}"`'
-            fix = fix if call.kind is not Kind.ENQUEUE else ""
+            fix = fix if call.kind is not Kind.ENQUEUE else _PATCH_CHANGED
             return self._found(call, entry, "may be a new name for", fix, choices)
         following = matcher.due.get(call.following) or entry
         if following is None or call.kind is Kind.UNDO:  # which is no work yet
@@ -351,7 +406,7 @@ class Rule:
             return None
         is_other = entry is not None and entry is following
         text = "has no record, and comes before the recorded"
-        return self._found(call, following, text, _MARK_ADDED, choices if is_other else ("new",))
+        return self._found(call, following, text, _PATCH_ADDED, choices if is_other else ("new",))
 
     def _found(
         self, call: Call, entry: Entry, text: str, fix: str, choices: tuple[str, ...]
@@ -363,11 +418,15 @@ class Rule:
             shown = ", ".join(f"`{each.removeprefix(READ)}`" for each in islice(paths, 5))
             problem += f", in {shown}" if shown else ""
         resolution = resolution_name(call.label, call.line, entry.label)
+        if self._is_lenient and fix in (_PATCH_ADDED, _PATCH_CHANGED):  # it cannot use patches
+            fix = _RESTORE
         changed = call if text == ARGUMENTS else None
         return Divergence(call.line, problem, entry.name, fix, resolution, choices, changed)
 
     def settle(self) -> None:
         """Write down what decisions have excused, and forget them at the end of the journal."""
+        if not self._matcher.due:
+            self._added.uncertain.clear()
         if not (self._used or self._excused):
             return
         for name in self._excused:

@@ -31,6 +31,7 @@ from coord.workers.flows.replay.effects import FLUSH, Effects, T
 from coord.workers.flows.replay.failures import cause_of, has_any, leaves, origin_of, suspending_in
 from coord.workers.flows.replay.first import First
 from coord.workers.flows.replay.loops import Loops
+from coord.workers.flows.replay.patches import Patches
 from coord.workers.flows.replay.publisher import Publisher
 from coord.workers.flows.replay.run import Checked, Phase, Run
 from coord.workers.flows.replay.signals import Signals
@@ -70,6 +71,7 @@ class Replay:
         self.run = run = Run(link, declared, timer, log)
         self.steps = StepCalls(run)
         self.timers = Timers(run)
+        self.patches = Patches(run)
         self.children = Children(run)
         self.first = First(run, Signals(run), self.children)
         self.publisher = Publisher(run)
@@ -140,7 +142,7 @@ class Replay:
             elif (
                 fatal
                 and record.order > min(fatal)
-                and record.position > 0
+                and (record.position > 0 or record.kind is Kind.PATCH)
                 and record.kind is not Kind.UNDO
             ):
                 self.run.matcher.detach(name)  # it may have followed from the failure
@@ -151,6 +153,7 @@ class Replay:
         """Return a run that replays the records of this one, and does no new work."""
         other = Replay(self.run.link, self.run.declared, self._timer, self.run.log)
         other.run.mark, other.run.body = self.run.mark, self.run.body
+        other.run.level = self.run.level
         for name, record in self.run.journal.records.items():
             other.run.journal.restore(name, record)
         other._start(Phase.FROZEN)
@@ -272,7 +275,7 @@ class Replay:
                 return
             run.blame(error)
         for call in run.cleanups_after(error, "__cause__"):
-            if call.kind is not Kind.UNDO and call.position > 0:
+            if call.kind is Kind.PATCH or (call.kind is not Kind.UNDO and call.position > 0):
                 run.matcher.detach(call.name)
         if self._is_recorded(error):
             raise NoRetry(cause_of(error)) from None
@@ -290,4 +293,5 @@ class Replay:
             self.run.journal.records[UNDOING].error if self.compensation.ends_cancelled else None
         )
         is_ending = outcome is None or cancelled is not None
-        return Leave(None, cancelled, self.run.journal.lines() if is_ending else (), pending)
+        lines = self.run.journal.lines() if is_ending else ()
+        return Leave(None, cancelled, lines, pending, is_interrupted=self.run.link.is_over)

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from coord.workers.flows.identity import differing
 from coord.workers.flows.journal import Journal
-from coord.workers.flows.records import DETACHED, RETIRED, Kind, Record, Status, is_inserted
+from coord.workers.flows.records import DETACHED, RETIRED, Kind, Record, Status
 from coord.workers.flows.replay import legacy
 from coord.workers.flows.replay.calls import Call, Identity, Strand
 from coord.workers.flows.source import find_loaded
@@ -115,7 +115,7 @@ class Matcher:
             return head
         retimed = head if head and _is_retimed(head.record, call) else None
         if call.is_added and call.kind in (*TIMED, Kind.NOW):  # a later wait may look the same
-            if head is None or is_inserted(head.record.position):
+            if head is None or (retimed and head.record.was_added):
                 return head
             is_own = is_same(head.record, call) and not self._timeouts_before(strand, head)
             return head if is_own else None

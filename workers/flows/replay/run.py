@@ -76,7 +76,7 @@ STORAGE_AGAIN_MS = 2_000
 # A suspended function is woken when the workers change. These are for causes that pass otherwise.
 RECHECK_MS_MIN, RECHECK_MS_MAX = 60_000, 86_400_000
 _RESULT_LABEL = re.compile(r"@result\.\w+")  # which differs from job to job
-_ADVICE = {"same": "to go on with the record", "new": "to follow the code"}
+_ADVICE = {"same": "to keep the record", "new": "to follow the code"}
 
 
 class Phase(Enum):
@@ -115,6 +115,7 @@ class Run:
         explain: is shown each divergence first, and may know its cause.
         on_call: is shown each call after it was matched.
         has_begun: whether the run has come to new work.
+        has_unflushed_marker: whether the marker of a patch may not be durable yet.
         unrecorded: the first call without a record that was frozen.
         early_calls: how many calls are at work before the end of the journal.
         body: the code of the function.
@@ -148,6 +149,7 @@ class Run:
         self.on_call: Callable[[Strand, Call], None] | None = None
         self._last_suspension: Record | None = None
         self.has_begun = False
+        self.has_unflushed_marker = False
         self.unrecorded: Call | None = None
         self.early_calls = 0
         self.called: set[str] = set()
@@ -250,11 +252,19 @@ class Run:
             self.suspend_for_error(found)  # before `finally` or `except Exception` undoes anything
             raise Suspended
         self.rule.match(strand, call)
+        if self.is_dry and self._is_retroactive(call):
+            cast("Any", self.link).retroactive.append(f"{call.label} at {call.line}")
         if handled is not None:
             self.cleanups.append((handled, call))
         if self.on_call is not None:
             self.on_call(strand, call)
         return call
+
+    def _is_retroactive(self, call: Call) -> bool:
+        """Tell whether `flow.added` makes a call at a place that the job has already passed."""
+        is_work = call.kind not in (Kind.NOW, Kind.TIMEOUT, Kind.RESULT)
+        is_new = call.is_added and call.name not in self.journal.records
+        return is_work and is_new and self.is_early(call)
 
     def _unexpected(self, handled: BaseException) -> BaseException | None:
         found, trace = suspending_in(handled, self.declared), handled.__traceback__
@@ -301,19 +311,26 @@ class Run:
             redo = f"coord job redo {job} --from '{name}'"
             self.journal.discard()
             self.stop(NoRetry(f"{problem}. Fix the code and retry, or forget the record: {redo}"))
-        ways = ", or ".join(f"`coord job resolve {job} {c}` {_ADVICE[c]}" for c in found.choices)
-        note = f"{problem}. {found.fix or 'Deploy code that fits the journal'}"
+        choice = found.choices[0]
+        fix = found.fix or (
+            f"If that is intended, use `coord job resolve {job} {choice}` {_ADVICE[choice]}"
+        )
+        missed = [
+            self.journal.records[found.record],
+            *(e.record for e in self.matcher.due.values()),
+        ]
         # Only what the record of a step would show too, so no variables that it reads.
         is_shown = self.journal.records[found.record].arguments
         given = found.call.arguments if found.call and is_shown else {}
         self.suspend_for_fix(
             found.line,
-            f"{note}. Or use {ways}",
+            f"{problem}. {fix}",
             trace,
             found.resolution,
             found.choices,
             _RESULT_LABEL.sub("@result", found.problem),
             {name: value for name, value in given.items() if not name.startswith(READ)},
+            diverged_order=min(record.order for record in missed),
         )
         raise Suspended
 
@@ -344,7 +361,7 @@ class Run:
         if rule.has_doubts and not rule.may_run_early(call):
             yield Settled()
             self.check()
-            if found := rule.check(call):
+            if not rule.may_run_early(call) and (found := rule.check(call)):
                 self.diverge(found)
         rule.settle()
 
@@ -444,8 +461,10 @@ class Run:
                 self.guess(call)
             self.stop(Checked())
         self.journal.is_held = False
-        if not is_lazy:
+        # The worker may record even a lazy step, and that record must not precede a marker.
+        if not is_lazy or (self.has_unflushed_marker and call.kind is Kind.STEP):
             yield FLUSH
+            self.has_unflushed_marker &= self.journal.has_unsent
         self.check()
         may_be_unaware = self.was_cancelled and self.phase is Phase.RUNNING
         if may_be_unaware and call.kind is not Kind.TIMEOUT and not self.caller_knows_cancel():
@@ -600,6 +619,8 @@ class Run:
         choices: tuple[str, ...] = (),
         cause: str = "",
         arguments: Mapping[str, object] | None = None,
+        *,
+        diverged_order: int = 0,
     ) -> None:
         """Decide that the run ends, and that the job keeps its work until it can continue.
 
@@ -611,6 +632,7 @@ class Run:
             choices: the possible decisions.
             cause: the part of the note that other jobs share; by default, its first sentence.
             arguments: those of a call that differ from its record, for the person who decides.
+            diverged_order: see Record.
         """
         if self.halt is not None:
             return
@@ -626,7 +648,7 @@ class Run:
             value=encode_value(resolution), due_unix_ms=now_unix_ms + after_ms,
             error=self.values.seal_text(trace), note=note, hint=" ".join(choices).encode(),
             function=self.link.job.name, cause=cause or note.partition(". ")[0],
-            arguments=self.values.summarize(arguments or {}),
+            arguments=self.values.summarize(arguments or {}), diverged_order=diverged_order,
         )  # fmt: skip
         self.journal.keep(SUSPENDED, record)
         self.log.error("suspended: %s", f"{note}\n{trace}".strip())

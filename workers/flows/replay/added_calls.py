@@ -1,0 +1,77 @@
+"""Keeps calls in `with flow.added():` from acting on the records of other calls.
+
+This older form is frozen; `patches` replaces it. A marked call may run before the end of the
+journal, where the usual check for divergence does not protect it. Two cases are uncertain:
+
+- The call has no record, but a similar one may be its own. Nothing may run.
+- The call has taken the result of a record that may belong to an identical call after it. No marked
+  call may run until an unmarked call has found its own record, which confirms the match.
+"""
+
+from typing import NamedTuple
+
+from coord.workers.flows.records import Kind
+from coord.workers.flows.replay.calls import Call, Strand
+from coord.workers.flows.replay.matching import Entry, Matcher, is_same, is_same_function
+
+
+class UncertainMatch(NamedTuple):
+    """A marked call, a record that may be its own, and whether the replay tries that record."""
+
+    call: Call
+    entry: Entry
+    is_taken: bool
+
+
+class AddedCalls:
+    """The uncertain matches of one run."""
+
+    def __init__(self, matcher: Matcher) -> None:
+        self._matcher = matcher
+        self.uncertain: list[UncertainMatch] = []
+
+    def review(
+        self, strand: Strand, call: Call, found: Entry | None
+    ) -> Entry | UncertainMatch | None:
+        """Return the record of a marked call, given the matcher's choice; None for a new call."""
+        ahead = list(self._matcher.ahead(strand))
+        if found is not None:
+            record = found.record
+            if record.was_added and is_same(record, call):
+                return found
+            if found in ahead or record.position <= 0:
+                return UncertainMatch(call, found, is_taken=True) if record.is_final else found
+        for entry in (*ahead, *filter(None, [found])):
+            record = entry.record
+            is_similar = entry.label == call.label and is_same_function(
+                record.function, call.function
+            )
+            has_effect = record.kind is not Kind.TIMEOUT or record.is_final
+            if is_similar and has_effect and record.was_added is not False:
+                return UncertainMatch(call, entry, is_taken=False)
+        return None
+
+    def confirm(self, strand: Strand, entry: Entry) -> None:
+        """Note that an unmarked call has found its record, so the matches before it were right."""
+
+        def is_confirmed(match: UncertainMatch) -> bool:
+            is_before = not strand.is_subtask or match.entry.prefix.startswith(strand.prefix)
+            return match.is_taken and is_before and not is_same_call(match.entry)
+
+        def is_same_call(other: Entry) -> bool:
+            return other.label == entry.label and other.record.digest == entry.record.digest
+
+        if self.uncertain and entry.name in self._matcher.due:
+            self.uncertain = [match for match in self.uncertain if not is_confirmed(match)]
+
+    def blocking(self, call: Call | None) -> UncertainMatch | None:
+        """Return the match that keeps a call from running, or with None the job from ending."""
+        for match in self.uncertain:
+            if not match.is_taken:
+                return match
+            # If the journal ends with the record of an unmarked call, nothing can confirm it.
+            is_last = match.entry is next(reversed(self._matcher.entries.values()))
+            is_open = self._matcher.due or (is_last and match.entry.record.was_added is False)
+            if call is not None and call.is_added and is_open:
+                return match
+        return None

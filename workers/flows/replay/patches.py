@@ -1,0 +1,86 @@
+"""Implements `flow.patch`, which records in the journal which branch a job has taken.
+
+Each pass has one record, its *marker*, named by the patch and the number of the pass in its task.
+Markers have no position among the calls, so they never affect which record another call gets.
+
+    status      position   meaning                      a replay must reach it
+    DONE        0          the new branch               yes, so a rollback suspends the job
+    DONE        DETACHED   the new branch, deprecated   no
+    ABANDONED   0          the old branch               no
+
+A marker is stored no later than any record that follows it. So if a pass has no marker but later
+records exist, the code that wrote those records did not have the patch.
+"""
+
+import sys
+
+from coord.workers.flows.errors import Suspended, misuse
+from coord.workers.flows.records import DETACHED, UNDOING, Kind, Record, Status
+from coord.workers.flows.replay.calls import PATCH_LABEL, Call, Strand
+from coord.workers.flows.replay.run import Run
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fields.stored_fields import RELEASES
+
+LEVEL = 4
+
+
+class Patches:
+    """The patches of one run."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+
+    def is_applied(self, strand: Strand, name: str) -> bool:
+        """Return whether this pass takes the new branch."""
+        return self._marker(strand, self._call(strand, name)).status is Status.DONE
+
+    def deprecate(self, strand: Strand, name: str) -> None:
+        """Make the marker of this pass optional; suspend a job that needs the old branch."""
+        run = self._run
+        call = self._call(strand, name)
+        marker = self._marker(strand, call)
+        if marker.status is not Status.DONE:
+            problem = "is deprecated, but this job passed that line without the patch"
+            fix = f'Keep `if flow.patch("{name}"):` and the old branch until such jobs have ended'
+            run.confirm(call, call.name, problem, fix, "same")
+            marker = run.journal.keep(call.name, call.new_record(Status.DONE, run.now_unix_ms()))
+        if marker.position != DETACHED:
+            run.matcher.detach(call.name)
+
+    def _call(self, strand: Strand, name: str) -> Call:
+        run = self._run
+        if run.declared.is_lenient:
+            raise misuse(
+                "flow.patch cannot be used with lenient=True, because a lenient replay may skip "
+                "records and cannot tell where its journal ends; remove that option"
+            )
+        call = run.identify(Kind.PATCH, PATCH_LABEL + check_name("patch", name), None)
+        call.name = strand.name(call.label)
+        run.called.add(call.name)
+        run.matcher.reach(call.name)
+        if (handled := sys.exception()) is not None:
+            run.cleanups.append((handled, call))
+        return call
+
+    def _marker(self, strand: Strand, call: Call) -> Record:
+        """Return the marker of a pass, and create it if there is none."""
+        run = self._run
+        if marker := run.journal.records.get(call.name):
+            return marker
+        if run.level < LEVEL:
+            note = (
+                f"flow.patch at {call.line} needs format level {LEVEL}. Upgrade all workers to "
+                f"coord {RELEASES[LEVEL]} or later, without --format-level, and the job continues"
+            )
+            run.suspend_for_fix(call.line, note)
+            raise Suspended
+        status = Status.ABANDONED if self._has_later_records(strand) else Status.DONE
+        run.has_unflushed_marker = True
+        return run.journal.keep(call.name, call.new_record(status, run.now_unix_ms()), is_lazy=True)
+
+    def _has_later_records(self, strand: Strand) -> bool:
+        run = self._run
+        if run.matcher.due or UNDOING in run.journal.records:
+            return True
+        # Optional records, such as that of a wait which timed out, are history too.
+        return not run.has_begun and any(run.matcher.ahead(strand))
