@@ -6,6 +6,7 @@ import sys
 from collections import Counter, defaultdict
 
 from coord.simulation.edits.campaign import OUTCOMES, play, shrink
+from coord.simulation.edits.patches.campaign import play_patches
 from coord.simulation.edits.programs import draw_case
 from coord.simulation.edits.source import function_source
 
@@ -15,10 +16,18 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=2000, help="the number of cases")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
+    parser.add_argument("--part", choices=("edits", "patches"), help="only this half of each seed")
     options = parser.parse_args()
     logging.disable()
     counts: dict[str, Counter[str]] = defaultdict(Counter)
     for seed in range(options.first, options.first + options.seeds):
+        if options.part != "edits":
+            verdict = play_patches(seed)
+            counts["patches"][verdict.outcome] += 1
+            if verdict.outcome == "wrong":
+                _write(f"seed {seed} (patches): {verdict.reason}\n")
+        if options.part == "patches":
+            continue
         case = draw_case(seed)
         outcome = play(case).outcome
         counts[case.edit][outcome] += 1

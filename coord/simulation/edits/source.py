@@ -14,7 +14,7 @@ from coord.simulation.edits.programs import (
     walk,
 )
 
-_HEAD = """import asyncio
+HEAD = """import asyncio
 from dataclasses import dataclass
 from datetime import timedelta
 from decimal import Decimal
@@ -79,7 +79,7 @@ _ASYNC_DEF = _DEF | {
 
 def module_source(release: Release, is_async: bool) -> str:
     """Return the steps of a program, and its function `main`. It reads SETTING and DATA."""
-    lines, used = [_HEAD], {each.name for _, each in walk(release.program)}
+    lines, used = [HEAD], {each.name for _, each in walk(release.program)}
     lines.append("def perform(name, number, items, flow=None):")
     for each in (each for _, each in walk(release.program) if each.mark in MISTAKES):
         lines.append(f"    if (name, number) == {each.name, each.number}: {MISTAKES[each.mark]}")
@@ -102,10 +102,11 @@ def data_of(release: Release) -> dict[int, object]:
 def function_source(release: Release, is_async: bool) -> str:
     """Return the function `main` alone."""
     lines = _Writer(release, is_async).lines(release.program, ())
-    return "\n".join([f"{'async ' * is_async}def main(flow):", *_indented(lines)])
+    return "\n".join([f"{'async ' * is_async}def main(flow):", *indented(lines)])
 
 
-def _indented(lines: Iterable[str]) -> list[str]:
+def indented(lines: Iterable[str]) -> list[str]:
+    """Return lines as the body of a statement."""
     return [f"    {each}" for each in lines] or ["    pass"]
 
 
@@ -132,15 +133,15 @@ class _Writer:
                     yield f"{'async ' * self._is_async}{head}flow.loop({pairs}):"
                 else:
                     yield f"{head}{pairs}:"
-                yield from _indented(self.lines(each.body, (*loops, each.site)))
+                yield from indented(self.lines(each.body, (*loops, each.site)))
             elif each.kind == "if":
                 yield f"if SETTING == {each.number}:"
-                yield from _indented(self.lines(each.body, loops))
+                yield from indented(self.lines(each.body, loops))
             elif each.kind in ("fail", "return"):
                 yield "return" if each.kind == "return" else "raise NoRetry('declined')"
             elif each.mark == "added":
                 yield "with flow.added():"
-                yield from _indented(self._call(each, key, items, local))
+                yield from indented(self._call(each, key, items, local))
             else:
                 yield from self._call(each, key, items, local)
 

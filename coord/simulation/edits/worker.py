@@ -53,6 +53,7 @@ class MemoryWorker:
         self._case, self._left = case, Leave()
         self._journal: dict[str, bytes] = {}
         self._children: dict[str, JobOutcome] = {}
+        self._enqueued: dict[str, list[tuple[str, bytes]]] = {}
         self._charged: dict[str, str] = {}
         self._unanswered: set[str] = set()
         self._drawn: dict[Key, object] = {}
@@ -61,12 +62,16 @@ class MemoryWorker:
     def deploy(self, release: Release) -> None:
         """Load the code, the setting and the data for the next runs."""
         name = MODULE + "_moved" * (release.spelling == "module")
+        source = module_source(release, self._case.is_async)
+        self.load(source, name, SETTING=release.setting, DATA=data_of(release))
+
+    def load(self, source: str, name: str = MODULE, **values: object) -> None:
+        """Load a module with a function `main` for the next runs, and give it global values."""
         # The replay reads frames, so the program has to be a real module.
         with tempfile.NamedTemporaryFile("w", suffix=".py", encoding="utf-8") as file:
-            file.write(module_source(release, self._case.is_async))
+            file.write(source)
             file.flush()
-            given = {"leave": self._leave, "service": self._perform}
-            given |= {"SETTING": release.setting, "DATA": data_of(release)}  # type: ignore[dict-item]
+            given = {"leave": self._leave, "service": self._perform, **values}
             self._module = ModuleType(name)
             vars(self._module).update(runpy.run_path(file.name, given, name))
 
@@ -151,8 +156,10 @@ class MemoryWorker:
                     for key, hour in self._signals.items()
                     if key.startswith(name) and key > after and hour <= self.hour
                 ]
-            case messages.Enqueue(children=children):
-                found = [(self._enqueue(each), b"") for each in children]
+            case messages.Enqueue(name, _, children):
+                if name not in self._enqueued:  # the call is repeated after a crash
+                    self._enqueued[name] = [(self._enqueue(child), b"") for child in children]
+                found = self._enqueued[name]
             case messages.Collect(jobs):
                 ended = (
                     j for j, _ in jobs if self._children[j].ended_unix_ms <= self.now_unix_ms()
