@@ -57,7 +57,8 @@ def test_a_person_decides_on_an_expensive_order(client, kit, approved, state):
     assert client.post("/orders/1/approval", params={"approved": approved}).status_code == 200
     kit.run()
     assert f"piano: {state}" in client.get("/").text
-    assert client.post("/orders/1/approval", params={"approved": approved}).status_code == 409
+    # A double click gets the same answer, and sends no second signal.
+    assert client.post("/orders/1/approval", params={"approved": approved}).status_code == 200
 
 
 def test_an_order_that_nobody_approves_is_refunded(client, kit):

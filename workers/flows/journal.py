@@ -10,6 +10,7 @@ from coord.workers.flows.records import (
     RECORDS_MAX,
     Kind,
     Record,
+    Status,
     encode_record,
     line_of,
 )
@@ -19,6 +20,7 @@ from coord.workers.jobs.lifecycle.durable import RECORDS
 WRITE_CHANGES_MAX = 400  # a write is nested in a transaction, beside those of other jobs
 WRITE_BYTES_MAX = 256 * 1024  # the first record always fits
 LINES_KEPT = 100
+_DECISIONS = (Kind.SUSPENSION, Kind.RESOLUTION)
 _NO_PROGRESS = (Kind.NOW, Kind.REMOVAL, Kind.ARGUMENTS, Kind.PATCH)
 
 
@@ -124,6 +126,23 @@ class Journal:
         for name in [name for name in self.records if name.startswith(prefix)]:
             self.drop(name)
         return Change(Edit.DELETE_PREFIX, RECORDS + prefix)
+
+    def note_idle(self) -> None:
+        """Record that every task has ended or waits, so all code after the records has run."""
+        waiting = [name for name, record in self.records.items() if record.status is Status.WAITING]
+        if waiting and not self.ends_idle():
+            record = self.records[waiting[-1]]
+            self.amend(waiting[-1], msgspec.structs.replace(record, idle_order=self._last_order()))
+
+    def ends_idle(self) -> bool:
+        """Tell whether no call was recorded after the last `note_idle`."""
+        noted = {record.idle_order for record in self.records.values() if record.idle_order}
+        return bool(noted) and self._last_order() in noted
+
+    def _last_order(self) -> int:
+        return max(
+            record.order for record in self.records.values() if record.kind not in _DECISIONS
+        )
 
     def next_write(self) -> Write | None:
         """Return the oldest unsent changes, which then count as sent; None if there are none."""

@@ -99,7 +99,7 @@ class Collect(msgspec.Struct, frozen=True, array_like=True, tag=5):
 class CancelChildren(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """Cancel the children that have not ended, except some; return those that need time.
 
-    The `shared` ones are spared only if another function waits for them.
+    The `shared` ones were enqueued or joined by a unique key, and may have other owners.
     """
 
     reason: str

@@ -56,6 +56,7 @@ from coord.workers.flows.running_steps import RunningSteps
 from coord.workers.flows.suspensions import indexing
 from coord.workers.jobs.admission.quota_guard import accepted_work
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
+from coord.workers.jobs.calls.order import DEBOUNCE_LINE_LEVEL, holding_debounce
 from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.fields.tracebacks import failure_fields
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, encode_job
@@ -75,6 +76,7 @@ from coord.workers.jobs.lifecycle.durable import (
 )
 from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.jobs.operations.old_children import is_undoing
+from coord.workers.jobs.operations.ownership import give_up_child, owns
 from coord.workers.jobs.operations.purge import newest_first
 from coord.workers.jobs.queries.lookup import JobStatus, find_all
 from coord.workers.jobs.queries.restarts import Restart
@@ -95,7 +97,7 @@ CHILD_TTL_MS = 60_000  # for the ending of a child that keeps none, because its 
 LOST = "its claim was lost"
 _MAY_OVERLAP = (
     "while a debounced function waits, the next one of its key may start; "
-    "to keep them apart, debounce a plain job that spawns it with an order key"
+    "to keep them apart, upgrade all workers to coord 0.8.0 or later"
 )
 
 log = structlog.get_logger("workers")
@@ -126,6 +128,7 @@ class Conduct:
         refusal: why one of its writes has failed; no later one is made.
         is_mark_unstored: whether the job has a mark that only its verdict would store.
         is_noted: whether the run of its schedule, if any, is known to have recorded steps.
+        holds_debounce: whether it has entered the line of its debounce key under this claim.
         rewrites: how often this worker has changed the claimed key.
         enqueued: how many children it has enqueued under this claim.
         mark: the mark of its last write.
@@ -139,6 +142,7 @@ class Conduct:
     refusal: str = ""
     is_mark_unstored: bool = False
     is_noted: bool = False
+    holds_debounce: bool = False
     rewrites: int = 0
     enqueued: int = 0
     mark: Mark | None = None
@@ -262,7 +266,8 @@ class Recorder:
             conduct.is_mark_unstored |= job is not held.job
             held.job = job
             _note_failed_step(held, request.sleep)
-            if request.sleep and is_debounced(job) and job.name not in self._warned:
+            may_overlap = is_debounced(job) and self._level < DEBOUNCE_LINE_LEVEL
+            if request.sleep and may_overlap and job.name not in self._warned:
                 self._warned.add(job.name)
                 log.warning(_MAY_OVERLAP, job=str(held.id), name=job.name)
         elif isinstance(request, Limit):
@@ -341,6 +346,11 @@ class Recorder:
                 self._queue(held, rewriting)
             else:
                 writing.ops = [*rewriting.ops, *writing.ops]
+        if not conduct.holds_debounce and is_debounced(job) and self._level >= DEBOUNCE_LINE_LEVEL:
+            conduct.holds_debounce = True
+            # Nested, so that it is not sent together with the ending, which deletes the same key.
+            holding = ops.txn((), [holding_debounce(self._places, held.id, job)])
+            writing.ops = [*writing.ops, holding]
         self._queue(held, writing)
 
     def _append(self, held: Held, mark: Mark, append: Append) -> None:
@@ -617,14 +627,15 @@ class Recorder:
 
         async def cancel(job: JobId) -> None:
             with suppress(UnknownJob):
-                if await self._store.cancel(job, request.reason) is State.HELD:
+                if await give_up_child(self._store.site, keys, job, request.reason) is State.HELD:
                     stopping.append((str(job), b""))
 
         jobs: set[JobId] = set()
         async for page in Pages(self._client, keys.children, limit=PAGE_KEYS, keys_only=True):
             names = [kv.key.decode().rpartition("/") for kv in page.kvs]
             jobs.update(JobId.parse(job) for place, _, job in names if place.endswith("/open"))
-        if shared := jobs.intersection(request.shared):
+        if shared := set(map(JobId.parse, request.shared)):
+            jobs |= shared
             jobs -= await self._awaited_by_others(keys.id, shared)
         # The newest go first, or each end would let the next child of a fan-out start.
         newest = newest_first(jobs - set(request.spared))
@@ -635,7 +646,10 @@ class Recorder:
         return Answer(0, tuple(stopping))
 
     async def _awaited_by_others(self, parent: JobId, jobs: set[JobId]) -> set[JobId]:
-        """Return the jobs that another function waits for, unless that is being undone too."""
+        """Return the jobs that another function waits for without being one of their owners.
+
+        Version 0.7.0 recorded no owners. A function that is being undone does not count.
+        """
         prefix, needed = self._places.awaited, set[JobId]()
         async for page in Pages(self._client, prefix, limit=JOBS_AT_ONCE):
             for kv in page.kvs:
@@ -643,7 +657,9 @@ class Recorder:
                 if its - needed and (other := job_under(prefix, kv.key)) and other != parent:
                     keys = FlowKeys(self._places, other)
                     if not await is_undoing(self._client, keys):
-                        needed |= its
+                        needed |= {
+                            job for job in its if not await owns(self._store.site, keys, job)
+                        }
         return needed
 
 

@@ -117,6 +117,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         attempts_max, retry_until_unix_ms: as of a job with `retry_for`, once a step has failed.
         is_added: whether its call was within `flow.added`; None before version 0.8.0.
         diverged_order: for a suspension, the order of the oldest record that the code has missed.
+        idle_order: for a waiting call, the order of the latest call when all tasks last waited.
     """
 
     kind: Kind
@@ -155,6 +156,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     retry_until_unix_ms: int = 0
     is_added: Annotated[bool | None, Since(4, is_optional=True)] = None
     diverged_order: Annotated[int, Since(4, is_optional=True)] = 0
+    idle_order: Annotated[int, Since(4, is_optional=True)] = 0
 
     @property
     def was_added(self) -> bool | None:

@@ -53,6 +53,7 @@ class Scheduler:
         self._run.caller_knows_cancel = _caller_knows_cancel
         self._run.outer_code = lambda: _outer_code(task_here.get())
         self._is_unwinding = self._has_failed = False
+        self._has_subtasks = False
         self._threads: set[asyncio.Future[Any]] = set()
         self._hashes = itertools.count(int(replay.run.key("")[:12], 16))
         self._timer = timer
@@ -85,6 +86,7 @@ class Scheduler:
         """Start a task; see FlowTask."""
         task = FlowTask(work, self, strand, body, creator, next(self._hashes), **options)
         self._tasks[task] = None
+        self._has_subtasks |= strand.is_subtask
         return task
 
     def ended(self, task: FlowTask[Any], error: BaseException) -> None:
@@ -262,6 +264,9 @@ class Scheduler:
             for task in own:
                 self._run.warn(f"what {task.line} awaits cannot wake the function; make it a step")
             self._run.suspend(waits)
+            # A task that has ended has no later record to show which patches it has passed.
+            if self._has_subtasks and self._run.wake_on is not None and not own:
+                self._run.journal.note_idle()
 
     async def _until_stirred(self) -> None:
         await until_set(self._stirred, self._timer, self._next_unix_ms())

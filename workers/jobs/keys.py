@@ -24,6 +24,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     due/MS/KIND/ID             what to do with a job at a Unix time (in ms, 16 hex digits)
     cancel/ID                  a request to cancel a running job
     unique/HASH/ID             the job that has a unique key; value: [when it was spawned] [digest]
+                               [owners]; see `fields.owners`
     spawn/HASH/ID              a spawned job that has yet to get this key      value: Policy
     limit/NAME/rule            the allowed number at once and per time; NAME may be a pattern
     limit/NAME/bucket          what is left of the rate, as last counted by the steward
@@ -32,6 +33,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     limit/NAME/admitted/ID     counted by the limit: ready or held; PENDING until it has started
     limit/NAME/pause/LEASE     it admits no job, under a lease for that time   value: its ms
     limit/NAME/line/SEQ        a job with this order key that has not ended   value: queue, rank
+                               (for a debounce key: a durable function that has started)
     quota/rule/NAME            how much "space" or "queue.Q" may hold     value: Quota
     quota/usage                the Usage of each queue, while the space has a quota
     admission                  rewritten to make admissions fail whose outcome is unknown

@@ -1,15 +1,16 @@
 """Which parked jobs could start if their limits admitted them. No I/O.
 
 Only those are in `lanes`, and so take turns, slots and tokens. The others are withheld: their queue
-is closed or has no worker for them, or an older job has their order key.
+is closed or has no worker for them, an older job has their order key, or a durable function with
+their debounce key has started and not ended.
 """
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
-from coord.workers.jobs.calls.order import order_limit_in, width_of
-from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
+from coord.workers.jobs.calls.order import line_limit_in, width_of
+from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS
 from coord.workers.jobs.job import enqueued_revision
 from coord.workers.limits.lanes import STEPS_MAX, Lanes
 from coord.workers.limits.tickets import Ticket, number_of, queue_in
@@ -35,6 +36,8 @@ class Backlog:
         self._lines: dict[str, list[bytes]] = {}
         """The numbers of the jobs of each order key, sorted."""
         self._behind: dict[bytes, tuple[Ticket, Limits]] = {}
+        self._debounced: dict[str, dict[bytes, None]] = {}
+        """For each debounce key with a line, the numbers of the jobs that it has held back."""
         self._left: set[Ticket] | None = None
         self._unsorted: list[Ticket] = []
         """Jobs whose queue has opened or closed; the last is moved first."""
@@ -140,12 +143,17 @@ class Backlog:
         del line[at]
         if not line:
             del self._lines[limit]
+            for waiting in self._debounced.pop(limit, ()):
+                if waiting in self._behind:
+                    self.add(self._behind[waiting][0], ())
         elif at < (width := width_of(limit)) <= len(line) and line[width - 1] in self._behind:
             self.add(self._behind[line[width - 1]][0], ())
 
     def is_first(self, ticket: Ticket, limits: Iterable[str]) -> bool:
-        """Tell whether it is a job's turn at the order key among these limits, if there is one."""
-        line = self._lines.get(limit := order_limit_in(limits)) if self._lines else None
+        """Tell whether it is a job's turn in the line of its order key or debounce key, if any."""
+        line = self._lines.get(limit := line_limit_in(limits)) if self._lines else None
+        if line and limit.startswith(DEBOUNCE_LIMITS):
+            return number_of(ticket) in line
         return not line or bisect_left(line, number_of(ticket)) < width_of(limit)
 
     def _unless_withheld(self, ticket: Ticket, limits: Iterable[str]) -> Limits | None:
@@ -158,7 +166,10 @@ class Backlog:
         self.lanes.remove(ticket)
         if not is_first:
             self._behind[number_of(ticket)] = (ticket, names)
-            self.blocked[order_limit_in(names)] = None
+            limit = line_limit_in(names)
+            self.blocked[limit] = None
+            if limit.startswith(DEBOUNCE_LIMITS):
+                self._debounced.setdefault(limit, {})[number_of(ticket)] = None
             return None
         self.withhold(ticket, names)
         if before is None:

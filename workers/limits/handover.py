@@ -22,6 +22,7 @@ from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import admit_if, queue_limit, still_unlimited
+from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.limits.permits import Permit, decode_permit
 from coord.workers.limits.tickets import job_of, ticket_of
 from coord.workers.steward.bulk_reads import read_neighbours
@@ -131,6 +132,8 @@ class Handover:
         }
         alike: dict[tuple[str, tuple[str, ...]], list[Freed]] = {}
         for each in freed:
+            if each.job.is_durable and is_debounced(each.job):  # it may only have begun to wait
+                continue
             alike.setdefault((each.id.queue, each.job.limits), []).append(each)
         steps: dict[_Line, Txn] = {}
         queues: set[str] = set()

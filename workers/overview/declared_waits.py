@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.paging import Pages, read_each, read_keys
-from coord.workers.jobs.calls.order import job_in_line, order_limit
+from coord.workers.jobs.calls.order import job_in_line, line_limit_in
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import Job, decode_job
 from coord.workers.jobs.lifecycle.error_kinds import is_retrying
@@ -82,12 +82,12 @@ class DeclaredWaits:
         # One that has waited for longer than the whole pause has had another reason, or pause.
         if now - since < pause_ms(job, self._pauses) + PATIENCE_MS:
             return True
-        until = self._firsts.get(order_limit(job), 0)
+        until = self._firsts.get(line_limit_in(job.limits), 0)
         return since < until <= since + HORIZON_MS and now < until + HOUR_MS
 
     async def _read_firsts(self, jobs: Iterable[Job]) -> None:
         client, at = self._site.client, self._site.places
-        limits = sorted({order_limit(job) for job in jobs} - {"", *self._firsts})
+        limits = sorted({line_limit_in(job.limits) for job in jobs} - {"", *self._firsts})
         lines = await read_each(
             client, [ops.get(at.line(it), prefix=True, limit=1) for it in limits]
         )

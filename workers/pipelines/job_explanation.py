@@ -14,7 +14,12 @@ from coord.workers.gates.conditions import time_text
 from coord.workers.gates.released import read_release
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
-from coord.workers.jobs.calls.order import first_in_line, line_key, order_limit, width_of
+from coord.workers.jobs.calls.order import (
+    first_in_line,
+    line_key,
+    line_limit_in,
+    width_of,
+)
 from coord.workers.jobs.fields.names import ORDER_LIMITS
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lifecycle.durable import FlowKeys, suspension_in
@@ -165,12 +170,15 @@ async def _obstacles(store: PipelineStore, found: JobStatus, *, is_left: bool) -
 
 
 async def order_reason(site: Site, found: JobStatus) -> Reason | None:
-    """Return the older job of its order key that a job waits for; None if there is none."""
-    if found.job is None or not (limit := order_limit(found.job)):
+    """Return the job with its order key or debounce key that a job waits for, if any."""
+    if found.job is None or not (limit := line_limit_in(found.job.limits)):
         return None
     first_id = await first_in_line(site.client, site.places, limit)
     if first_id is None or first_id == found.id:
         return None
+    if not limit.startswith(ORDER_LIMITS):
+        words = f"the durable function {first_id} has the same debounce key, and has not ended"
+        return Reason("order", words, 1, name=first_id)
     line, own = site.places.line(limit), line_key(site.places, limit, found.id)
     before = (await site.client.get(line, range_end=own, count_only=True)).count
     if (width := width_of(limit)) > 1:

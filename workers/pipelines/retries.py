@@ -30,7 +30,7 @@ from coord.workers.pipelines import start
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.corrections import Correction, corrected, with_new_jobs, with_stage_of
 from coord.workers.pipelines.explanation import count_stage
-from coord.workers.pipelines.journals import has_journals, lost_journals
+from coord.workers.pipelines.journals import check_old_children, has_journals, lost_journals
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.missing_inputs import missing_inputs
 from coord.workers.pipelines.option_changes import (
@@ -210,6 +210,8 @@ async def prepare_retry(
     notes += await _notes(site, pipeline, spec, run, plan, left)
     if redone:  # not only the durable ones: a deleted function may have left children
         notes += noting_restart(site, pipeline, revision, Restart(tuple(sorted(redone))))
+    if asked.again:
+        await check_old_children(site, pipeline, sorted(redone))
     options = spec if definition is not None else current.pipeline if current else None
     after = await _with_current_options(site, after, old, options)
     return PreparedRetry(

@@ -50,7 +50,10 @@ def job_lines(found: JobStatus) -> Iterator[str]:
     yield f"state     {found.state.label}"
     yield f"name      {found.name}"
     yield f"priority  {found.id.priority}"
-    yield f"attempt   {found.attempt}" + (f" of {found.job.attempts_max}" if found.job else "")
+    if found.job and found.job.is_durable and found.state is State.LATER and not found.attempt:
+        yield f"waiting   {_awaited(found.job)}"
+    else:
+        yield f"attempt   {found.attempt}" + (f" of {found.job.attempts_max}" if found.job else "")
     yield f"created   {when(found.created_unix_ms)}"
     if found.tags:
         yield f"tags      {' '.join(found.tags)}"
@@ -92,6 +95,13 @@ def attempts_of(found: JobStatus) -> tuple[Attempt, ...]:
     return (*ending.history, last)
 
 
+def _awaited(job: Job) -> str:
+    """Return what a durable function waits for."""
+    signals = f"for signal {' or '.join(job.signals)}" if job.signals else ""
+    until = f"until {when(job.due_unix_ms)}" if job.due_unix_ms < UNIX_MS_MAX else ""
+    return f"{signals} {until}".strip() or "for other jobs"
+
+
 def _call_lines(known: Job | JobOutcome) -> Iterator[str]:
     if known.args is not None:
         args = plain_value(described_args(own_args(known.args)))
@@ -100,7 +110,8 @@ def _call_lines(known: Job | JobOutcome) -> Iterator[str]:
         yield f"limits    {' '.join(known.limits)}"
     if known.group:
         yield f"group     {known.group}"
-    if known.snoozes:
+    is_durable = known.is_durable if isinstance(known, Job) else bool(known.journal)
+    if known.snoozes and not is_durable:  # whose journal shows its waits
         yield f"snoozes   {known.snoozes}"
 
 

@@ -222,10 +222,20 @@ def log_verdict(
         state = State.PARKED
         log.warning("left to other workers", state=state.value, **about, cause=verdict.wanted.why)
     elif not isinstance(verdict, PutBack):
-        again = _at(verdict.due_unix_ms)
-        log.info("job put off", state=State.LATER.value, **about, again_at=again)
+        event, fields = _wait_fields(held, verdict.due_unix_ms)
+        log.info(event, state=State.LATER.value, **about, **fields)
     elif verdict.interrupted is not None:
         log.warning("job interrupted", state=State.READY.value, **about)
+
+
+def _wait_fields(held: HeldJob, due_unix_ms: int) -> tuple[str, dict[str, str]]:
+    """Return the event and the fields for a job that continues later, and has not failed."""
+    again = {"again_at": _at(due_unix_ms)}
+    if held.flow is None or (sleep := held.flow.left.sleep) is None:
+        return "job put off", again
+    awaited = [f"signal {name}" for name in sleep.signals] + (["other jobs"] if sleep.jobs else [])
+    fields = {"waits_for": " or ".join(awaited) or "a time"}
+    return "job waiting", fields | again if sleep.due_unix_ms else fields
 
 
 def _at(unix_ms: int) -> str:

@@ -35,6 +35,7 @@ from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.fields.encoded import is_marked
 from coord.workers.jobs.job import JobId, JobOutcome, decode_ending, encode_job, is_done
 from coord.workers.jobs.lifecycle.durable import NOTES
+from coord.workers.jobs.operations.debounce import is_debounced
 
 CHILDREN_AT_ONCE = 1_000  # per record of their ids, and per request for their endings
 CHILDREN_BYTES_MAX = 32 * 1024 * 1024  # in one message
@@ -49,7 +50,7 @@ class Children:
         self._families: dict[str, str] = {}
         """For each child, the family that keeps its ending."""
         self._behind: set[JobId] = set()
-        """The children with the order key of this job, which it must not wait for."""
+        """The children with this job's order key or debounce key, which it must not wait for."""
         self._shared: set[str] = set()
         """The children that other callers may have joined by their unique keys."""
         self._endings: dict[str, str] = {}
@@ -116,6 +117,9 @@ class Children:
         if own := order_limit(self._run.link.job):
             made = zip(ids, jobs, strict=True)
             self._behind.update(job_id for job_id, new in made if order_limit(new.job) == own)
+        if is_debounced(parent := self._run.link.job):
+            made = zip(ids, jobs, strict=True)
+            self._behind.update(job_id for job_id, new in made if new.job.unique == parent.unique)
         return ids
 
     def _call(self, strand: Strand, jobs: Sequence[NewJob]) -> Call:
@@ -242,7 +246,8 @@ class Children:
     def check_awaitable(self, jobs: Iterable[JobId]) -> None:
         """Raise Misuse if a wait for one of these jobs could never end."""
         if behind := sorted(self._behind.intersection(jobs)):
-            raise misuse(f"job {behind[0]} has the order key of this one, and runs only after it")
+            key = "debounce key" if is_debounced(self._run.link.job) else "order key"
+            raise misuse(f"job {behind[0]} has the {key} of this one, and runs only after it")
 
     def collect(self, strand: Strand, jobs: Collection[JobId]) -> Effects[dict[JobId, int]]:
         """Record the endings of those jobs that have ended; return when each has, in Unix ms."""

@@ -351,7 +351,7 @@ class Rule:
         matcher = self._matcher
         # A marker that no call has followed binds nothing, so a broken branch can be rolled back.
         for entry in reversed(matcher.entries.values()):
-            if entry.record.kind is not Kind.PATCH:
+            if matcher.was_idle or entry.record.kind is not Kind.PATCH:
                 break
             if entry.name in matcher.due:
                 matcher.reach(entry.name)

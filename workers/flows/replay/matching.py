@@ -63,6 +63,7 @@ class Matcher:
         unreached: those that no call has claimed.
         due: those of them that the replay must come to, oldest first.
         displaced: for the hints of records whose owners have other ones, the names of the records.
+        was_idle: whether an earlier run has executed all code that follows from the records.
     """
 
     def __init__(self, journal: Journal, *, is_lenient: bool) -> None:
@@ -73,9 +74,11 @@ class Matcher:
         self.unreached: dict[str, Entry] = {}
         self.due: dict[str, Entry] = {}
         self.displaced: dict[tuple[Identity, bytes], str] = {}
+        self.was_idle = False
 
     def restore(self) -> None:
         """Index the journal, once that is loaded."""
+        self.was_idle = self._journal.ends_idle()
         for name, record in sorted(self._journal.records.items(), key=lambda each: each[1].order):
             path, _, last = (record.alias or name).rpartition("/")
             label, _, number = last.rpartition("#")

@@ -9,7 +9,8 @@ Markers have no position among the calls, so they never affect which record anot
     ABANDONED   0          the old branch               no
 
 A marker is stored no later than any record that follows it. So if a pass has no marker but later
-records exist, the code that wrote those records did not have the patch.
+records exist, the code that wrote those records did not have the patch. At the end of a
+parallel branch there may be no later call, so the journal also records when all tasks were idle.
 """
 
 import sys
@@ -74,13 +75,13 @@ class Patches:
             )
             run.suspend_for_fix(call.line, note)
             raise Suspended
-        status = Status.ABANDONED if self._has_later_records(strand) else Status.DONE
+        status = Status.ABANDONED if self._was_passed_before(strand) else Status.DONE
         run.has_unflushed_marker = True
         return run.journal.keep(call.name, call.new_record(status, run.now_unix_ms()), is_lazy=True)
 
-    def _has_later_records(self, strand: Strand) -> bool:
+    def _was_passed_before(self, strand: Strand) -> bool:
         run = self._run
         if run.matcher.due or UNDOING in run.journal.records:
             return True
         # Optional records, such as that of a wait which timed out, are history too.
-        return not run.has_begun and any(run.matcher.ahead(strand))
+        return not run.has_begun and (run.matcher.was_idle or any(run.matcher.ahead(strand)))

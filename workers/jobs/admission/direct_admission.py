@@ -25,7 +25,7 @@ from coord.workers.jobs.admission.limit_units import NUMBER_MAX, burst_of, units
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import width_of
 from coord.workers.jobs.fields.limit_names import rule_names
-from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, ORDER_LIMITS
+from coord.workers.jobs.fields.names import BUILT_IN_LIMITS
 from coord.workers.jobs.job import decode_job, encode_job, rank
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import (
@@ -207,7 +207,7 @@ class KnownLimits:
         places = self._places
         yield ops.missing(places.waiting(limit), prefix=True)
         yield ops.missing(places.pauses(limit), prefix=True)
-        if limit.startswith(ORDER_LIMITS):
+        if limit.startswith(BUILT_IN_LIMITS):
             yield ops.count(places.line(limit), "<", width_of(limit))
         for name in _names([limit]):
             rule = self._rules.get(name)

@@ -7,6 +7,9 @@ job stays in line until it is replayed or deleted, unless it is to be skipped.
 
 The children of `flow.fan_out` share an order key with a width: so many jobs at the start of its
 line are admitted. A steward of 0.3.0 admits one.
+
+From format level 4, the limit of a debounce key has a line too. A durable function is in it from
+its start to its end, and meanwhile no job outside the line is admitted.
 """
 
 import re
@@ -28,10 +31,11 @@ from coord.protocol.requests import (
 )
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.calls.checks import check_whole
-from coord.workers.jobs.fields.names import ORDER_LIMITS
+from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS, ORDER_LIMITS
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 
+DEBOUNCE_LINE_LEVEL = 4
 WIDTH_MAX = 1_000_000
 FAN_OUT_KEYS = "@fan_out."
 _FAN_OUT = re.compile(re.escape(ORDER_LIMITS + FAN_OUT_KEYS) + r"([1-9][0-9]{0,6})\.[0-9a-f]{32}")
@@ -121,6 +125,23 @@ def order_limit_in(limits: Iterable[str]) -> str:
         if name.startswith(ORDER_LIMITS):
             return name
     return ""
+
+
+def line_limit_in(limits: Iterable[str]) -> str:
+    """Return the one of these limits that is an order key or a debounce key; "" if none is."""
+    return next((name for name in limits if name.startswith(BUILT_IN_LIMITS)), "")
+
+
+def holding_debounce(places: Places, job_id: JobId, job: Job) -> Put:
+    """Return the operation with which a debounced durable function holds back its successors."""
+    key = line_key(places, DEBOUNCE_LIMITS + job.unique, job_id)
+    return ops.put(key, f"{job_id.queue}:{job_id.item[0]}")
+
+
+def releasing_debounce(places: Places, job_id: JobId, job: Job) -> list[DeleteRange]:
+    """Return the operations that undo `holding_debounce`, if the job is debounced."""
+    limit = DEBOUNCE_LIMITS + job.unique
+    return [ops.delete(line_key(places, limit, job_id))] if limit in job.limits else []
 
 
 def line_key(places: Places, limit: str, job_id: JobId) -> bytes:

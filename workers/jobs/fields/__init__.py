@@ -3,6 +3,7 @@
 names, limit_names, templates  names that users give, and names made from arguments
 partition_names                the date or time, and the source, that a job's data belongs to
 fillings                       tells apart values that give one unique key
+owners                         the durable functions that share a job by its unique key
 headers, zones                 the headers of a job; time zones
 encoded, bad_arguments         arguments that codecs have encoded, or that do not fit
 tracebacks, secret_patterns    the line that names an error; what to hide in it

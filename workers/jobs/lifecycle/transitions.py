@@ -25,6 +25,7 @@ from coord.protocol.requests import (
 )
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.fields.fillings import digest_in
+from coord.workers.jobs.fields.owners import new_entry
 from coord.workers.jobs.fleet.functions import Wanted, wanted_by
 from coord.workers.jobs.job import (
     Attempt,
@@ -218,7 +219,8 @@ def enqueue(places: Places, queue: str, priority: int, job: Job, now_unix_ms: in
     if job.unique:
         unique = places.unique(job.unique)
         compare.append(ops.missing(unique, prefix=True))
-        steps.append(ops.put(unique + stem, digest_in(job.key_filling), same_sequence=True))
+        entry = new_entry(digest_in(job.key_filling), job.group)
+        steps.append(ops.put(unique + stem, entry, same_sequence=True))
         if job.unique_until_unix_ms:
             until = job.unique_until_unix_ms
             steps.append(due_put_beside(places, until, stem, DueKind.FORGET_UNIQUE, job.unique))
@@ -629,6 +631,7 @@ def end_steps(  # noqa: C901 - one test for each index
         steps += record_job_outcome(places, job_id, job, ending)
     if job.is_durable:
         steps += FlowKeys(places, job_id).ending(job, ending, lease)
+        steps += order.releasing_debounce(places, job_id, job)
         if not is_interrupted(job, ending):
             job = started_anew(job)  # as its group may keep it
     if job.unique and not job.unique_until_unix_ms:

@@ -1,9 +1,12 @@
 """Cancels one job, whatever its state."""
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
+from coord.protocol.requests import Compare
 from coord.recipes.errors import Contended
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.fields.tracebacks import headline
@@ -26,22 +29,32 @@ async def cancel(site: Site, job_id: JobId, reason: str, now: bool = False, by: 
     for _ in range(TRIES_MAX):
         found = await find_moved(site, job_id)
         job_id = found.id
-        if found.state in ENDED:
-            return found.state
-        if found.job is not None and found.job.is_durable and not now:
-            move = await undoing(site, found, reason, by)
-            if (await send(site.client, site.places, move.compare, move.ops)).succeeded:
-                return State.HELD
-            continue
-        if found.state is State.HELD:
-            move = ask_to_end(site.places, job_id, found.kv, AT_ONCE * now + reason)
-            if (await site.client.txn(move.compare, move.ops)).succeeded:
-                return State.HELD
-            continue
-        move = await cancelled(site, found, reason)
-        if await take(site, move):
-            return State.CANCELLED
+        if state := await try_cancel(site, found, reason, now=now, by=by):
+            return state
     raise Contended
+
+
+async def try_cancel(
+    site: Site,
+    found: JobStatus,
+    reason: str,
+    *,
+    now: bool = False,
+    by: str = "",
+    guards: Sequence[Compare] = (),
+) -> State | None:
+    """Cancel a job as it was read; return None if it has changed, or one of `guards` fails."""
+    if found.state in ENDED:
+        return found.state
+    state = State.HELD
+    if found.job is not None and found.job.is_durable and not now:
+        move = await undoing(site, found, reason, by)
+    elif found.state is State.HELD:
+        move = ask_to_end(site.places, found.id, found.kv, AT_ONCE * now + reason)
+    else:
+        move = await cancelled(site, found, reason)
+        state = State.CANCELLED
+    return state if await take(site, Move((*move.compare, *guards), move.ops)) else None
 
 
 async def cancel_dead(site: Site, job_id: JobId, reason: str) -> State:

@@ -18,6 +18,7 @@ from coord.workers.jobs.errors import BeingCancelled, KeyClash
 from coord.workers.jobs.fields.fillings import clashes, digest_in
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.jobs.operations.ownership import add_owner
 from coord.workers.jobs.queries.business_keys import has_key, has_other_values
 from coord.workers.jobs.queries.lookup import JobStatus, find_all, range_replies
 from coord.workers.jobs.role_fallback import if_permitted
@@ -70,6 +71,17 @@ async def objections(site: Site, collisions: Sequence[Collision]) -> dict[str, C
             is_refused = cancelling[holder] and _minds_cancel(new)
             found[new.job.unique] = BeingCancelled(holder) if is_refused else None
     return found
+
+
+async def join_holders(site: Site, collisions: Sequence[Collision]) -> dict[str, CoordError | None]:
+    """Return the `objections`, after the calls with the policy KEEP have joined their holders."""
+    objected = await objections(site, collisions)
+    for new, entry, holder in collisions:
+        is_accepted = new.job.unique in objected and objected[new.job.unique] is None
+        joins = is_accepted and new.when_taken is WhenTaken.KEEP
+        if joins and not await add_owner(site, new.job, entry, holder):
+            del objected[new.job.unique]
+    return objected
 
 
 def clash_with(new: NewJob, holder: JobStatus | None) -> KeyClash | None:

@@ -2,8 +2,10 @@
 
 A call that finds the job running takes the key from it, and enqueues another. All jobs of one key
 are under a limit of one at a time, so that the next run begins after the end of this one.
+A durable function gives up its limits while it waits, so it also enters a line; see `order`.
 """
 
+from collections.abc import Sequence
 from contextlib import suppress
 
 import msgspec
@@ -17,6 +19,7 @@ from coord.workers.jobs.admission.limit_units import units_of
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.limit_names import rule_names
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS
+from coord.workers.jobs.fields.owners import with_owners
 from coord.workers.jobs.job import Job, JobId, encode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
@@ -105,7 +108,13 @@ async def may_cost_more(site: Site, admitted: Job, job: Job) -> bool:
 
 
 def join(
-    places: Places, job_id: JobId, kv: KeyValue, waiting: Job, job: Job, now_unix_ms: int
+    places: Places,
+    job_id: JobId,
+    kv: KeyValue,
+    waiting: Job,
+    job: Job,
+    now_unix_ms: int,
+    owners: Sequence[str] = (),
 ) -> Move:
     """Return the step that gives a waiting job the arguments and options of a later call.
 
@@ -118,6 +127,7 @@ def join(
         waiting: its decoded value.
         job: the job of the call, from `debounced`; see `enqueue` about the limit of its queue.
         now_unix_ms: the current time.
+        owners: those of the waiting job, which it keeps.
     """
 
     def moved(kind: DueKind, from_unix_ms: int, to_unix_ms: int) -> list[TxnOp]:
@@ -132,7 +142,10 @@ def join(
     ]
     steps = moved(DueKind.EXPIRE, waiting.expires_unix_ms, job.expires_unix_ms)
     # The revision of this entry tells pending spawns that a later call was made.
-    steps.append(ops.put(_key(places, job_id, job), digest_in(job.key_filling)))
+    entry = digest_in(job.key_filling).encode()
+    steps.append(
+        ops.put(_key(places, job_id, job), with_owners(entry, owners) if owners else entry)
+    )
     is_later = kv.key.startswith(places.queue(job_id.queue).later)
     steps += without_entry(places, job_id, waiting, State.LATER) if is_later else []
     if not is_later:

@@ -40,12 +40,13 @@ from coord.workers.jobs.calls.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.calls.order import check_order, order_limit
 from coord.workers.jobs.errors import BeingCancelled, DuplicateJob, QuotaExceeded
 from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fields.owners import inherited, owners_in
 from coord.workers.jobs.job import JobId, encode_job, rank
 from coord.workers.jobs.keys import Places, QueueKeys
 from coord.workers.jobs.lifecycle.transitions import DueKind, Move, due_delete, queue_limit
 from coord.workers.jobs.lifecycle.transitions import enqueue as enqueue_step
 from coord.workers.jobs.operations.cancellation import WAITING, cancelled
-from coord.workers.jobs.operations.collisions import being_cancelled, collision, objections
+from coord.workers.jobs.operations.collisions import being_cancelled, collision, join_holders
 from coord.workers.jobs.operations.debounce import (
     can_join,
     can_stand_for,
@@ -244,7 +245,7 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
         KeyClash: the other job has the key for other values.
     """
     met = collision(site, new, taken)
-    if not (objected := await objections(site, [met])):
+    if not (objected := await join_holders(site, [met])):
         return None
     if error := objected[new.job.unique]:
         raise error
@@ -303,7 +304,15 @@ async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: JobStatus) 
     if not fits or (found.state is State.READY and await may_cost_more(site, found.job, job)):
         job = replace(job, limits=new.job.limits)  # those that are checked
         return await _replace(site, replace(new, job=job), taken, found)
-    move = join(site.places, found.id, found.kv, found.job, job, site.timer.now_unix_ms())
+    move = join(
+        site.places,
+        found.id,
+        found.kv,
+        found.job,
+        job,
+        site.timer.now_unix_ms(),
+        owners_in(taken.value),
+    )
     move = _from_origin(site.places, new, move)
     if new.receipts:
         move = Move((*move.compare, *new.guards), (*move.ops, *_receipt_puts(new, found.id)))
@@ -330,12 +339,25 @@ async def _replace(site: Site, new: NewJob, taken: KeyValue, found: JobStatus) -
     if found.job and (until := found.job.unique_until_unix_ms):
         forget = due_delete(site.places, until, found.id, DueKind.FORGET_UNIQUE)
         end = Move(end.compare, (*end.ops, ops.delete(taken.key), forget))
-    return await _take_key(site, new, taken, end)
+    return await _take_key(
+        site, new, taken, end, keeps_callers=new.when_taken is WhenTaken.DEBOUNCE
+    )
 
 
-async def _take_key(site: Site, new: NewJob, taken: KeyValue, freeing: Move) -> JobId | None:
+async def _take_key(
+    site: Site, new: NewJob, taken: KeyValue, freeing: Move, *, keeps_callers: bool = False
+) -> JobId | None:
     """Enqueue a job together with the move that frees its key; None if that has failed."""
     anew = enqueuing(site, new)
+    if keeps_callers:
+        entries = site.places.unique(new.job.unique)
+        steps = [
+            replace(op, value=inherited(op.value, taken.value))
+            if type(op) is Put and op.key.startswith(entries)
+            else op
+            for op in anew.ops
+        ]
+        anew = Move(anew.compare, tuple(steps))
     theirs = ops.missing(site.places.unique(new.job.unique), prefix=True)
     compare = (
         *freeing.compare,
@@ -618,7 +640,7 @@ class _Batch:
         met = [collision(self._site, new, entries[new.job.unique]) for new in news]
         taken = {each.new.job.unique: each.holder for each in met}
         yielding = [each for each in met if not each.new.when_taken.prefers_later]
-        objected = await objections(self._site, yielding)
+        objected = await join_holders(self._site, yielding)
         dropped: list[tuple[NewJob, JobId]] = []
         refusal: CoordError | None = None
         for new, _, holder in yielding:

@@ -41,6 +41,7 @@ from coord.workers.jobs.lifecycle.transitions import Move, unchanged_since
 from coord.workers.jobs.operations.cancellation import take
 from coord.workers.jobs.operations.collisions import clash_with
 from coord.workers.jobs.operations.enqueue import enqueuing, limited
+from coord.workers.jobs.operations.ownership import add_owner
 from coord.workers.jobs.operations.receipts import Receipt, check_key, digest, jobs_at
 from coord.workers.jobs.operations.wakeup import author
 from coord.workers.jobs.queries.business_keys import find_by_key, has_key
@@ -224,6 +225,8 @@ async def _deliver(site: Site, new: NewJob, delivery: _Delivery, *guards: Compar
         delivery = evolve(delivery, signal=replace(delivery.signal, start=start))
         allowing = ops.put(_start_key(site, found.id, new))
         job_id, move = found.id, Move(await _receptive(site, found), (allowing,))
+        if taken is not None and not await add_owner(site, new.job, taken, found.id):
+            return None
     elif taken is not None and (await site.client.get(taken.key)).kvs:
         holder = has_key(unique, taken)
         raise SignalRefused(f"job {holder} has ended, and its unique key is still reserved")

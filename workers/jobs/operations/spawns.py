@@ -21,6 +21,7 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.calls import order
 from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
 from coord.workers.jobs.fields.fillings import clashes
+from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.job import Job, JobId, encode_job, rank
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import partition_records
@@ -65,7 +66,10 @@ def spawning(places: Places, new: NewJob, now_unix_ms: int, *, is_contested: boo
         # The holder is not known here, so any request to cancel leaves the decision to the steward.
         key = places.unique(job.unique)
         is_taken = replace(ops.exists(key), range_end=ops.prefix_end(key))
-        pending = [ops.txn([is_taken, ops.missing(places.cancels, prefix=True)], (), pending)]
+        is_dropped = [is_taken, ops.missing(places.cancels, prefix=True)]
+        if new.when_taken is WhenTaken.KEEP:  # the steward also adds an owner to a child job
+            is_dropped.append(ops.missing(places.groups + FLOW_GROUPS.encode(), prefix=True))
+        pending = [ops.txn(is_dropped, (), pending)]
     # In a queue under a limit it is pending too: a third copy would take room in the request.
     move = placing(places, new, now_unix_ms)
     return ops.txn((*move.compare, ops.missing(entries, prefix=True)), move.ops, pending)

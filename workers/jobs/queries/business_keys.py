@@ -13,6 +13,7 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.fields.fillings import clashes, digest_in, template_in
+from coord.workers.jobs.fields.owners import new_entry
 from coord.workers.jobs.fields.templates import args_clash
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
@@ -79,7 +80,9 @@ async def replaying(
         taken = only(await client.get(unique, prefix=True, limit=1))
         if taken is None:  # also its window, if it had one, is over
             job = replace(job, unique_until_unix_ms=0)
-            entry = ops.put(unique + job_id.encode(), digest_in(job.key_filling))
+            entry = ops.put(
+                unique + job_id.encode(), new_entry(digest_in(job.key_filling), job.group)
+            )
             key = Move((ops.missing(unique, prefix=True),), (entry,))
         elif (holder := has_key(unique, taken)) == job_id:
             key = Move((ops.exists(taken.key),), ())

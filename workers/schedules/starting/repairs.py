@@ -26,9 +26,15 @@ from coord.workers.errors import NothingToRetry, PipelineRuns, Repetition, Unkno
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.jobs.lifecycle.transitions import purge_dead
-from coord.workers.jobs.operations.old_children import cancel_replaced, unfinished_children
-from coord.workers.jobs.queries.lookup import find
+from coord.workers.jobs.operations.old_children import (
+    all_unfinished_children,
+    cancel_replaced,
+    check_none_continues,
+    unfinished_children,
+)
+from coord.workers.jobs.queries.lookup import JobStatus, find
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.pipelines.corrections import only_stage
@@ -116,6 +122,7 @@ class Repairs:
         self._catalog: Catalog | None = None
         self._noted: dict[int, bool] | None = None
         self._is_durable: bool | None = None
+        self._children: dict[int, list[JobStatus]] | None = None
         self._repeated: list[IntervalRecord] = []
         self._remarks: dict[str, None] = {}
 
@@ -152,6 +159,7 @@ class Repairs:
             is_job = isinstance(last.id, JobId)
             record = replace(record, params=params or None, replaces=str(last.id) if is_job else "")
         if request.again:
+            await self._check_old_children(last, cause)
             return record
         if last.state in UNDER_WAY or (cause is Cause.RUN and self._is_backfilled(record)):
             raise Refused(under_way_text(last))
@@ -173,6 +181,20 @@ class Repairs:
                 )
             self._repeated.append(last)
         return record
+
+    async def _check_old_children(self, last: IntervalRecord, cause: Cause) -> None:
+        """Refuse a new run of a due time while children of its earlier runs would continue."""
+        is_overlap = cause is Cause.RUN and last.state in UNDER_WAY  # which has its own option
+        if is_overlap or not await self._may_be_durable():
+            return
+        if self._children is None:
+            self._children = {}
+            for child in await all_unfinished_children(self._site):
+                run = run_of(child.job) if child.job else None
+                if run is not None and run.schedule == self._schedule.name:
+                    self._children.setdefault(run.due_unix_ms, []).append(child)
+        if children := self._children.get(last.due_unix_ms):
+            await check_none_continues(self._site, children, _due(last))
 
     async def _before_marks(self, last: IntervalRecord) -> tuple[IntervalRecord, Fired | None]:
         """Return the last run that had jobs; marking a due time as done has not finished it."""

@@ -118,10 +118,18 @@ class Rest:
             yield ("gate", why.removeprefix(GATE)) if why.startswith(GATE) else ("pause", "")
         if not self._has_worker(trail):
             yield "worker", ""
-        if ahead_of(self._record, trail, self._revision):
+        if ahead_of(self._record, trail, self._revision) or self._follows_debounced(trail):
             yield "order", ""
         if stay.state is State.PARKED:
             yield from (("limit", name) for name in stay.job.limits if self._is_taken(name, trail))
+
+    def _follows_debounced(self, trail: Trail) -> bool:
+        """Tell whether another durable function with a job's debounce key is under way."""
+        limit = DEBOUNCE_LIMITS + trail.last.job.unique
+        others = (other.last for other in self._history.trails.values() if other is not trail)
+        return limit in trail.last.job.limits and any(
+            stay.is_open and stay.job.is_durable and limit in stay.job.limits for stay in others
+        )
 
     def _is_spawn_behind_cancel(self, trail: Trail) -> bool:
         """Tell whether a job is a pending spawn, and the holder of its key is being cancelled."""

@@ -1,0 +1,55 @@
+"""The owners of a child job that has a unique key, as stored in the entry of that key.
+
+The entry ends with " owners=A,B". Each owner is a durable function that has enqueued or joined the
+job, named by the hash in the groups of its children. Other jobs have no owners, and neither do the
+children that version 0.7.0 has enqueued. That version ignores the list.
+"""
+
+from collections.abc import Sequence
+
+from coord.workers.jobs.fields.names import FLOW_GROUPS
+
+ANYONE = "*"  # a caller that never gives the job up, such as a web request
+OWNERS_MAX = 32  # further ones count as ANYONE
+_FIELD = b" owners="
+
+
+def owner_of(group: str) -> str:
+    """Return the owner that makes a call with this group."""
+    if not group.startswith(FLOW_GROUPS):
+        return ANYONE
+    return group.removeprefix(FLOW_GROUPS).partition(".")[0]
+
+
+def owners_in(entry: bytes) -> list[str]:
+    """Return the owners in the value of an entry."""
+    listed = entry.partition(_FIELD)[2].decode(errors="replace")
+    return listed.split(",") if listed else []
+
+
+def with_owners(entry: bytes, owners: Sequence[str]) -> bytes:
+    """Return the value of an entry with other owners."""
+    return entry.partition(_FIELD)[0] + _FIELD + ",".join(owners).encode()
+
+
+def new_entry(digest: str, group: str) -> bytes:
+    """Return the value of the entry for a new job; see `fillings` for the digest."""
+    owner = owner_of(group)
+    return digest.encode() if owner == ANYONE else with_owners(digest.encode(), [owner])
+
+
+def joined(entry: bytes, group: str) -> bytes:
+    """Return the value of an entry after a call with this group has joined its job."""
+    owners = owners_in(entry)
+    owner = owner_of(group)
+    if not owners or owner in owners or ANYONE in owners:
+        return entry
+    return with_owners(entry, [*owners, owner if len(owners) < OWNERS_MAX else ANYONE])
+
+
+def inherited(entry: bytes, replaced: bytes) -> bytes:
+    """Return the entry of a job that also stands for the callers of the job that it replaces."""
+    if not (own := owners_in(entry)):
+        return entry
+    owners = list(dict.fromkeys([*(owners_in(replaced) or [ANYONE]), *own]))
+    return with_owners(entry, owners if len(owners) <= OWNERS_MAX else [ANYONE])

@@ -1,0 +1,80 @@
+"""Joins and gives up child jobs that several callers share through a unique key.
+
+A job is cancelled only when its last owner gives it up; see `fields.owners`. Joining and cancelling
+both compare the entry of the key, so a caller never joins a job that its parent is cancelling.
+"""
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.recipes.errors import Contended
+from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.fields.owners import joined, owner_of, owners_in, with_owners
+from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.jobs.operations.cancellation import try_cancel
+from coord.workers.jobs.queries.lookup import find, find_moved
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.jobs.states import State
+
+
+async def add_owner(site: Site, call: Job, entry: KeyValue, holder: JobId) -> bool:
+    """Record that a call has joined the holder of its key; return False if it must try again."""
+    if (value := joined(entry.value, call.group)) == entry.value:
+        return True
+    not_cancelled = [site.places.cancel(holder), FlowKeys(site.places, holder).undo]
+    guards = [] if call.unique_until_unix_ms else [ops.missing(key) for key in not_cancelled]
+    with if_permitted():  # a role for some queues can share a key with a job that it cannot change
+        # Each lost race adds an owner, and the entry stops changing at OWNERS_MAX.
+        while value != entry.value:
+            unchanged = ops.modified(entry.key, "==", entry.mod_revision)
+            reply = await site.client.txn(
+                [unchanged, *guards], [ops.put(entry.key, value)], [ops.get(entry.key)]
+            )
+            if reply.succeeded:
+                break
+            current = only(reply.replies[0])
+            if current is None or current.mod_revision == entry.mod_revision:
+                return False
+            entry = current
+            value = joined(entry.value, call.group)
+    return True
+
+
+async def owns(site: Site, parent: FlowKeys, child: JobId) -> bool:
+    """Tell whether a function is a recorded owner of an unfinished job."""
+    found = await find(site, child)
+    if found is None or found.job is None:
+        return False
+    entry = only(await site.client.get(site.places.unique(found.job.unique) + child.encode()))
+    return entry is not None and owner_of(parent.family("")) in owners_in(entry.value)
+
+
+async def give_up_child(site: Site, parent: FlowKeys, child: JobId, reason: str) -> State | None:
+    """Cancel a job that a function has enqueued or joined, unless it has other owners.
+
+    Returns:
+        The state as for `JobStore.cancel`; None if the job continues for other callers.
+
+    Raises:
+        UnknownJob: the job is no longer known.
+    """
+    owner = owner_of(parent.family(""))
+    for _ in range(TRIES_MAX):
+        found = await find_moved(site, child)
+        if (job := found.job) is None:
+            return found.state
+        key = site.places.unique(job.unique) + found.id.encode()
+        entry = only(await site.client.get(key)) if job.unique else None
+        guards = [ops.modified(key, "==", entry.mod_revision)] if entry else []
+        value = entry.value if entry else b""
+        owners = owners_in(value) or [owner_of(job.group)]
+        if owner not in owners:
+            return None
+        if others := [other for other in owners if other != owner]:
+            leaving = ops.put(key, with_owners(value, others))
+            if (await site.client.txn(guards, [leaving])).succeeded:
+                return None
+        elif state := await try_cancel(site, found, reason, guards=guards):
+            return state
+    raise Contended
