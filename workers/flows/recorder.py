@@ -79,7 +79,6 @@ from coord.workers.jobs.operations.old_children import is_undoing
 from coord.workers.jobs.operations.ownership import give_up_child, owns
 from coord.workers.jobs.operations.purge import newest_first
 from coord.workers.jobs.queries.lookup import JobStatus, find_all
-from coord.workers.jobs.queries.restarts import Restart
 from coord.workers.jobs.run_info import inherit_run, note_steps, run_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -542,7 +541,7 @@ class Recorder:
         conduct = self.conduct(held)
         notes = conduct.keys.prefix + f"{NOTES}{enqueue.name}/".encode()
         ids = await self._noted(held, notes)
-        origins = origins_under(held.id, held.job) if self._level >= Restart.since else ()
+        origins = origins_under(held.id, held.job)
         jobs: dict[int, NewJob] = {}
         for number, child in enumerate(enqueue.children):
             job = decode_job(child.value)

@@ -120,7 +120,9 @@ def test_what_a_step_keeps_of_its_retry_time() -> None:
     golden = (Path(__file__).parents[2] / "golden/step-attempts-level-3.json").read_text()
     stored = bytes.fromhex(json.loads(golden)["record"])
     record = Record(Kind.STEP, Status.WAITING, attempts=2, attempts_max=4, retry_until_unix_ms=9)
-    assert (decode_record(stored), encode_record(record)) == (record, stored)
+    assert decode_record(stored) == record
+    fields = msgspec.msgpack.decode(stored)
+    assert msgspec.msgpack.decode(encode_record(record))[: len(fields)] == fields
 
 
 def test_what_a_loop_keeps_beside_its_position() -> None:

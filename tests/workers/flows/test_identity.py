@@ -79,7 +79,7 @@ def test_a_loop_in_another_order_pays_nobody_twice(releases: Releases) -> None:
                 if number == 1: flow.wait('go')
         """)
     assert "did at shop.py:9 has other arguments than the recorded did" in releases.suspension
-    assert f"coord job resolve {releases.handle.id} new" in releases.suspension
+    assert "new" in releases.app.flows.view(releases.handle.id).choices
     releases.resolve("new")
     releases.go()
     assert (releases.state, sorted(releases.effects)) == (State.DONE, list("abcd"))

@@ -10,6 +10,7 @@ from subprocess import CalledProcessError
 import pytest
 
 from coord.testing.local import in_loop, settle
+from coord.workers import Backoff
 from coord.workers.child.programs import last_term
 from coord.workers.worker.shutdown import Urgency
 from tests.waiting import TIMEOUT_S
@@ -139,3 +140,21 @@ async def test_a_step_whose_program_dies_with_its_worker_has_not_failed(
     async with world.working("second"):
         ending = await world.store.wait(job_id)
     assert (bytes(ending.result), ending.attempt) == (verdict, 1)
+
+
+@in_loop
+async def test_a_short_attempt_that_ends_at_the_soft_limit_is_counted():
+    shop = Shop(is_async=True)
+
+    async def hang(flow):
+        if shop.note(flow.attempt) < 3:
+            await asyncio.Future()
+
+    async def body(flow):
+        await flow.step(hang, flow)
+
+    world = World(shop)
+    job_id = await world.start(body, soft_limit_ms=300, backoff=Backoff(base_ms=0))
+    async with world.working():
+        await world.store.wait(job_id)
+    assert shop.effects == [1, 2, 3]

@@ -115,7 +115,7 @@ def test_another_call_in_a_timeout_that_has_fired_is_suspended(releases, call, w
     else:
         releases.resolve(way_out)
         if "step" in call:  # it cannot be the same call, so the removal is a second decision
-            assert 'flow.removed("paid")' in releases.suspension
+            assert "has not come to the recorded @wait.paid" in releases.suspension
             releases.resolve(way_out)
     assert not releases.suspension
     releases.go()
@@ -129,12 +129,12 @@ with flow.added():
 """
 
 
-def test_the_old_end_of_a_marked_timeout_does_not_pass_to_the_next_unnoticed(releases):
+def test_a_marked_timeout_keeps_its_recorded_end_like_any_other(releases):
     for hours in (1, 50):
-        releases.deploy(MARKED_TIMEOUT.format(hours) + TIMES_OUT.format("flow.wait('paid')"))
+        body = MARKED_TIMEOUT.format(hours) + TIMES_OUT.format("flow.wait('paid')")
+        releases.deploy(body, max_attempts=1)
     releases.kit.advance(hours=2)
-    releases.go()
-    assert "the recorded @wait.go" in releases.suspension
+    assert "TimeoutError" in releases.handle.wait().cause
     assert releases.effects == []
 
 

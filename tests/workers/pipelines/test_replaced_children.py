@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from coord.errors import Refused
 from coord.workers import (
     App,
     Context,
@@ -159,12 +160,15 @@ def test_the_child_of_a_stage_that_runs_anew_is_refused(kit: Kit, how: str) -> N
     check_refused(kit, dead(kit))
 
 
-def test_so_is_one_that_dies_after_the_restart(kit: Kit) -> None:
-    kit.pipelines.retry(bad_night(kit, "late"), "bill", again=True)
-    kit.run()
+def test_a_restart_is_refused_until_a_late_child_has_died(kit: Kit) -> None:
+    pipeline = bad_night(kit, "late")
+    with pytest.raises(Refused, match="unfinished child jobs"):
+        kit.pipelines.retry(pipeline, "bill", again=True)
     broken.add("mail")
     kit.advance(hours=1)
     broken.clear()
+    kit.pipelines.retry(pipeline, "bill", again=True)
+    kit.run()
     check_refused(kit, dead(kit, "send_late"))
 
 

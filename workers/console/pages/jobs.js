@@ -368,7 +368,11 @@ function list(jobs, { draw, refresh }) {
       ],
       ["state", (job) => badge(stateOf(job))],
       ["queue", (job) => job.queue],
-      ["attempt", (job) => (job.attempt && job.attempts_max ? `${job.attempt} of ${job.attempts_max}` : job.attempt || ""), "number"],
+      [
+        "attempt",
+        (job) => (job.attempt && job.attempts_max ? `${job.attempt} of ${job.attempts_max}` : job.attempt || ""),
+        "number",
+      ],
       ["enqueued", (job) => relativeTime(job.created_unix_ms)],
       [
         "",

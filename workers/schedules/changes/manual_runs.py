@@ -465,6 +465,8 @@ async def select_dues(
         )
     elif request.again and not request.stage:
         records = [requested(rule, due) for due in _all_dues(rule, after, until)]
+        for record in records:
+            await repairs.check_old_children(record.due_unix_ms)
     else:
         times = {due: interval_start(rule, due) for due in _all_dues(rule, after, until)}
         chosen = await read_intervals(site, evolve(known, backfill=None), firings, times)

@@ -159,8 +159,7 @@ class Repairs:
             is_job = isinstance(last.id, JobId)
             record = replace(record, params=params or None, replaces=str(last.id) if is_job else "")
         if request.again:
-            await self._check_old_children(last, cause)
-            return record
+            return await self._again(last, record)
         if last.state in UNDER_WAY or (cause is Cause.RUN and self._is_backfilled(record)):
             raise Refused(under_way_text(last))
         await self._check_overlapping(last, own)
@@ -182,10 +181,14 @@ class Repairs:
             self._repeated.append(last)
         return record
 
-    async def _check_old_children(self, last: IntervalRecord, cause: Cause) -> None:
-        """Refuse a new run of a due time while children of its earlier runs would continue."""
-        is_overlap = cause is Cause.RUN and last.state in UNDER_WAY  # which has its own option
-        if is_overlap or not await self._may_be_durable():
+    async def _again(self, last: IntervalRecord, record: Interval) -> Interval:
+        if last.state not in UNDER_WAY:  # otherwise the option `overlap` decides
+            await self.check_old_children(last.due_unix_ms)
+        return record
+
+    async def check_old_children(self, due_unix_ms: int) -> None:
+        """Raise Refused if children of a due time's earlier runs would overlap with a new run."""
+        if not await self._may_be_durable():
             return
         if self._children is None:
             self._children = {}
@@ -193,8 +196,9 @@ class Repairs:
                 run = run_of(child.job) if child.job else None
                 if run is not None and run.schedule == self._schedule.name:
                     self._children.setdefault(run.due_unix_ms, []).append(child)
-        if children := self._children.get(last.due_unix_ms):
-            await check_none_continues(self._site, children, _due(last))
+        if children := self._children.get(due_unix_ms):
+            due = iso(due_unix_ms, self._schedule.rule.zone)
+            await check_none_continues(self._site, children, due)
 
     async def _before_marks(self, last: IntervalRecord) -> tuple[IntervalRecord, Fired | None]:
         """Return the last run that had jobs; marking a due time as done has not finished it."""

@@ -3,11 +3,14 @@
 import json
 import sys
 from collections.abc import Iterator
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 from typing import Any
 
+import click
 import pytest
+from structlog.testing import capture_logs
 
+from coord.cli.jobs.parts import confirmation
 from coord.workers import App, AsyncFlow, Flow, Kit, NoRetry, State
 from coord.workers.jobs.queries.lookup import FIND_JOBS
 
@@ -95,7 +98,10 @@ def test_the_check_groups_what_would_be_suspended_and_changes_nothing(
     command, revision = ("job", "check", "-A", "checked_shop:app"), kit.client.get("x").revision
     shop.sends_mail = True
     told = coord_command(*command)
-    assert (told.exit_code, told.stdout) == (0, "4 checked: 4 continues\n")
+    listed, summary = told.stdout.splitlines()
+    assert listed.startswith("flow.added in order would call mail at test_job_check.py:")
+    assert "retroactively (calls: 4, jobs: 4)" in listed
+    assert (told.exit_code, summary) == (0, "4 checked: 4 continues, with retroactive calls")
     shop.cents = 7
     told = coord_command(*command, "-w", "json")
     (group,) = json.loads(told.stdout)["groups"]
@@ -193,10 +199,10 @@ def test_only_a_result_that_is_used_leaves_the_outcome_open(
     function: Any = awaiting if is_async else plain
     shop.app.job(function).enqueue()
     kit.run()
-    for use, outcome in (("dropped", (0, "1 checked")), ("used", (1, "1 depends"))):
+    for use, outcome in (("dropped", (0, False)), ("used", (1, True))):
         added[:] = [use]
         told = coord_command("job", "check", "-A", "checked_shop:app")
-        assert (told.exit_code, told.stdout[:9]) == outcome
+        assert (told.exit_code, "1 depends" in told.stdout) == outcome
 
 
 CHECK = ("job", "check", "-A", "checked_shop:app")
@@ -281,3 +287,36 @@ def test_jobs_are_listed_by_state_and_awaited_signal(
     assert listed("--waits-for", "approval") == ids
     assert listed("--published", "cents=6") == ids[1:]
     assert coord_command("job", "list", "--published", "cents").exit_code == 2
+
+
+@pytest.mark.parametrize("is_foreseen", [False, True])
+def test_resolve_new_lists_the_steps_that_it_may_repeat_and_asks(
+    shop, kit, waiting, coord_command, monkeypatch, is_foreseen
+):
+    def decline(*args, **options):
+        raise click.Abort
+
+    terminal = SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True))
+    monkeypatch.setattr(confirmation, "sys", terminal)
+    monkeypatch.setattr(click, "confirm", decline)
+    suspend(shop, kit, [] if is_foreseen else waiting)
+    resolve = ("job", "resolve", waiting[1].id, "new", "-A", "checked_shop:app")
+    declined = coord_command(*resolve)
+    assert "may run again, with new values of flow.key: charge#1" in declined.stderr
+    suspend(shop, kit, waiting)
+    assert (bool(declined.exit_code), shop.effects) == (True, [])
+    coord_command(*resolve, "--yes")
+    kit.run()
+    assert shop.effects == [7]
+
+
+def test_a_waiting_function_is_shown_with_its_signal(shop, kit, coord_command):
+    with capture_logs() as lines:
+        handle = shop.order.enqueue(1)
+        kit.run()
+    (line,) = [line for line in lines if line.get("state") == "later"]
+    assert (line["event"], line["waits_for"]) == ("job waiting", "signal packed")
+    assert "again_at" not in line
+    shown = coord_command("job", "show", handle.id).stdout
+    assert "waiting   for signal packed\n" in shown
+    assert not any(word in shown for word in ("attempt", "snoozes", "9999"))

@@ -6,13 +6,16 @@ import pytest
 from attrs import evolve
 
 from coord.simulation.edits.campaign import Verdict, play, shrink
+from coord.simulation.edits.patches.campaign import play_patches
 from coord.simulation.edits.programs import EDITS, HARMLESS, Case, Statement, draw_case, walk
 from coord.workers.flows import identity
 from coord.workers.flows.check import DryRun, Forecast
+from coord.workers.flows.journal import Journal
 from coord.workers.flows.records import Kind, Record, Status
 from coord.workers.flows.replay import failures, matching
 from coord.workers.flows.replay.divergence import Rule
 from coord.workers.flows.replay.lifecycle import Replay
+from coord.workers.flows.replay.patches import Patches
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import Step
 
@@ -149,3 +152,21 @@ def test_identical_waits_keep_their_results_when_a_step_is_moved_past_them() -> 
         [Statement(1, "set", items="abc", body=e), last] for e in ([wait, step], [step, wait])
     )
     assert play(Case("move", False, old, new, 4, {6: "x"}, None)) == Verdict("right")
+
+
+def test_patched_functions_do_what_the_model_does():
+    assert set(map(play_patches, range(25))) == {Verdict("right"), Verdict("suspended")}
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "planted"),
+    [
+        pytest.param(Patches, "_was_passed_before", lambda *_: False, id="retroactive"),
+        pytest.param(Patches, "deprecate", Patches.is_applied, id="deprecation ignored"),
+        pytest.param(Journal, "note_idle", lambda _: None, id="ended branches"),
+    ],
+)
+@pytest.mark.campaign
+def test_a_planted_bug_in_patches_is_found(monkeypatch, owner, name, planted):
+    monkeypatch.setattr(owner, name, planted)
+    assert any(play_patches(seed).outcome == "wrong" for seed in range(300))

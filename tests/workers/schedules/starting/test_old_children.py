@@ -95,3 +95,29 @@ def test_a_refused_request_cancels_nothing(kit: Kit) -> None:
     with pytest.raises(NotEnded):
         app.schedules.run("s", due=DAY, again=True)
     assert delivered(kit) == [1, 2]
+
+
+@app.job
+def announce(flow: Flow) -> None:
+    send.enqueue(flow.run.day.day)
+
+
+@pytest.mark.parametrize("way", ["job", "pipeline", "backfill", "stage"])
+def test_again_is_refused_until_the_children_of_a_successful_run_have_ended(kit, way):
+    pipeline = Pipeline("night", (Stage("announce", listed(announce.call())),))
+    two_nights(kit, announce.call() if way == "job" else pipeline)
+
+    def again():
+        if way == "backfill":
+            app.schedules.start_backfill("s", DAY, DAY, again=True)
+        elif way == "stage":
+            first = min(app.schedules.runs("s"), key=lambda run: run.number)
+            app.pipelines.retry(first.id, stage="announce", again=True)
+        else:
+            app.schedules.run("s", due=DAY, again=True)
+
+    with pytest.raises(Refused, match=r"unfinished child jobs.*: mail:\w+\. Wait"):
+        again()
+    assert delivered(kit) == [1, 2]
+    again()
+    assert delivered(kit) == [1, 1, 2]

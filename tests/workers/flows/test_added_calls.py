@@ -1,0 +1,104 @@
+"""A call in `flow.added` never acts on a record that may belong to another call."""
+
+import msgspec
+import pytest
+
+from coord.workers import State
+from coord.workers.flows.records import Record
+
+APPROVAL = """
+with flow.added():
+    if not flow.wait('approved', bool, days={}, default=False):
+        return flow.step(did, 'refunded')
+flow.step(did, 'shipped')
+flow.wait('go')
+"""
+
+
+def approve(releases):
+    releases.handle.signal("approved", True)
+    releases.kit.run()
+
+
+def as_written_by_0_7(releases):
+    client = releases.kit.client
+    fields = Record.__struct_fields__.index("is_added")
+    for kv in client.get(f"coord/flow/{releases.handle.id}/record/", prefix=True).kvs:
+        client.put(kv.key, msgspec.msgpack.encode(msgspec.msgpack.decode(kv.value)[:fields]))
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_a_longer_marked_wait_does_not_refund_a_shipped_order(releases, is_old):
+    releases.deploy(APPROVAL.format(3))
+    approve(releases)
+    if is_old:
+        as_written_by_0_7(releases)
+    releases.deploy(APPROVAL.format(5))
+    releases.kit.advance(days=6)
+    assert bool(releases.suspension) is is_old
+    if is_old:
+        releases.resolve("same")
+    releases.go()
+    assert (releases.state, releases.effects) == (State.DONE, ["shipped"])
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+@pytest.mark.parametrize("rest", ["flow.wait('go')", "misspelled"])
+def test_a_marked_wait_does_not_spend_the_approval_of_another(releases, is_old, rest):
+    old = f"flow.wait('approved')\n{'flow.step(int); ' * is_old}{rest}"
+    releases.deploy(old)
+    approve(releases)
+    if is_old:
+        as_written_by_0_7(releases)
+    releases.deploy(f"with flow.added(): flow.wait('approved'); flow.step(did, 'bonus')\n{old}")
+    assert "may or may not be" in releases.suspension
+    releases.resolve("new")
+    assert (releases.suspension, releases.effects) == ("", [])
+    approve(releases)
+    assert releases.effects == ["bonus"]
+
+
+def test_a_marked_step_does_not_get_the_result_of_a_later_one(releases):
+    old = "flow.step(did, 'opened'); flow.step(count); flow.wait('go')"
+    releases.deploy(old)
+    releases.deploy(f"with flow.added(): fresh = flow.step(count)\n{old}; return fresh")
+    releases.go()
+    assert releases.handle.result() == 2
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_a_marked_step_with_other_arguments_does_not_run_again(releases, is_old):
+    body = "with flow.added(): flow.step(did, {})\nflow.wait('go')"
+    releases.deploy(body.format(5))
+    if is_old:
+        as_written_by_0_7(releases)
+    releases.deploy(body.format(7))
+    assert (bool(releases.suspension), releases.effects) == (True, [5])
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_a_step_that_is_marked_one_release_late_runs_once(releases, is_old):
+    releases.deploy("flow.step(did, 'fee'); flow.step(did, 'bill'); flow.wait('go')")
+    if is_old:
+        as_written_by_0_7(releases)
+    releases.deploy("""
+        with flow.added(): flow.step(did, 'fee')
+        flow.step(did, 'bill')
+        with flow.added(): flow.step(did, 'mail')
+        flow.wait('go')
+    """)
+    releases.go()
+    assert (releases.state, releases.effects) == (State.DONE, ["fee", "bill", "mail"])
+
+
+def test_a_deployed_mark_is_replaced_as_the_upgrade_notes_say(releases):
+    months = "for month in range(3):\n    flow.wait('go')\n    {}\n    flow.step(int, month)"
+    releases.deploy(months.format("pass"))
+    releases.go()
+    releases.deploy(months.format("with flow.added(): flow.step(did, month)"))
+    as_written_by_0_7(releases)
+    releases.deploy(months.format("flow.step(did, month)"))
+    releases.go()
+    releases.deploy(months.format("if not flow.patch('no-fee'): flow.step(did, month)"))
+    releases.go()
+    assert (releases.state, releases.effects) == (State.DONE, [0, 1])
