@@ -245,7 +245,7 @@ def _shares_files(config: NodeConfig) -> bool:
 
 def _identity_faults(config: NodeConfig) -> list[str]:
     faults = [
-        f"name {name!r}: allowed are up to 63 letters, digits, '.', '_', '-'"
+        f"invalid name {name!r}: use up to 63 letters, digits, '.', '_' or '-'"
         for name in dict.fromkeys((config.name, *config.initial_cluster))
         if not MEMBER_NAME.fullmatch(name)
     ]
@@ -318,7 +318,7 @@ def _number_faults(config: NodeConfig) -> list[str]:
         "feature_level": (_FEATURE_LEVEL_MIN if config.feature_level else 0, _NUMBER_MAX),
     }
     faults = [
-        f"{name.replace('_', '-')} is {getattr(config, name)}; {least} to {most} are allowed"
+        f"{name.replace('_', '-')} is {getattr(config, name)}; expected {least} to {most}"
         for name, (least, most) in bounds.items()
         if not least <= getattr(config, name) <= most
     ]
@@ -328,9 +328,9 @@ def _number_faults(config: NodeConfig) -> list[str]:
             f" heartbeat-ticks ({config.heartbeat_ticks})"
         )
     if config.log_level not in LOG_LEVELS:
-        faults.append(f"log-level {config.log_level!r}: allowed are {', '.join(LOG_LEVELS)}")
+        faults.append(f"log-level {config.log_level!r}: expected one of {', '.join(LOG_LEVELS)}")
     if config.log_format not in LOG_FORMATS:
-        faults.append(f"log-format {config.log_format!r}: allowed are {', '.join(LOG_FORMATS)}")
+        faults.append(f"log-format {config.log_format!r}: expected one of {', '.join(LOG_FORMATS)}")
     if config.affinity not in AFFINITIES:
-        faults.append(f"affinity {config.affinity!r}: allowed are {', '.join(AFFINITIES)}")
+        faults.append(f"affinity {config.affinity!r}: expected one of {', '.join(AFFINITIES)}")
     return faults

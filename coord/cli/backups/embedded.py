@@ -24,8 +24,8 @@ STOP_S = 10.0
 def embedded() -> None:
     """Show, stop or restore the embedded store of this machine.
 
-    Programs that name no endpoint share this store. The first of them starts it, and it keeps
-    running. Its data are kept when it is stopped.
+    Programs that specify no endpoint share this store. The first one starts it, and it then keeps
+    running. Its data is kept when it stops.
 
     \b
     Example:
@@ -56,11 +56,11 @@ def status(form: Format) -> None:
 
 @embedded.command(name="stop")
 def stop() -> None:
-    """Stop the embedded store. Its data are kept, and the next program starts it again.
+    """Stop the embedded store. Its data is kept, and the next program starts it again.
 
-    Programs that are still connected also start it again when they need it: stop them first.
-    Running requests end as "maybe done", or are repeated once it is back. The exit code is 0 also
-    if the store was not running, and 3 if it is still running after ten seconds.
+    Stop connected programs first, or they will start the store again. Pending requests fail as
+    "maybe done", or are retried once the store is back. The exit code is 0 even if the store was
+    not running, and 3 if it is still running after ten seconds.
 
     \b
     Example:
@@ -77,9 +77,11 @@ def stop() -> None:
 
 @embedded.command(name="restore")
 @click.argument("source", required=False, type=PathOrUrl(exists=True, allow_dash=True))
-@click.option("--salvage", is_flag=True, help="Keep what is readable in its own damaged folder.")
 @click.option(
-    "--hold", is_flag=True, help="Let no worker start a job until `coord backup release`."
+    "--salvage", is_flag=True, help="Recover the readable data from the store's damaged folder."
+)
+@click.option(
+    "--hold", is_flag=True, help="Prevent workers from starting jobs until `coord backup release`."
 )
 @point_options
 def restore(source: str | None, salvage: bool, **options: Any) -> None:
@@ -87,9 +89,9 @@ def restore(source: str | None, salvage: bool, **options: Any) -> None:
 
     Replaces the store's data with a backup, or recovers what is still readable.
 
-    SOURCE is a file of `coord snapshot save`, or the place of `coord backup follow`. Stop the
-    programs that use the store first. The old data are kept beside the new ones, and stay in place
-    if the restore fails.
+    SOURCE is a file from `coord snapshot save`, or the location that `coord backup follow` writes
+    to. Stop the programs that use the store first. The old data is kept next to the new data, and
+    stays in place if the restore fails.
 
     \b
     Example:
@@ -124,7 +126,7 @@ def restore(source: str | None, salvage: bool, **options: Any) -> None:
         )
         if data.exists():
             aside = place.home / f"before-{time.time_ns() // 1_000_000}"
-            click.echo(f"the old data are kept in {data.rename(aside)}")
+            click.echo(f"the old data is kept in {data.rename(aside)}")
         new.rename(data)
         sync_directory_at(place.home)
     click.echo(f"restored {data}; the next program starts the store")

@@ -116,9 +116,9 @@ def status(file: Path, form: Format) -> None:
 
     Prints the hash, revision, number of keys and size of FILE.
 
-    FILE may also be the data folder of a stopped member. Then this prints the end of its log, to
-    compare it with that of others. The folder is not changed, and no cluster is needed. The exit
-    code is 1 if the file or folder is damaged. FILE - is the standard input.
+    FILE can also be the data folder of a stopped member. The command then prints the last log
+    position, so that you can compare members. The folder is not changed, and no cluster is needed.
+    The exit code is 1 if the file or folder is damaged. Pass - to read standard input.
 
     \b
     Example:
@@ -165,8 +165,8 @@ def status(file: Path, form: Format) -> None:
 @click.option(
     "--majority-lost",
     is_flag=True,
-    help="Confirm that a majority of the members is lost for good. Required if FILE is the "
-    "folder of a member.",
+    help="Confirm that a majority of members is permanently lost. Required if FILE is a member's "
+    "data folder.",
 )
 @click.option(
     "--salvage",
@@ -177,19 +177,19 @@ def status(file: Path, form: Format) -> None:
 @click.option(
     "--new-root-password-file",
     metavar="FILE",
-    help="Set the password of root to the one in this file, if it is lost.",
+    help="Reset a lost root password to the one in this file.",
 )
 @click.option(
     "--keep-log-ins",
     metavar="FOLDER",
     type=click.Path(path_type=Path, exists=True, file_okay=False),
-    help="If FILE requires no log-ins and this data folder of a stopped member does, add the "
-    "folder's users and roles, and require log-ins.",
+    help="Data folder of a stopped member. If it requires login and FILE does not, copy its "
+    "users and roles, and require login.",
 )
 @click.option(
     "--hold",
     is_flag=True,
-    help="Let no worker start a job or be the steward until `coord backup release`.",
+    help="Prevent workers from starting jobs or becoming the steward until `coord backup release`.",
 )
 @point_options
 def restore(
@@ -223,13 +223,13 @@ def restore(
     FILE may be the folder or URL of `coord backup follow`. --until or --revision then chooses the
     point to restore; the default is the newest.
 
-    If a majority of the members is lost for good, FILE is the data folder of a remaining member,
-    which must be stopped. The folder is not changed. All entries of its log are used, and the
-    command prints what may be missing. A damaged folder needs --salvage.
+    If a majority of members is permanently lost, stop a surviving member and pass its data folder
+    as FILE. The folder is not changed. All its log entries are used, and the command prints what
+    may be missing. A damaged folder needs --salvage.
 
-    The history is compacted and the revision is raised to the time in microseconds, which is above
-    all earlier revisions, also those of earlier restores. Running programs notice, and read again.
-    FILE may be a pipe, or - for the standard input.
+    The history is compacted, and the revision jumps to the current time in microseconds. This is
+    higher than any earlier revision, even after previous restores. Running programs detect this and
+    reread their keys. FILE can be a pipe, or - for standard input.
 
     \b
     Example, for the first of three:

@@ -104,7 +104,7 @@ def remove(members: Membership, name: str, health: Health) -> Membership:
     voters = _without(members.voters, gone.node)
     if not voters:
         raise error_from(
-            ErrorCode.QUORUM_AT_RISK, f"{name} is the last member that votes: stop it instead"
+            ErrorCode.QUORUM_AT_RISK, f"{name} is the last voting member: stop it instead"
         )
     if voters != members.voters:
         _check_quorum(members, voters, health, f"without {name}")
@@ -151,7 +151,9 @@ def replace(members: Membership, name: str, address: str, health: Health) -> Mem
     if not lost.node:
         return members if not address else move(members, name, address)
     if lost.node in health.alive:
-        raise error_from(ErrorCode.MEMBER_IS_ALIVE, f"{name} runs and has its data: stop it first")
+        raise error_from(
+            ErrorCode.MEMBER_IS_ALIVE, f"{name} is running and has its data: stop it first"
+        )
     observer = lost.is_observer
     expected = Member(0, name, address or lost.address, observer)
     return expect(remove(members, name, health), expected)

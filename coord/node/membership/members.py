@@ -599,8 +599,8 @@ class Members:
 
 def _name_in_use(held: Member) -> str:
     return (
-        f"the name {held.name} is in use: the member at {held.address} runs and has its data. "
-        "Start this one with another --name"
+        f"the name {held.name} is in use: the member at {held.address} is running and has its "
+        "data. Start this one with another --name"
     )
 
 

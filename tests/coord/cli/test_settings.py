@@ -19,7 +19,7 @@ from coord.config import NodeConfig
 
 ROOT = Path(__file__).resolve().parents[3]
 # Tried in turn: one of them suits every option, and is no option's default.
-SAMPLES = ("7", "a:b", "error", "json", "none", "any", "127.0.0.1:7480", "1", "2")
+SAMPLES = ("7", "a:b", "error", "json", "none", "any", "127.0.0.1:7480", "1", "2", "3")
 
 
 def _configurable(group: click.Group) -> Iterator[ConfigurableCommand]:
@@ -240,8 +240,8 @@ initial-cluster = "n1=tcp://127.0.0.1:7411"
 @pytest.mark.parametrize(
     ("more", "variables", "said"),
     [
-        ("tick-ms = 0", {}, "tick-ms is 0; 1 to 60000 are allowed (from 'tick-ms' in {file})"),
-        ("", {"TICK_MS": "0"}, "1 to 60000 are allowed (from COORD_SERVE_TICK_MS)"),
+        ("tick-ms = 0", {}, "tick-ms is 0; expected 1 to 60000 (from 'tick-ms' in {file})"),
+        ("", {"TICK_MS": "0"}, "expected 1 to 60000 (from COORD_SERVE_TICK_MS)"),
         ("", {"NAME": "n 9"}, "(from COORD_SERVE_NAME)"),
         ("tick-ms = 'soon'", {}, "Invalid value for 'tick-ms' in {file}: 'soon' is not a valid"),
         ("tick-ms = true", {}, "Invalid value for 'tick-ms' in {file}: needs text"),

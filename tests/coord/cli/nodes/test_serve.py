@@ -71,7 +71,7 @@ def test_an_initial_member_ignores_where_the_others_join(coord_command, tmp_path
         ({"name": "n9"}, "'n9' is not in the initial cluster (n1, n2), but has the address of n1"),
         ({"listen_client": "nowhere"}, "is not tcp://host:port"),
         ({"initial_cluster": "n1"}, "'n1' is not name=tcp://host:port"),
-        ({"tick_ms": "0"}, "tick-ms is 0; 1 to 60000 are allowed"),
+        ({"tick_ms": "0"}, "tick-ms is 0; expected 1 to 60000"),
         ({"tick_ms": "soon"}, "'soon' is not a valid integer"),
         ({"log_level": "loud"}, "'loud' is not one of"),
     ],

@@ -77,7 +77,7 @@ def test_a_living_member_is_not_replaced() -> None:
     ("members", "name", "alive", "advice"),
     [
         (THREE, "n2", (1, 2), "n3 do not: start them, or remove them first"),
-        (Membership((1,), directory=(N1,)), "n1", (1,), "the last member that votes"),
+        (Membership((1,), directory=(N1,)), "n1", (1,), "the last voting member"),
     ],
 )
 def test_what_would_cost_the_quorum_is_refused_with_what_to_do_first(
