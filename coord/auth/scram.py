@@ -14,7 +14,8 @@ import attrs
 from coord.auth.records import Verifier
 
 ITERATIONS = 600_000
-"""PBKDF2 iterations for new passwords: about 0.2 s of the client's time, once."""
+"""PBKDF2 iterations for passwords that people choose; each new client computes them once."""
+ITERATIONS_MIN = 4096  # minimum of RFC 7677; with fewer, a fake node could guess the password
 ITERATIONS_MAX = 10_000_000  # maximum that a client accepts from a node
 SALT_BYTES = 16
 _NO_BINDING = "c=biws"  # the base 64 of "n,,": no channel binding
@@ -53,7 +54,7 @@ def verifier(salted_password: bytes, salt: bytes, iterations: int) -> Verifier:
 def unknown_user(secret: bytes, name: str, iterations: int = ITERATIONS) -> Verifier:
     """Return constant salt and iterations for a user that does not exist.
 
-    This does not reveal which users exist, and no password matches.
+    It looks like a user with a chosen password, and no password matches.
     """
     salt = sign(secret, b"salt " + name.encode())[:SALT_BYTES]
     return Verifier(salt, iterations, sign(secret, b"key " + name.encode()), secret)

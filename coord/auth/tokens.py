@@ -25,7 +25,6 @@ from coord.errors import ErrorCode, ProtocolError, error_from
 from coord.protocol.codec import Codec
 
 _SECRET_BYTES = hashlib.sha256().digest_size
-_ITERATIONS = 4096  # the minimum of RFC 7677; a random secret needs none
 
 
 class _Head(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
@@ -122,7 +121,7 @@ def verifier(kept: Verifier, user: str, head: bytes, time_ms: int) -> Verifier |
 
 def _hashed(head: bytes, secret: bytes) -> Verifier:
     salt = hashlib.sha256(head).digest()[: scram.SALT_BYTES]
-    return scram.verifier(secret, salt, _ITERATIONS)
+    return scram.verifier(secret, salt, scram.ITERATIONS_MIN)
 
 
 def _seal(server_key: bytes, user: str, expires_ms: int) -> bytes:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from coord.auth import scram
 from coord.auth.changes import change
 from coord.auth.names import normal_name
+from coord.auth.passwords import iterations_for
 from coord.auth.places import (
     PASSWORDS,
     ROLES,
@@ -182,7 +183,7 @@ class Auth:
             _check_count(seen)
             for at, role in enumerate(given, 3):
                 _check_role(role, seen.first(at))
-            return [*edits, Put(user_key(name), users.encode(User(given, _new_edition())))]
+            return [*edits, Put(user_key(name), users.encode(User(given, new_edition())))]
 
         await self._change([*_COUNTS, Range(user_key(name)), *map(_role_read, given)], added)
 
@@ -200,7 +201,7 @@ class Auth:
                 _protect_root(
                     seen, name == ROOT, "root needs a password while log-ins are required"
                 )
-            user = replace(_user(name, seen.first(0)), edition=_new_edition())
+            user = replace(_user(name, seen.first(0)), edition=new_edition())
             return [*edits, Put(user_key(name), users.encode(user))]
 
         await self._change([Range(user_key(name))], changed)
@@ -617,13 +618,15 @@ async def _password_edits(name: str, password: str | None) -> Edits:
 
 
 def kept_password(password: str) -> bytes:
-    """Return the stored form of a password. It is intentionally slow: about 0.2 s."""
+    """Return the stored form of a password. This is slow unless the password is generated."""
     salt = secrets.token_bytes(scram.SALT_BYTES)
-    salted = scram.salted(password, salt, scram.ITERATIONS)
-    return verifiers.encode(scram.verifier(salted, salt, scram.ITERATIONS))
+    iterations = iterations_for(password)
+    salted = scram.salted(password, salt, iterations)
+    return verifiers.encode(scram.verifier(salted, salt, iterations))
 
 
-def _new_edition() -> int:
+def new_edition() -> int:
+    """Return a new value for `User.edition`, which ends the user's logins."""
     return secrets.randbits(62) + 1
 
 

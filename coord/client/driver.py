@@ -242,6 +242,11 @@ class Driver:
         return self._core.routes.cluster != 0
 
     @property
+    def has_begun_login(self) -> bool:
+        """Whether any node has asked this client to log in."""
+        return self.is_running and self._core.log_ins.has_begun
+
+    @property
     def user(self) -> str:
         """The user name of this client; "" before an answer."""
         return self._core.routes.user

@@ -70,12 +70,12 @@ class NodeCalls:
         """Return the state of every known node, or the error if it does not answer.
 
         Here, `timeout` None means two seconds, so that a node that is down does not delay the
-        others.
+        others. The client's first login may take as long as the client's own timeout.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         timeout_ms = STATUSES_TIMEOUT_MS if timeout_ms is None else timeout_ms
         with contextlib.suppress(CoordError):
-            await self.status(timeout_ms=timeout_ms)  # every answer names the other members
+            await self._find_members(timeout_ms)
         endpoints = self._driver.endpoints()
         found = await asyncio.gather(
             *(self.status(endpoint, timeout_ms=timeout_ms) for endpoint in endpoints),
@@ -87,6 +87,18 @@ class NodeCalls:
                 raise answer
             answers[endpoint] = answer
         return answers
+
+    async def _find_members(self, timeout_ms: float) -> None:
+        """Wait for any node's answer, which names the other members."""
+        driver = self._driver
+        is_new = not (driver.is_running and driver.is_greeted)
+        try:
+            await self.status(timeout_ms=timeout_ms)
+        except Unavailable:
+            left_ms = driver.settings.timeout_ms - timeout_ms
+            if not (is_new and driver.has_begun_login and left_ms > 0):
+                raise
+            await self.status(timeout_ms=left_ms)
 
     async def hash_state(
         self,

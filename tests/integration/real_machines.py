@@ -24,7 +24,6 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 PROGRAMS = CHECKOUT / "build/programs"
 COMMAND_S = 900
 HOME = "/root"
-NOT_SENT = "request timed out: no node "  # "could be reached", or "answers" if an address is dead
 SHELL = {
     "PATH": "/usr/local/bin:/usr/sbin:/usr/bin",
     "HOME": HOME,
@@ -173,10 +172,7 @@ class RealMachine:
 
     def run(self, line: str, given: str = "", *, fails: bool = False) -> str:
         """Return the output of a line, or all that it says if it is meant to fail."""
-        for _ in range(3):  # on a busy host, a log-in can take longer than a command waits
-            done = self.call(line, given)
-            if not (done.returncode and NOT_SENT in done.stderr):
-                break
+        done = self.call(line, given)
         said = done.stdout + done.stderr
         assert bool(done.returncode) == fails, f"{line}: {said}\n{self.logs()}"
         return (said if fails else done.stdout).strip()

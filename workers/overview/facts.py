@@ -9,7 +9,7 @@ from attrs import evolve, field, frozen
 
 from coord.diagnostics.cluster_facts import ClusterFacts, find_cluster_facts
 from coord.diagnostics.finding import Finding
-from coord.diagnostics.members import Member, statuses_of
+from coord.diagnostics.members import Member
 from coord.errors import CoordError
 from coord.old_names.renamed import add_old_names
 from coord.recipes.mirror import read_all
@@ -142,31 +142,25 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
         compare_all: compare the data of the members however many keys there are.
     """
     now_unix_ms = store.site.timer.now_unix_ms()
-    members, cluster = await _examine_members(store, compare_all)
     try:
-        read_ms = await _timed_reads(store)
-        if not statuses_of(members):  # a first log-in can take longer than they get to answer
-            members, cluster = await _examine_members(store, compare_all)
-        overview = await read_overview(store)
-        facts = await quick_facts(store, overview)
-        counts, flows, protections = await asyncio.gather(
-            _counts(store),
-            find_flow_findings(store, [each.name for each in overview.queues if each.suspended]),
-            find_protection_findings(store, facts.builds, has_outbox=bool(facts.relays)),
-        )
-        return evolve(
-            facts,
-            unix_ms=now_unix_ms,
-            members=members,
-            read_ms=read_ms,
-            counts=counts,
-            cluster=cluster,
-            flows=flows,
-            protections=protections,
-        )
+        facts = await _store_facts(store)
     except CoordError as error:
-        trouble = str(error) or type(error).__name__
-        return Facts(now_unix_ms, members, trouble=trouble, cluster=cluster)
+        facts = Facts(now_unix_ms, trouble=str(error) or type(error).__name__)
+    # Members get little time to answer, so they are asked after the login.
+    members, cluster = await _examine_members(store, compare_all)
+    return evolve(facts, unix_ms=now_unix_ms, members=members, cluster=cluster)
+
+
+async def _store_facts(store: JobStore) -> Facts:
+    read_ms = await _timed_reads(store)
+    overview = await read_overview(store)
+    facts = await quick_facts(store, overview)
+    counts, flows, protections = await asyncio.gather(
+        _counts(store),
+        find_flow_findings(store, [each.name for each in overview.queues if each.suspended]),
+        find_protection_findings(store, facts.builds, has_outbox=bool(facts.relays)),
+    )
+    return evolve(facts, read_ms=read_ms, counts=counts, flows=flows, protections=protections)
 
 
 async def _examine_members(

@@ -36,10 +36,8 @@ _progress = msgspec.json.Decoder(Progress)
 
 async def read_overview(store: JobStore) -> Overview:
     """Return the current overview."""
-    overview, members, listed = await asyncio.gather(
-        read_job_overview(store), read_members(store), read_member_list(store.client)
-    )
-    return evolve(overview, members=members, listed=listed)
+    # Jobs first: the short requests to the members must not include the time of a login.
+    return await with_members(await read_job_overview(store), store)
 
 
 async def read_job_overview(store: JobStore) -> Overview:

@@ -20,6 +20,7 @@ import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from coord.auth.passwords import generate_password
 from coord.certificates.issuer import Pair
 from coord.client import ops
 from coord.client.auth import permission
@@ -140,7 +141,7 @@ def deposit(
         success=[ops.put(made.name, sealed, lease=lease), ops.put(index, made.name, lease=lease)]
     )
     if client.auth.status().enabled:
-        password = secrets.token_urlsafe()  # forgotten here, so only the token ever logs in
+        password = generate_password()  # forgotten here, so only the token ever logs in
         client.auth.add_role(made.name, [permission("readwrite", made.name)])
         client.auth.add_user(made.name, password, [made.name])
         with log_in(made.name, password) as guest:

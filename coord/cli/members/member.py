@@ -1,7 +1,5 @@
 """`coord member`: list and change the members of a running cluster."""
 
-import contextlib
-
 import click
 
 import coord
@@ -58,6 +56,7 @@ def list_members(client: coord.Client, form: Format) -> int:
     Example:
         coord member list
     """
+    client.status()  # the login gets the whole timeout, and the leader only a short one
     try:
         _show(client.members(timeout_ms=_patience_ms()), form)
     except Unavailable as error:
@@ -65,10 +64,6 @@ def list_members(client: coord.Client, form: Format) -> int:
         statuses = {at: answer for at, answer in answers.items() if isinstance(answer, StatusReply)}
         if not statuses:
             raise
-        if any(answer.role == "leader" for answer in statuses.values()):
-            with contextlib.suppress(Unavailable):  # a slow log-in may have used up the first wait
-                _show(client.members(timeout_ms=_patience_ms()), form)
-                return ExitCode.OK
         _show(reported_members(statuses), form)
         names = " and ".join(sorted(answer.name for answer in statuses.values()))
         click.echo(f"{error}; this is what {names} can tell", err=True)

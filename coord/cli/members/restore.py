@@ -182,8 +182,6 @@ def _refuse_running_cluster(operator: Operator, config: NodeConfig) -> None:
     """Refuse while other members could go on without this one, as a second cluster."""
     with operator.connect(config) as client:
         answers = client.statuses(timeout_ms=min(operator.timeout_ms, ASK_MS)).values()
-        if operator.logs_in and any(isinstance(each, Refused) for each in answers):
-            answers = client.statuses(timeout_ms=operator.timeout_ms).values()  # a slow log-in
     own = (config.name, secured(config.advertise_peer))
     running = sorted(
         each.name

@@ -5,12 +5,12 @@ had last is known from its own data. Without those, a password that differs betw
 the machine's file may have leaked on either side, and only the machine's services keep theirs.
 """
 
-import secrets
 from collections.abc import Callable, Iterable, Mapping
 
 from msgspec.structs import replace
 
 from coord.auth import scram
+from coord.auth.passwords import generate_password
 from coord.auth.places import STAMP, password_key, user_key
 from coord.auth.records import ROOT, stamps, users, verifiers
 from coord.cli.servers.founding import UserChanges
@@ -72,7 +72,7 @@ def _as_last(changes: UserChanges, user: str, known: Iterable[str], saved: Keys,
     elif password := next((each for each in known if _fits(each, last.get(hashed))), ""):
         changes.passwords[user] = password
     elif user == ROOT:
-        changes.passwords[user] = secrets.token_urlsafe(24)
+        changes.passwords[user] = generate_password()
         return "the file of root had an outdated password, so root has a new one"
     elif hashed in last:
         return f"the file of {user} has an outdated password: `coord user passwd {user}` sets one"

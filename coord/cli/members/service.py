@@ -5,7 +5,6 @@ import click
 import coord
 from coord.cli.members.local_member import LocalMember
 from coord.cli.members.operator import (
-    ASK_MS,
     Operator,
     as_operator,
     check_services,
@@ -176,7 +175,7 @@ def _approved_peers(operator: Operator, config: NodeConfig) -> tuple[str, ...]:
     operator.refuse_plain(config)
     with operator.connect(config) as client:
         try:
-            listed = client.status(timeout_ms=min(operator.timeout_ms, 3 * ASK_MS)).members
+            listed = client.status().members
         except Unavailable as error:
             click.echo(f"coord: taken for addresses of peers, since {error}", err=True)
             return operator.addresses

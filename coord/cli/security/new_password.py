@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from coord.auth.passwords import generate_password
 from coord.client.config.credentials import read_password
 from coord.process.text_files import STDIN, decode_text
 
@@ -16,7 +17,7 @@ BYTES_MAX = 4096
 
 
 def new_password_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add `--new-password-file` and `--no-password`, passed as arguments for `new_password`."""
+    """Add the options that are passed as arguments for `new_password`."""
     file = click.option(
         "--new-password-file",
         metavar="FILE",
@@ -26,19 +27,31 @@ def new_password_options(command: Callable[..., Any]) -> Callable[..., Any]:
     nothing = click.option(
         "--no-password", is_flag=True, help="Allow log-ins only with a certificate."
     )
-    return file(nothing(command))
+    generate = click.option(
+        "--generate",
+        is_flag=True,
+        help="Generate a random password, which makes logins much faster. It is printed, unless "
+        "the connection files of the servers receive it.",
+    )
+    return generate(file(nothing(command)))
 
 
-def new_password(user: str, new_password_file: str | None, no_password: bool) -> str | None:
+def new_password(
+    user: str, new_password_file: str | None, no_password: bool, generate: bool = False
+) -> str | None:
     """Return the new password of a user; None for no password.
 
     Raises:
         UsageError: the options are mutually exclusive.
         Misuse: the file cannot be read, or is not text.
     """
+    if generate + no_password + (new_password_file is not None) > 1:
+        raise click.UsageError(
+            "--generate, --no-password and --new-password-file are mutually exclusive"
+        )
+    if generate:
+        return generate_password()
     if no_password:
-        if new_password_file is not None:
-            raise click.UsageError("--no-password and --new-password-file are mutually exclusive")
         return None
     if new_password_file is None and sys.stdin.isatty():
         asked: str = click.prompt(

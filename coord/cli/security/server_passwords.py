@@ -8,6 +8,7 @@ A file only ever gets a password that logs in.
     coord-passwords/now/USER     the password
     coord-passwords/next/USER    the one that is being set, in case that command is killed
     coord-passwords/seen/MEMBER  up to which revision that server has followed
+    coord-passwords/fast/USER    the edition of a user that `password_conversion` has converted
 """
 
 import hmac
@@ -22,6 +23,7 @@ from typing import Any
 import attrs
 
 import coord
+from coord.auth.passwords import RandomPassword
 from coord.cli.security.auth_set_up import logs_in
 from coord.client import ops
 from coord.client.auth import permission
@@ -55,6 +57,11 @@ class ServerPasswords:
         files = (self.machine.connection("root"), self.machine.tls / "ca.key")
         return all(os.access(each, os.R_OK) for each in files)
 
+    @property
+    def reader_password(self) -> str:
+        """The password of READER, which is the same on all servers."""
+        return RandomPassword(self._derived("log-in").hex())
+
     def serves(self, client: coord.Client) -> bool:
         """Whether its files lead to the cluster of a client."""
         known = read_connection(str(self.machine.connection("root"))).addresses
@@ -69,7 +76,7 @@ class ServerPasswords:
     @contextmanager
     def reader(self, root: coord.Client | None = None) -> Iterator[coord.Client]:
         """Yield a client of READER; if that cannot log in, `root` or the root file sets it up."""
-        with self.connect(READER, self._derived("log-in").hex()) as client:
+        with self.connect(READER, self.reader_password) as client:
             try:
                 client.get(NOW)
             except Refused:
@@ -82,13 +89,13 @@ class ServerPasswords:
                 self.admit(own)
         else:
             self.admit(root)
-        with self.connect(READER, self._derived("log-in").hex()) as client:
+        with self.connect(READER, self.reader_password) as client:
             client.get(NOW)
             yield client
 
     def admit(self, root: coord.Client) -> None:
         """Give the cluster the user READER."""
-        password = self._derived("log-in").hex()
+        password = self.reader_password
         root.auth.add_role(READER, [permission("readwrite", PREFIX, prefix=True)], replace=True)
         try:
             root.auth.add_user(READER, password, [READER])
@@ -174,13 +181,16 @@ class ServerPasswords:
         return hmac.digest(key, f"coord passwords: {purpose}".encode(), "sha256")
 
 
-def server_of(client: coord.Client, user: str, password_file: str | None) -> ServerPasswords | None:
+def server_of(
+    client: coord.Client, user: str, password_file: str | None, timeout_ms: float
+) -> ServerPasswords | None:
     """Return this machine, if it must pass on a new password of `user`.
 
     Args:
         client: with the role root.
         user: whose password changes.
         password_file: where the client has its own from.
+        timeout_ms: for the requests and logins of the result.
 
     Raises:
         Misuse: the cluster's servers keep that password, and this machine is none of them.
@@ -188,7 +198,7 @@ def server_of(client: coord.Client, user: str, password_file: str | None) -> Ser
     if user not in USERS:
         return None
     own = Machine.of_connection(password_file)
-    server = ServerPasswords(own or Machine(os.environ.get("COORD_ROOT") or "/"))
+    server = ServerPasswords(own or Machine(os.environ.get("COORD_ROOT") or "/"), timeout_ms)
     if server.is_usable and (own or server.serves(client)):
         return server
     if any(each.name == READER for each in client.auth.users()):

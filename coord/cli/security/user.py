@@ -72,7 +72,7 @@ def add(client: coord.Client, name: str, roles: tuple[str, ...], **password: Any
         with near_names(client, role=role):
             client.auth.role(role)
     _set_password(client, name, password, partial(client.auth.add_user, name, roles=roles))
-    click.echo(f"User {name} created")
+    click.echo(f"User {name} created", err=password["generate"])
 
 
 @user.command(name="list")
@@ -132,12 +132,13 @@ def passwd(client: coord.Client, name: str, **password: Any) -> None:
     \b
     Example:
         coord user passwd ann
+        coord user passwd ann --generate
         coord user passwd ann --new-password-file - < new.password
     """
     with near_names(client, user=name):
         client.auth.user(name)
         _set_password(client, name, password, partial(client.auth.set_password, name))
-    click.echo("Password updated")
+    click.echo("Password updated", err=password["generate"])
 
 
 def _set_password(
@@ -146,9 +147,12 @@ def _set_password(
     """Read a new password and set it, also in the files of servers that keep it."""
     name = normal_name("user", name)
     own_file = access().get("password_file")
-    server = None if options["no_password"] else server_of(client, name, own_file)
+    timeout_ms = click.get_current_context().params["timeout_ms"]
+    server = None if options["no_password"] else server_of(client, name, own_file, timeout_ms)
     password = new_password(name, **options)
     if server is None or not password:
+        if options["generate"]:
+            click.echo(password)  # first, because it may be set although the answer is lost
         set_to(password)
     elif late := server.change(client, name, password, partial(set_to, password)):
         click.echo(

@@ -2,7 +2,6 @@
 
 import os
 import re
-import secrets
 import shutil
 import socket
 from datetime import UTC, datetime
@@ -12,12 +11,15 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from coord.auth.passwords import generate_password
 from coord.certificates.certificate import fingerprint
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.certificates.hosts import plain_host
 from coord.certificates.issuer import make_authority
 from coord.cli.backups.backup_source import PathOrUrl, point_options
 from coord.cli.security.cert import AUTHORITY_DAYS
+from coord.cli.security.password_conversion import convert_passwords
+from coord.cli.security.server_passwords import ServerPasswords
 from coord.cli.servers.founding import add_users
 from coord.cli.servers.machine_options import root_option, service_options
 from coord.cli.servers.readiness import start, wait_until_working
@@ -30,6 +32,8 @@ from coord.machine.layout import USERS, Machine
 from coord.machine.plan import CONSOLE_UNIT, PORT, Entry, Server, bracketed, places_of_options, plan
 from coord.machine.services import follow_address, systemctl
 from coord.process.directory_sync import sync_directory_at
+
+_LOGIN_MS = 60_000
 
 
 @click.group(name="server")
@@ -133,6 +137,7 @@ def set_up(
         wait_until_working(machine, wanted, started)
     elif has_moved:
         click.echo(f"once it runs again: coord member move {wanted.name} {wanted.peer}", err=True)
+    convert_passwords(ServerPasswords(machine, _LOGIN_MS))
     click.echo(next_steps(machine, wanted))
 
 
@@ -188,7 +193,7 @@ def _wanted(
     if writer.is_empty(
         machine.data(given["name"])
     ):  # a later password would be unknown to the data
-        passwords = {user: secrets.token_urlsafe(24) for user in USERS} | passwords
+        passwords = {user: generate_password() for user in USERS} | passwords
     return Server(authority=authority, passwords=passwords, **given, **services)
 
 

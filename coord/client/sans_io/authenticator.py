@@ -10,6 +10,7 @@ import math
 import attrs
 
 from coord.auth import scram
+from coord.auth.scram import ITERATIONS_MIN
 from coord.auth.tokens import Token, issue
 from coord.client.config.settings import Settings
 from coord.client.sans_io.routes import Routes, Wire
@@ -17,7 +18,6 @@ from coord.errors import ErrorCode, error_from
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import Challenge, HelloReply, LoggedIn, LogIn, LogInProof, LogInRefused
 
-ITERATIONS_MIN = 4096  # minimum of RFC 7677; with fewer, a fake node could guess the password
 _NONCE_BITS = 128
 _TOKEN_STEPS = 20  # per time to live
 
@@ -49,6 +49,8 @@ class Authenticator:
         self._hashes: dict[Salt, bytes | None] = {}  # None: being computed
         self._refused: dict[str, tuple[Salt, LogInRefused]] = {}
         self._impostors: set[str] = set()  # nodes that could not prove their identity
+        self.has_begun = False
+        """Whether any node has asked this client to log in."""
         self._has_succeeded = False
         self._proven = b""  # the salted password, once a node has accepted it
         self._cluster_time_ms, self._cluster_time_at_ms = -1, 0.0
@@ -91,6 +93,7 @@ class Authenticator:
     def _begin(self, address: str, now_ms: float) -> None:
         dialogue = _Handshake(f"{self._settings.draw(0, 2**_NONCE_BITS - 1):032x}", now_ms)
         self._dialogues[address] = dialogue
+        self.has_begun = True
         token = self._credentials.token
         head = b"" if token is None else token.head
         self._send(address, LogIn(self._credentials.user, dialogue.nonce, head))

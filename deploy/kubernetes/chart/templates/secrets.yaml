@@ -30,7 +30,7 @@
 {{- end }}
 {{- $passwords := dict }}
 {{- range list "root" "worker" "enqueuer" "operator" "viewer" }}
-{{- $_ := set $passwords . (randAlphaNum 32 | b64enc) }}
+{{- $_ := set $passwords . (printf "coord-generated-%s" (randAlphaNum 32) | b64enc) }}
 {{- end }}
 {{- $_ := set $made "users" $passwords }}
 {{- end }}
