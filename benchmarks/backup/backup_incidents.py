@@ -130,6 +130,10 @@ class Member:
         """See Client."""
         return self.read(op.Status())
 
+    def statuses(self) -> dict[str, Any]:
+        """Return no members, so that none shares a disk with the backup."""
+        return {}
+
     def read_log(self, first: int = 0, _endpoint: str | None = None) -> Any:
         """See Client."""
         return self.read(op.ReadLog(first))

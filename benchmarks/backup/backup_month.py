@@ -72,6 +72,10 @@ class History:
     def name(self, first: int, last: int, size_bytes: int, kind: Kind) -> ObjectName:
         return ObjectName(1, 1, first, last, self.unix_ms(last), last + 1, size_bytes, kind)
 
+    def statuses(self) -> dict[str, Any]:
+        """Return no members, so that none shares a disk with the backup."""
+        return {}
+
     def read_log(self, first: int = 0, _endpoint: str | None = None) -> LogReply:
         payloads = self.payloads(first, self.index) if first else ()
         return LogReply(1, 1, self.index, self.index + 1, self.unix_ms(self.index), 1, 1, payloads)

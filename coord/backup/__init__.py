@@ -7,6 +7,7 @@ archive      writes and reads objects: checksum, compression, encryption
 cluster_record  what the cluster knows of a backup: its declaration, its id and its position
 follower     saves what a cluster commits
 keeper       writes the records for a follower
+shared_disk  tells how much may be written to a disk that a member uses too
 upkeep       deletes what has expired, and merges old logs
 scratch      keeps a store in a temporary file, so that it needs little memory
 replay       builds the store of a time or revision, and verifies a backup

@@ -58,8 +58,8 @@ class Archive:
         self.place = place_of(place)
         """The absolute path, or the URL without credentials."""
         self.is_remote = "://" in self.place
-        self._folder = None if self.is_remote else Path(self.place)
-        self._blobs = BlobStore(self._folder or place.rstrip("/"), file_mode=0o600)
+        self.folder = None if self.is_remote else Path(self.place)
+        self._blobs = BlobStore(self.folder or place.rstrip("/"), file_mode=0o600)
         try:
             self._cipher = None if key is None else Encryption({1: key})
         except Misuse:
@@ -67,12 +67,12 @@ class Archive:
 
     def set_up(self) -> None:
         """Create the folder if it is missing, but not its parents, and mark it for writing."""
-        if self._folder is not None and os.path.exists(self._folder / IDENTITY_NAME):
+        if self.folder is not None and os.path.exists(self.folder / IDENTITY_NAME):
             raise _misuse(f"{self.place} is the data folder of a member; use another disk")
-        if self._folder is not None and not os.path.exists(self._folder):
+        if self.folder is not None and not os.path.exists(self.folder):
             try:
-                self._folder.mkdir(mode=0o700, exist_ok=True)
-                sync_directory_at(self._folder.parent)
+                self.folder.mkdir(mode=0o700, exist_ok=True)
+                sync_directory_at(self.folder.parent)
             except OSError as error:
                 raise StorageMisconfigured(f"{self.place}: {error.strerror}") from error
         self._blobs.set_up()
@@ -197,7 +197,7 @@ class Archive:
 
     def delete_drafts(self, before_unix_ms: int) -> None:
         """Delete the unfinished files that killed writers have left in a folder."""
-        if self._folder is not None:
+        if self.folder is not None:
             self._blobs.delete_where(_is_draft, before_unix_s=before_unix_ms / 1000)
 
     def _read(self, name: ObjectName) -> bytes:

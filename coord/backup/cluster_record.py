@@ -124,12 +124,17 @@ class ClusterRecord:
             return False
         return not listing.reaches(position.cluster, position.unix_ms)
 
-    def publish(self, end: ObjectName) -> None:
-        """Tell the members how far the backup has got."""
+    def publish(self, end: ObjectName, retention_ms: int, pruned_unix_ms: int) -> None:
+        """Tell the members how far the backup has got, and whether it was shortened."""
         before = self._positions.get(self._key)
         since_ms = before.since_unix_ms if before and before.cluster == end.cluster else end.unix_ms
         site = Site() if self._archive.is_remote else self._site
-        position = BackupPosition(end.cluster, end.last, end.unix_ms, since_ms, site)
+        pruned_unix_ms = max(pruned_unix_ms, before.pruned_unix_ms if before else 0)
+        if 0 < retention_ms <= end.unix_ms - pruned_unix_ms:
+            pruned_unix_ms = 0  # the deleted points would have expired by now
+        position = BackupPosition(
+            end.cluster, end.last, end.unix_ms, since_ms, site, pruned_unix_ms
+        )
         gone = {_declaration_key(self._archive.place, self._site)}
         gone.update(key + suffix for key in self._replaced for suffix in (b"", CHECK_SUFFIX))
         put = Put(self._key, msgspec.json.encode(position))

@@ -4,7 +4,8 @@ The backup itself is the follower's only state. After a start or a failure, and 
 the follower lists the objects and continues where they end. It calls nothing saved before it has
 read or written all that a restore of the end needs. Times are those of the members.
 
-Each listing is followed by a pass of upkeep, for which saving does not wait.
+Each listing is followed by a pass of upkeep, for which saving does not wait. On a disk that it
+shares with a member, the follower deletes its oldest points before space runs out.
 """
 
 import itertools
@@ -17,11 +18,26 @@ import attrs
 import msgspec
 
 from coord.backup.archive import Archive
-from coord.backup.catalog import PART_BYTES, Kind, ObjectName, Span, time_text
+from coord.backup.catalog import (
+    PART_BYTES,
+    Kind,
+    ObjectName,
+    Span,
+    expired,
+    time_text,
+    whole_snapshots,
+)
 from coord.backup.cluster_record import ClusterRecord
 from coord.backup.description import Listing
 from coord.backup.entries import Entries, Link, entry_hash, last_link
 from coord.backup.keeper import Keeper, Wishes
+from coord.backup.shared_disk import (
+    PAUSE_RESERVES,
+    PRUNE_RESERVES,
+    REPLACE_RESERVES,
+    SNAPSHOT_RESERVES,
+    SharedDisk,
+)
 from coord.backup.upkeep import Upkeep
 from coord.client.blocking import Client
 from coord.client.snapshot_parts import snapshot_parts
@@ -31,6 +47,7 @@ from coord.protocol.backup_position import PREFIX
 from coord.protocol.codec import decode_batch
 from coord.protocol.limits import MIB
 from coord.protocol.requests import DeleteRange, LogReply
+from coord.recipes.errors import StorageUnavailable
 from coord.store.snapshots.restart import survey
 
 _PART_BYTES = PART_BYTES
@@ -45,6 +62,10 @@ _GAP_PATIENCE_MS = 60_000  # for a silent member, which may still have the entri
 
 class _EntriesGone(Unavailable):
     """No member has the next entries."""
+
+
+class _NoRoom(StorageUnavailable):
+    """The next object would take disk space that a member needs."""
 
 
 @attrs.define
@@ -83,14 +104,21 @@ class Follower:
         self._stuck_since_ms: int | None = None
         self._upkeep: Upkeep | None = None  # the pass that is due
         self._tidying: Future[None] | None = None
+        self._disk = SharedDisk(client, archive.folder)
+        self._reserves_to_leave = PAUSE_RESERVES
+        self._restorable: ObjectName | None = None  # the newest snapshot, if known to be sound
+        self._retention_ms = 0
+        self._pruned_unix_ms = 0
 
     @property
     def fork(self) -> str:
         """A description of a second cluster that writes this backup; empty if none was seen."""
         return self._keeper.fork
 
-    def step(self) -> ObjectName:
+    def step(self, *, is_last: bool = False) -> ObjectName:
         """Save everything that was committed before the call, and return the newest object.
+
+        With `is_last`, a snapshot is saved only if the end cannot be restored without it.
 
         Raises:
             Unavailable: the cluster or the storage has failed. Nothing is damaged; call again.
@@ -99,6 +127,9 @@ class Follower:
             Refused: the user is not root.
         """
         head = self._client.read_log()
+        if not is_last:
+            self._disk.refresh(head.unix_ms)
+        pruned_before = self._pruned_unix_ms
         position, self._position = self._position, None  # a failure leaves it unknown
         # A long pass has very many objects to merge, and listing them would hold up saving.
         is_stale = abs(head.unix_ms - self._listed_ms) >= _LIST_MS and not self._is_tidying
@@ -108,14 +139,28 @@ class Follower:
             position, listing = self._resume(head)
             if position is not None and is_unknown:
                 self._report("backup continues", {"from": time_text(position.end.unix_ms)})
+        is_replacing = False
         if position is not None:
             try:
                 self._catch_up(position, head.applied_index)
-            except _EntriesGone as error:
+                is_replacing = not is_last and self._would_snapshot_free_space(position)
+            except (_EntriesGone, _NoRoom) as error:
+                is_replacing = self._would_snapshot_free_space(position)
+                if isinstance(error, _NoRoom) and not is_replacing:
+                    raise
                 self._report("backup has a gap", {"reason": str(error)})
                 position = None
-        if position is None or self._is_snapshot_due(position):
-            position = self._save_snapshot(head, position)
+        if position is None or is_replacing or self._is_snapshot_due(position, is_last=is_last):
+            self._reserves_to_leave = REPLACE_RESERVES if is_replacing else PAUSE_RESERVES
+            try:
+                position = self._save_snapshot(head, position)
+            finally:
+                self._reserves_to_leave = PAUSE_RESERVES
+            self._restorable = position.snapshot
+            self._prune()
+            self._settle(self._archive.listing(), position)
+            self._publish(position.end)
+        elif self._pruned_unix_ms != pruned_before:
             self._settle(self._archive.listing(), position)
             self._publish(position.end)
         elif listing is not None:
@@ -154,6 +199,7 @@ class Follower:
         """List, and find the end of this cluster's newest span; None if a new one must begin."""
         unfinished, self._unfinished = self._unfinished, []
         self._archive.delete(unfinished)
+        self._restorable = None
         self._record.read()
         listing, self._written = self._archive.listing(), []
         self._check_owner(listing, head)
@@ -171,6 +217,7 @@ class Follower:
         found, listing = listing, self._keeper.admit(listing, head)
         self._record.identify(found, head.cluster)
         self._snapshot_ms = min(listing.settings.retention_ms or _SNAPSHOT_MS, _SNAPSHOT_MS)
+        self._retention_ms = listing.settings.retention_ms
         self._listed_ms, self._published_ms = head.unix_ms, 0
         if span is None or position is None:
             return None, listing
@@ -178,6 +225,7 @@ class Follower:
         if damage:
             self._report("backup is damaged", {"reason": damage})
         position.is_sound = not (damage or wishes.accepts_loss)
+        self._restorable = position.snapshot if position.is_sound else None
         return position, listing
 
     def _check_owner(self, listing: Listing, head: LogReply) -> None:
@@ -222,7 +270,50 @@ class Follower:
             return str(error)
         return ""
 
+    def _prune(self, size_bytes: int = 0) -> None:
+        """Delete the oldest points until `size_bytes` fit, but never the newest sound snapshot."""
+        newest = self._restorable
+        if newest is None or not self._disk.lacks(PRUNE_RESERVES, size_bytes):
+            return
+        listing = self._archive.listing()
+        snapshots = whole_snapshots(listing.names)
+        if listing.fork or newest not in snapshots or newest.cluster not in listing.records:
+            return
+        starts = sorted(name.unix_ms for name in snapshots if name.unix_ms <= newest.unix_ms)
+        deleted: set[ObjectName] = set()
+        for start_unix_ms in starts[1:]:
+            names = set(expired(listing.names, newest.cluster, start_unix_ms)) - deleted
+            if not names:
+                continue
+            listing = self._keeper.give_up_before(listing, newest.cluster, start_unix_ms)
+            self._pruned_unix_ms = start_unix_ms
+            fields = {"objects": len(names), "until": time_text(start_unix_ms)}
+            self._report("oldest points deleted for lack of space", fields)
+            self._archive.delete(names)
+            deleted |= names
+            if not self._disk.lacks(PRUNE_RESERVES, size_bytes):
+                return
+
+    def _would_snapshot_free_space(self, position: _Position) -> bool:
+        """Whether space is short, and a new snapshot would be smaller than the logs it replaces."""
+        size_bytes = position.snapshot.size_bytes
+        return (
+            position.log_bytes >= max(size_bytes, self._disk.negligible_bytes)
+            and not self.fork
+            and self._disk.lacks(SNAPSHOT_RESERVES, size_bytes)
+            and not self._disk.lacks(REPLACE_RESERVES, size_bytes)
+        )
+
     def _write(self, name: ObjectName, content: bytes | Entries) -> None:
+        size_bytes = len(content) if isinstance(content, bytes) else sum(map(len, content.payloads))
+        # Always leave room for the next snapshot, without which no log can be deleted.
+        self._prune(size_bytes + (self._restorable.size_bytes if self._restorable else 0))
+        if self._disk.lacks(self._reserves_to_leave, size_bytes):
+            self._archive.delete(self._unfinished)
+            raise _NoRoom(
+                f"saving is paused, because a member needs the remaining space on the disk of "
+                f"{self._archive.place}. Free some space, or move the backup to another disk"
+            )
         self._archive.write(name, content)
         self._sound.add(name)
         self._written.append(name)
@@ -310,10 +401,14 @@ class Follower:
         self._unpublished_bytes += size_bytes
         self._stuck_since_ms = None
 
-    def _is_snapshot_due(self, position: _Position) -> bool:
+    def _is_snapshot_due(self, position: _Position, *, is_last: bool) -> bool:
+        if not position.is_sound:
+            return True
+        if is_last or self._disk.lacks(PAUSE_RESERVES, position.snapshot.size_bytes):
+            return False
         age_ms = position.end.unix_ms - position.snapshot.unix_ms
         is_long = position.log_bytes >= max(position.snapshot.size_bytes, _SNAPSHOT_LOG_BYTES)
-        return is_long or age_ms >= self._snapshot_ms or not position.is_sound
+        return is_long or age_ms >= self._snapshot_ms
 
     def _save_snapshot(self, head: LogReply, before: _Position | None) -> _Position:
         """Save a snapshot, and between its parts the entries that arrive meanwhile."""
@@ -367,7 +462,7 @@ class Follower:
         """Tell the members how far the backup has got."""
         self._published_ms, self._unpublished_bytes = end.unix_ms, 0
         try:
-            self._record.publish(end)
+            self._record.publish(end, self._retention_ms, self._pruned_unix_ms)
         except Unavailable as error:  # a cluster that is full needs its backup all the more
             self._report("backup position not stored", {"reason": str(error)})
 

@@ -101,6 +101,12 @@ class Keeper:
             self._report("backup has a second writer", {"reason": self.fork})
         return listing
 
+    def give_up_before(self, listing: Listing, cluster: int, unix_ms: int) -> Listing:
+        """Record that earlier points may be missing, before they are deleted."""
+        settings = listing.settings
+        settings = attrs.evolve(settings, expired_unix_ms=max(settings.expired_unix_ms, unix_ms))
+        return self._record(listing, listing.records[cluster], settings)
+
     def _record(self, listing: Listing, own: Record, settings: Record) -> Listing:
         valid = listing.settings
         if listing.stored and own == listing.records.get(own.cluster) and settings == valid:

@@ -30,7 +30,8 @@ def _backup(backup: BackupStatus, now_ms: int) -> Iterator[Finding]:
     name = f"the backup in {backup.place}{on}" if backup.place else "a continuous backup"
     place = shlex.quote(backup.place or "PLACE")
     verify = f"`coord backup verify {place} --publish`{on}"
-    age_ms, unchecked_ms = now_ms - backup.owes_position_unix_ms, now_ms - backup.owes_check_unix_ms
+    age_ms = now_ms - backup.unsaved_since_unix_ms
+    unchecked_ms = now_ms - backup.unchecked_since_unix_ms
     if age_ms > BACKUP_AGE_MS or (backup.failure and not backup.saved_unix_ms):
         age = span_text(max(age_ms, 0))
         state = f"is {age} behind" if backup.saved_unix_ms else f"has saved nothing in {age}"
@@ -42,6 +43,14 @@ def _backup(backup: BackupStatus, now_ms: int) -> Iterator[Finding]:
     elif unchecked_ms > CHECK_AGE_MS:
         text = f"{name} has had no check for {span_text(unchecked_ms)}: run {verify} every day"
         yield warning("backup", text)
+    if backup.pruned_unix_ms:
+        covered = span_text(max(0, now_ms - backup.pruned_unix_ms))
+        text = (
+            f"{name} covers only the last {covered}, which is less than its retention. Older "
+            "points were deleted to leave disk space for the member. Enlarge the disk, move the "
+            f"backup, or keep less: `coord backup follow {place} --once --retention DURATION`"
+        )
+        yield warning("backup", text).named("shortened")
     if backup.faults:
         helps = "names the faults, and the step that ends them"
         yield warning("backup", f"the last check of {name} has failed: {verify} {helps}")

@@ -22,6 +22,11 @@ BACKUP_UNIT, CONSOLE_UNIT, WORKER_UNIT = "coord-backup-follow", "coord-console",
 _CONSOLE_OFFSET = 69  # 7480 beside 7411
 _GRACE_S = 60  # TimeoutStopSec of the worker's unit leaves room for it
 _READERS = {"worker": WORKER_ACCOUNT, "backup": MEMBER_ACCOUNT}
+_STOP_BEFORE_BACKUP = f"""\
+# Units stop in the reverse order of their start, so the backup saves this one's last writes.
+[Unit]
+After={BACKUP_UNIT}.service
+"""
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 
@@ -238,6 +243,10 @@ def _units(machine: Machine, server: Server) -> Iterator[Entry]:
         yield _unit(machine, f"{stem}.service", changes)
         if service.endswith(".timer"):
             yield _unit(machine, service, changes)
+        if service in (CONSOLE_UNIT, WORKER_UNIT):
+            # A file of its own, because a repeated setup never changes an existing unit.
+            drop_in = machine.units / f"{stem}.service.d/stop-before-backup.conf"
+            yield Entry(drop_in, "shutdown order", _STOP_BEFORE_BACKUP.encode())
 
 
 def member_unit(machine: Machine) -> Entry:

@@ -51,6 +51,8 @@ class BackupPosition(msgspec.Struct, frozen=True):
     """When the backup first saved this cluster; 0 in the shared key of older followers."""
     site: Site = Site()
     """Where its folder is; empty for a URL."""
+    pruned_unix_ms: Count = 0
+    """See `BackupStatus.pruned_unix_ms`."""
 
 
 class BackupCheck(msgspec.Struct, frozen=True):

@@ -605,6 +605,8 @@ class MachineStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """From so much data on, the cluster refuses growth; 0: unknown."""
     memory_alarm: int = 0
     """1: growth is refused; 2: also that of workers."""
+    disk_id: str = ""
+    """Identifies the file system of its data folder; "": unknown."""
 
 
 class BackupStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -625,14 +627,16 @@ class BackupStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """What that check has found."""
     failure: str = ""
     """The last error of its follower, if that has not saved since."""
+    pruned_unix_ms: int = 0
+    """Its oldest point, while a lack of disk space keeps it shorter than its retention; else 0."""
 
     @property
-    def owes_position_unix_ms(self) -> int:
+    def unsaved_since_unix_ms(self) -> int:
         """Since when it has saved nothing."""
         return self.saved_unix_ms or self.since_unix_ms
 
     @property
-    def owes_check_unix_ms(self) -> int:
+    def unchecked_since_unix_ms(self) -> int:
         """Since when it has had no check."""
         return max(self.checked_unix_ms, self.since_unix_ms)
 

@@ -93,6 +93,9 @@ def follow(
 ) -> None:
     """Save a snapshot and then every write to PLACE, until stopped.
 
+    On TERM or Ctrl-C, it saves once more before it exits. If PLACE shares its disk with a member,
+    the oldest points are deleted before the member runs out of space.
+
     The command continues where the backup ends, and waits out outages of the cluster and the
     storage. It ends with an error if the storage is full or denies access, and refuses the backup
     of another cluster. If there are users, it must run as root.
@@ -129,10 +132,25 @@ def follow(
         return
     tell_cluster()
     try:
-        _keep_saving(begin(), interval_ms, report, tell_cluster)
+        follower = begin()
+        try:
+            _keep_saving(follower, interval_ms, report, tell_cluster)
+        except (SystemExit, KeyboardInterrupt):
+            _save_last_writes(follower, report)
+            raise
     except (coord.CoordError, click.UsageError, OSError) as error:
         tell_cluster(str(error))
         raise
+
+
+def _save_last_writes(follower: Follower, report: Report) -> None:
+    """Try once, so that an outage cannot block a shutdown; a second signal interrupts this."""
+    try:
+        end = follower.step(is_last=True)
+    except (Unavailable, MaybeDone) as error:
+        report("last writes not saved", {"reason": str(error)})
+    else:
+        report("backup stopped", {"saved_until": time_text(end.unix_ms)})
 
 
 def _own_member() -> str:

@@ -44,6 +44,7 @@ def backups_of(
             saved_unix_ms=position.unix_ms,
             checked_unix_ms=check.checked_unix_ms,
             faults=check.faults,
+            pruned_unix_ms=position.pruned_unix_ms,
         )
         if counts(position.site):
             found.append((status, position))

@@ -63,7 +63,7 @@ def describe(
         ),
         standing_ms=round(standing_ms),
         machine=vitals.describe(now_ms),
-        backup_unix_ms=min((each.owes_position_unix_ms for each in vitals.backups), default=0),
+        backup_unix_ms=min((each.unsaved_since_unix_ms for each in vitals.backups), default=0),
         backup_faults=sum(each.faults for each in vitals.backups),
         exposed_pages=vitals.exposed_pages.recent(now_ms),
         backups=vitals.backups,

@@ -24,6 +24,7 @@ _WARNINGS = frozenset({
     "backup has a gap", "backup position not stored", "old objects not deleted",
     "backup is damaged", "backup has a second writer",
     "retention shortened", "retention is not recorded",
+    "oldest points deleted for lack of space", "last writes not saved",
 })  # fmt: skip
 
 

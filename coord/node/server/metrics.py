@@ -75,12 +75,12 @@ def _refused(it: Watched) -> dict[str, float]:
 
 
 def _backup_s(it: Watched) -> dict[str, float]:
-    times = [each.owes_position_unix_ms for each in it.parts.vitals.backups]
+    times = [each.unsaved_since_unix_ms for each in it.parts.vitals.backups]
     return {"continuous": min(times) / 1000} if times else {}
 
 
 def _backup_check_s(it: Watched) -> dict[str, float]:
-    times = [each.owes_check_unix_ms for each in it.parts.vitals.backups]
+    times = [each.unchecked_since_unix_ms for each in it.parts.vitals.backups]
     return {"continuous": min(times) / 1000} if times else {}
 
 

@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from coord.process.disk_identity import disk_id
 from coord.process.usage import open_files, own_memory, release_free_memory
 from coord.protocol.requests import MachineStatus
 
@@ -28,6 +29,7 @@ class Resources:
         """Count memory as left only up to `memory_bytes_max` in all, unless that is 0."""
         self._memory_bytes_max = memory_bytes_max
         self._data_dir = str(data_dir)
+        self._disk_id = disk_id(data_dir)
         self._read_s = -_FRESH_S
         self._last = MachineStatus(self._data_dir)
 
@@ -50,6 +52,7 @@ class Resources:
                 files_max=max(0, files_max) if files_open else 0,
                 memory_bytes=used_bytes,
                 memory_left_bytes=left_bytes,
+                disk_id=self._disk_id,
             )
         return self._last
 

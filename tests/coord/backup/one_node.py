@@ -58,6 +58,9 @@ class Cluster:
     def status(self):
         return self.read(op.Status())
 
+    def statuses(self):
+        return {"n1": self.status()}
+
     def read_log(self, first=0, endpoint=None):
         return self.read(op.ReadLog(first))
 

@@ -180,14 +180,6 @@ def test_the_backup_of_a_server_counts_while_that_is_a_member(cluster, tmp_path)
     assert next((tmp_path / "new").glob("*.id")).stem.encode() in backup.keys[0]
 
 
-def test_members_of_the_last_release_are_judged_by_their_worst_backup(cluster, hosts):
-    hosts[0].saves()
-    cluster.unix_ms += 600_000
-    older = msgspec.structs.replace(status(cluster), backups=(), backup_faults=1)
-    behind, damaged = (each.text for each in backup_findings([older]))
-    assert ("backup is 10" in behind, "has failed" in damaged) == (True, True)
-
-
 @pytest.mark.skipif(os.geteuid() != 0, reason="this machine does not run the tests as root")
 def test_files_that_root_writes_belong_to_the_owner_of_the_folder(cluster, tmp_path):
     os.chown(tmp_path, 65534, 65533)

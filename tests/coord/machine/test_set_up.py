@@ -98,7 +98,12 @@ def test_a_repetition_keeps_every_edit_and_adds_what_is_missing(machine, first):
     after = files(machine)
     assert {path: after[path] for path in before} == before
     added = {path.name for path in after.keys() - before.keys()}
-    assert added == {"worker-app.toml", "worker-app.env", "coord-worker@.service"}
+    assert added == {
+        "worker-app.toml",
+        "worker-app.env",
+        "coord-worker@.service",
+        "stop-before-backup.conf",
+    }
 
 
 @pytest.mark.parametrize(
@@ -343,7 +348,7 @@ def test_the_worker_has_time_for_its_jobs_and_stops_before_the_member(machine, f
 @pytest.mark.parametrize("backup", ["", "s3://bucket/coord"])
 def test_systemd_accepts_the_written_units(machine, first, backup):
     set_up(machine, *first, "-A", "shop", "--backup", backup)
-    units = sorted(machine.units.iterdir())
+    units = sorted(path for path in machine.units.iterdir() if path.is_file())
     done = subprocess.run(["systemd-analyze", "verify", *units], capture_output=True, text=True)
     assert (done.returncode, done.stderr) == (0, "")
     follow = (machine.units / "coord-backup-follow.service").read_text()

@@ -1,5 +1,6 @@
 """A follower process, while the cluster behind its address is restored and then replaced."""
 
+import json
 import subprocess
 import sys
 from datetime import UTC, datetime
@@ -14,7 +15,8 @@ from coord.cli.main import main
 from coord.process.clock import unix_ms
 from coord.simulation.chaos.node_fleet import started_fleet
 from coord.testing.local_cluster import stop
-from tests.waiting import until
+from tests.violations import guaranteed
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.integration
 
@@ -58,3 +60,54 @@ def test_a_follower_continues_after_a_restore_and_refuses_another_cluster(tmp_pa
         fleet.empty("n1")
         fleet.start_again("n1")
         assert follower.wait(60) == 2, log.read_text()
+
+
+def test_a_follower_saves_once_more_when_it_is_stopped(tmp_path, request):
+    archive = Archive(str(tmp_path / "backup"))
+    log = tmp_path / "follower.log"
+    with started_fleet(tmp_path, "n1") as fleet, log.open("w") as errors:
+        follow = ["backup", "follow", archive.place, "--interval=1h", f"--timeout={TIMEOUT_S}"]
+        command = [sys.executable, "-m", "coord.cli", *follow, f"--endpoints={fleet.endpoints()}"]
+        follower = subprocess.Popen(command, stderr=errors)
+        request.addfinalizer(lambda: stop(follower))
+        until(lambda: "snapshot saved" in log.read_text())
+        with coord.connect(fleet.endpoints(), timeout=TIMEOUT_S) as client:
+            client.put("last", "write")
+        follower.terminate()
+        assert follower.wait(TIMEOUT_S) == 143
+    with guaranteed():
+        assert restore(archive).store.current(b"last")
+
+
+def test_one_queue_is_restored_without_touching_another(tmp_path):
+    place = str(tmp_path / "backup")
+    with started_fleet(tmp_path, "n1") as fleet:
+
+        def run(*words):
+            options = [f"--endpoints={fleet.endpoints()}", f"--timeout={TIMEOUT_S}"]
+            done = CliRunner().invoke(main, [*words, *options])
+            assert done.exit_code == 0, done.output
+            return done
+
+        def ready():
+            queues = json.loads(run("queue", "list", "-w", "json").stdout)
+            return {queue["queue"]: queue["counts"]["ready"] for queue in queues}
+
+        run("backup", "follow", place, "--once")
+        for queue in ("mail", "pay"):
+            run("job", "submit", "send", f"text={'x' * 20_000}", f"--queue={queue}")
+        revision = json.loads(run("get", "any", "-w", "json").stdout)["header"]["revision"]
+        for queue in ("mail", "pay"):
+            run("queue", "purge", queue, "--yes")
+        run("job", "submit", "send", "--queue=mail")
+        run("backup", "follow", place, "--once")
+        command = ("backup", "restore-queue", place, "mail", f"--revision={revision}")
+        assert "1 x send, cancelled (purged): will run" in run(*command, "--dry-run").stderr
+        assert ready() == {"mail": 1, "pay": 0}
+        for _ in range(2):
+            run(*command, "--yes")
+            with guaranteed():
+                assert ready() == {"mail": 2, "pay": 0}
+        rewind = ("--prefix=coord/", "--rewind", f"--revision={revision}", "--hold")
+        assert "queue/pay/ at that point: 1" in run("backup", "copy", place, *rewind).stderr
+        assert "released" in run("backup", "release").stdout

@@ -29,6 +29,7 @@ from tests.integration.real_machines import (
     unpack_debian,
 )
 from tests.releases.shop_site import PREVIOUS_COMMIT
+from tests.violations import guaranteed
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(2400)]
 FIRST_SERVER = (CHECKOUT / "docs/guide/first-server.md").read_text()
@@ -282,6 +283,34 @@ def deploys_releases(reader: Reader, program: RealMachine, server: RealMachine) 
     wait_for(lambda: "new" not in server.run("coord limit list").split(), 300, server.logs)
 
 
+@pytest.mark.campaign
+def test_the_backup_is_complete_after_a_poweroff(reader):
+    server = reader.machine(1)
+    reader.types(server, SET_UP, (" --from laptop.snap", ""))
+    reader.types(server, AS_ROOT)
+    # With this interval, only the save at the shutdown can contain what follows.
+    unit = "/etc/systemd/system/coord-backup-follow.service"
+    server.run(f"sed -i '/^ExecStart=/s/$/ --interval 1h/' {unit}; systemctl daemon-reload")
+    server.run("systemctl restart coord-backup-follow")
+    log = "journalctl -u coord-backup-follow"
+    wait_for(lambda: "backup continues" in server.run(log), 300, server.logs)
+    long_job = begins_long_job(server, server)
+    python(server, "for _ in range(20): release.options(delay=86400, queue='later').enqueue()")
+    server.run("systemctl disable coord-backup-follow coord-worker@app")  # for the next boot
+    with ThreadPoolExecutor() as pool:
+        poweroff = pool.submit(server.shut_down)
+        state = "systemctl is-active coord-worker@app coord-console coord-backup-follow"
+        stopping = ["deactivating", "inactive", "active"]
+        wait_for(lambda: server.call(state).stdout.split() == stopping, 50, server.logs)
+        server.file("/var/lib/coord-worker/finish").touch()
+        poweroff.result()
+    server.boot()
+    server.run(f"coord member restore {BACKUP} --wait 300")
+    with guaranteed():
+        assert python(server, "print(sum(app.jobs.counts('later').values()))") == "20"
+        assert result(server, long_job) == "1"  # no worker runs, so this is the stored result
+
+
 def test_one_server_is_set_up_deployed_to_restored_and_moved(reader):
     types, (laptop, server, said) = reader.types, reader.first_server()
     assert "retention 7d" in types(server, f"coord backup status {BACKUP}")
@@ -384,7 +413,7 @@ def test_three_servers_outlast_a_loss_a_leak_and_a_restore(reader):
 
     before = now(laptop)
     laptop.run("cp app.conn leaked.conn")
-    types(three, "coord user passwd app", given="after the leak\n")
+    types(three, "coord user passwd app --generate")
     wait_for(lambda: "leak" in two.file("/etc/coord/app.conn").read_text(), 120, two.logs)
     reader.connects(laptop, two)
     wait_until_saved(laptop, "mistake", two)
@@ -483,7 +512,7 @@ def test_a_server_of_the_last_release_is_upgraded(reader):
     reader.types(server, "rm /etc/systemd/system/coord-worker@.service")
     reader.types(server, "rm /etc/systemd/system/coord-console.service")
     reader.types(server, "systemctl restart coord-backup-follow")
-    reader.types(server, "coord server set-up -A shop")
+    assert "app now has a fast login" in reader.types(server, "coord server set-up -A shop")
     reader.types(server, "systemctl restart 'coord-worker@*' coord-console")
 
     reader.connects(laptop := reader.machine(100), server)
@@ -494,7 +523,7 @@ def test_a_server_of_the_last_release_is_upgraded(reader):
     server.run("systemctl start coord-backup-verify")
     assert findings(server) == []
     before = now(server)
-    reader.types(server, "coord user passwd app", given="after the leak\n")
+    reader.types(server, "coord user passwd app --generate")
     wait_until_saved(server, "mistake", server)
     reader.restores(server, before)
     assert tea(server) == "2"
