@@ -32,6 +32,8 @@ async def replay(site: Site, job_id: JobId, by: str = "", *, force: bool = False
         suspensions = (await site.client.get(keys.suspension)).kvs if is_later else ()
         if not (found.state is State.DEAD or suspensions) or found.job is None:
             hint = "; `coord job wake` runs it now" if found.state is State.LATER else ""
+            if found.state is State.CANCELLED:
+                hint = "; `coord queue uncancel` brings it back"
             raise NotReplayable(
                 f"job {job_id} is {found.state.label}; only dead jobs can be replayed{hint}"
             )

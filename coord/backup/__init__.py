@@ -13,5 +13,6 @@ scratch      keeps a store in a temporary file, so that it needs little memory
 replay       builds the store of a time or revision, and verifies a backup
 check        verifies a backup that is being written, and tells its cluster the result
 job_spaces   finds the job spaces of a snapshot, to hold them
+queue_jobs   reads the jobs of one queue from a restored store
 prefix_copy  writes some keys of such a store into a running cluster
 """

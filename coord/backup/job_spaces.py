@@ -1,6 +1,7 @@
 """Finds the job spaces among the keys of a snapshot, so that they can be held."""
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator
 
 import attrs
@@ -17,6 +18,8 @@ JOB_KEY = re.compile(
     rb"(?P<queue>(?P<space>.*)queue/[^/]+/)(?:ready|later|parked|done|dead|held/.+)/"
     rb"(?P<item>[0-9a-f]{21})"
 )
+_SCHEDULE = re.compile(rb".*schedule/spec/[^/]+")
+_CELERY_TASK = re.compile(rb"(?P<queue>celery(?:\.[^/]+)?/queue/[^/]+/)ready/.+")
 _OF_WORKERS = re.compile(rb"(?P<space>.*)(?:(?P<entry>worker)|application)/[^/]+")
 _OF_CELERY = re.compile(
     rb"(?P<space>celery(?:\.[^/]+)?/)(?:(?P<entry>worker|mover)|queue|held|got|later|known|beat)/"
@@ -53,6 +56,19 @@ def spaces_of(snapshot: Iterable[bytes]) -> JobSpaces:
     for kv in _keys(snapshot):
         spaces.look_at(kv)
     return spaces
+
+
+def pending_work(snapshot: Iterable[bytes], prefix: bytes) -> tuple[Counter[str], int]:
+    """Count the unfinished jobs under a prefix, by the prefix of their queue, and the schedules."""
+    jobs = Counter[str]()
+    schedules = 0
+    for key in (kv.key for kv in _keys(snapshot) if kv.key.startswith(prefix)):
+        job = JOB_KEY.fullmatch(key) or _CELERY_TASK.fullmatch(key)
+        if job and not key.startswith((b"done/", b"dead/"), len(job["queue"])):
+            jobs[job["queue"].decode(errors="replace")] += 1
+        elif _SCHEDULE.fullmatch(key):
+            schedules += 1
+    return jobs, schedules
 
 
 def _keys(snapshot: Iterable[bytes]) -> Iterator[KeyValue]:

@@ -69,6 +69,7 @@ def copy_prefix(
     dry_run: bool,
     is_same_cluster: bool,
     holds_spaces: bool = True,
+    keeps_held: bool = False,
 ) -> Copied:
     """Write the keys that begin with `prefix` and are missing.
 
@@ -85,6 +86,7 @@ def copy_prefix(
         dry_run: only count.
         is_same_cluster: if not, all leases count as ended and all keys as changed.
         holds_spaces: False lets workers run meanwhile, except for a rewind.
+        keeps_held: leave the job spaces held afterwards, until `coord backup release`.
 
     Raises:
         NotDone: the copy would leave jobs inconsistent, or a worker runs; nothing was written.
@@ -132,7 +134,9 @@ def copy_prefix(
                 loaded = {key: _loaded(key, kv, values) for key, kv in some.items()}
                 _write(client, loaded, copied, replaces=replaces, dry_run=dry_run)
         if held:
-            client.txn(success=[ops.delete(places.holds + holds.COPY + prefix) for places in held])
+            ends = [ops.delete(places.holds + holds.COPY + prefix) for places in held]
+            kept = [ops.put(places.holds + holds.RESTORE) for places in held if keeps_held]
+            client.txn(success=[*ends, *kept])
     return copied
 
 

@@ -1,5 +1,6 @@
 """Points in time on the command line; without an offset, they are in the local time zone."""
 
+import re
 from datetime import datetime
 
 import click
@@ -25,3 +26,19 @@ def moment(text: str, option: str) -> datetime:
         return found if found.tzinfo else found.astimezone()
     except (OverflowError, ValueError):
         raise click.UsageError(f"{option} {text!r}: too far from now") from None
+
+
+def past_moment(given: str, option: str) -> datetime:
+    """Like `moment`, but a bare 14:02 means today, and an ambiguous local time is refused."""
+    text = given.strip()
+    if re.match(r"\d\d?:", text):
+        hour, rest = text.split(":", 1)
+        text = f"{datetime.now().astimezone().date()}T{hour:0>2}:{rest}"
+    found = moment(text, option)
+    typed = datetime.fromisoformat(text)
+    if typed.tzinfo is None and (other := typed.replace(fold=1).astimezone()) != found:
+        raise click.UsageError(
+            f"{option} {given!r}: the clocks change then; write {found.isoformat()} or "
+            f"{other.isoformat()}"
+        )
+    return found

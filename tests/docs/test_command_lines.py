@@ -34,6 +34,7 @@ ONLY_PARSED = {
     r"^docs/guide/first-server.md|^docs/commands/server.md: server set-up": (
         "tests/integration/deployment/test_real_servers.py types its lines"
     ),
+    r": backup restore-queue": "its time is an example; tests/integration/cluster runs the command",
     r"^deploy/": "it needs Kubernetes",
     r"^benchmarks/|^docs/commands/bench": "it is a measurement",
     r": (serve|up|dev|console|gateway|worker start)\b": "it runs until it is stopped",

@@ -364,6 +364,8 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
         unconsumed_signals: the names of the signals that a durable function has left, up to 100.
         skipped: why it has raised `Skip`; "" if it has not.
         moved_to: the id under which the job goes on, in another queue or with another priority.
+        saved_job: internal; what `coord queue uncancel` needs besides the other fields. It is
+            empty if the job was too large, and None unless the job was cancelled on request.
     """
 
     state: State
@@ -389,11 +391,12 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     unconsumed_signals: tuple[str, ...] = ()
     skipped: str = ""
     moved_to: str = ""
+    saved_job: Annotated[bytes | None, Since(4, is_optional=True)] = None
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield all details by name in plain form, so that `dict(ending)` is ready for JSON."""
         shown = msgspec.structs.asdict(self)
-        del shown["result_msgpack"], shown["pages"], shown["moved_to"]
+        del shown["result_msgpack"], shown["pages"], shown["moved_to"], shown["saved_job"]
         shown.update(
             state=self.state.value,
             result=plain_result(self),

@@ -71,6 +71,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
                                (TIME is followed by "-DIGEST" if it has one; see `fillings`)
     outbox/relay/NAME          the last report of the relays of a table   value: RelayReport
     log/activity/SEQ           a change by a person, under a lease for its time   value: Activity
+    log/restored/ID            a job was brought back from a backup, under a lease of a week
     log/event/SEQ              an event that has yet to reach its handlers  value: LifecycleEvent
     log/event/Q:SEQ            the same, from a user who may only cancel jobs of this queue
     subscription/TYPE/HANDLER  a handler of events of this type           value: Subscription
@@ -552,6 +553,10 @@ class Places:
         """Return the id of the job in a request to follow its log."""
         job, _, _ = wish.removeprefix(self.log_wishes).partition(b"/")
         return job.decode(errors="replace")
+
+    def restored(self, job: JobId) -> bytes:
+        """Return the key that records that a job was brought back from a backup."""
+        return self.logs + b"restored/" + job.encode()
 
     @property
     def log_pieces(self) -> bytes:

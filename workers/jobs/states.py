@@ -58,6 +58,7 @@ class Transition(Enum):
     CANCEL = "cancel"  #: a user or program cancels it
     EXPIRE = "expire"  #: it was not started in time
     REPLAY = "replay"  #: a user returns it to the queue
+    UNCANCEL = "uncancel"  #: a user undoes its cancellation
     MOVE_BACK = "move back"  #: it gets an id again that it has left; see `moves`
 
 
@@ -96,6 +97,7 @@ TRANSITIONS: dict[tuple[State, Transition], tuple[State, ...]] = {
     # Only for jobs of a group, which stores cancelled and expired ones; see `keys`.
     (State.CANCELLED, Transition.REPLAY): (State.READY, State.PARKED),
     (State.EXPIRED, Transition.REPLAY): (State.READY, State.PARKED),
+    (State.CANCELLED, Transition.UNCANCEL): (State.READY, State.PARKED, State.LATER),
     (State.CANCELLED, Transition.MOVE_BACK): (State.READY, State.PARKED, State.LATER),
 }
 """All possible steps, with the states they can lead to."""

@@ -30,6 +30,7 @@ from coord.workers.jobs.job import wait_ms as wait_ms
 from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.lifecycle.attempts import LOST as LOST
 from coord.workers.jobs.lifecycle.durable import undo_advice
+from coord.workers.jobs.lifecycle.uncancel import save_job
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import StageRun
 
@@ -392,7 +393,8 @@ def dead_letter(held: HeldJob, cause: str, worker: str, now_unix_ms: int) -> End
 def cancelled(held: HeldJob, worker: str, now_unix_ms: int, log: str = "") -> End:
     """Return the ending of a cancelled job."""
     cause = held.cancel_reason or "cancelled"
-    return End(_ending(held, State.CANCELLED, worker, now_unix_ms, cause=cause, log=log))
+    ending = _ending(held, State.CANCELLED, worker, now_unix_ms, cause=cause, log=log)
+    return End(msgspec.structs.replace(ending, saved_job=save_job(attempts.reset(held.job))))
 
 
 def _dead(held: HeldJob, attempt: Attempt) -> End:

@@ -27,6 +27,8 @@ from coord.cli.backups.backup_source import (
     point_text,
     restore_point,
 )
+from coord.cli.backups.restore_preview import offer_hold, print_preview
+from coord.cli.backups.restore_queue import restore_queue
 from coord.cli.connection import Connector, cluster_options, with_client
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Corruption, MaybeDone, Misuse, Unavailable
@@ -57,6 +59,9 @@ def backup() -> None:
         coord backup follow backups --once
         coord backup verify backups
     """
+
+
+backup.add_command(restore_queue)
 
 
 @backup.command(name="follow")
@@ -288,6 +293,9 @@ def verify(
     is_flag=True,
     help="Copy into a job space while its workers run. They may act on a part of the keys.",
 )
+@click.option(
+    "--hold", is_flag=True, help="Afterwards, let no job start until `coord backup release`."
+)
 @click.option("--dry-run", is_flag=True, help="Only count the keys.")
 @write_out()
 @with_client
@@ -303,6 +311,7 @@ def copy(
     rewind: bool,
     other_cluster: bool,
     no_hold: bool,
+    hold: bool,
     dry_run: bool,
     form: Format,
 ) -> None:
@@ -320,6 +329,8 @@ def copy(
     Example:
         coord backup copy backups --prefix config/ --dry-run
     """
+    if hold and no_hold:
+        raise click.UsageError("give --hold or --no-hold, not both")
     if rewind and until is None and revision is None:
         raise click.UsageError("--rewind needs --until or --revision")
     archive = open_archive(place, encryption_key_file)
@@ -333,6 +344,14 @@ def copy(
             "a drill or any other cluster, confirm with --other-cluster"
         )
     point = restore_point(archive, until, revision, cluster, listing)
+    if rewind and print_preview(
+        point.store.snapshot(has_history=False), is_held=hold, prefix=prefix
+    ):
+        click.echo(
+            "note: to undo a purge without repeating other work, use `coord queue uncancel`",
+            err=True,
+        )
+        hold = hold or (not dry_run and offer_hold())
     snapshot = point.store.snapshot(has_history=False)
     copied = copy_prefix(
         snapshot,
@@ -343,6 +362,7 @@ def copy(
         dry_run=dry_run,
         is_same_cluster=is_known,
         holds_spaces=not no_hold,
+        keeps_held=hold,
     )
     if not any(attrs.astuple(copied)):
         raise coord.NotDone(

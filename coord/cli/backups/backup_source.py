@@ -3,14 +3,14 @@
 import os
 import re
 from collections.abc import Callable
-from datetime import datetime, timedelta
+from datetime import timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from coord.backup.catalog import EPOCH, parse_name, time_text
-from coord.cli.moments import moment
+from coord.cli.moments import past_moment
 from coord.process.text_files import decode_text
 
 if TYPE_CHECKING:
@@ -106,25 +106,11 @@ def restore_point(
         return restore(archive, listing, revision=revision, cluster=cluster, scratch=scratch)
     if revision is not None:
         raise click.UsageError("give --until or --revision, not both")
-    since_epoch = _time_of(until) - EPOCH
+    since_epoch = past_moment(until, "--until") - EPOCH
     if not 0 <= since_epoch.days < _DAYS_MAX:
         raise click.UsageError(f"--until {until!r}: too far from now")
     unix_ms = since_epoch // timedelta(milliseconds=1)
     return restore(archive, listing, until_unix_ms=unix_ms, cluster=cluster, scratch=scratch)
-
-
-def _time_of(until: str) -> datetime:
-    text = until.strip()
-    if re.match(r"\d\d?:", text):
-        hour, rest = text.split(":", 1)
-        text = f"{datetime.now().astimezone().date()}T{hour:0>2}:{rest}"
-    found, typed = moment(text, "--until"), datetime.fromisoformat(text)
-    if typed.tzinfo is None and (other := typed.replace(fold=1).astimezone()) != found:
-        raise click.UsageError(
-            f"--until {until!r}: the clocks change then; write {found.isoformat()} or "
-            f"{other.isoformat()}"
-        )
-    return found
 
 
 def point_text(point: "Restored") -> str:

@@ -22,6 +22,7 @@ from coord.cli.backups.backup_source import (
     point_text,
     restore_point,
 )
+from coord.cli.backups.restore_preview import RestorePreview
 from coord.cli.backups.snapshot_file import (
     is_standard_output,
     open_backup,
@@ -191,6 +192,7 @@ def status(file: Path, form: Format) -> None:
     is_flag=True,
     help="Prevent workers from starting jobs or becoming the steward until `coord backup release`.",
 )
+@click.option("--dry-run", is_flag=True, help="Only check FILE, and show what would run again.")
 @point_options
 def restore(
     source: str,
@@ -208,6 +210,7 @@ def restore(
     revision: int | None,
     cluster: int | None,
     encryption_key_file: Path | None,
+    dry_run: bool = False,
     # For commands that invoke this one:
     if_open: Callable[[], None] | None = None,
     when_checked: Callable[[], bool] = lambda: False,  # see _checked_point; it may be called twice
@@ -251,11 +254,12 @@ def restore(
     pieces: Callable[[], Iterator[bytes]]
     # Beside the data: a container may have no other place to write.
     scratch = next(each for each in (data_dir, *data_dir.absolute().parents) if each.is_dir())
+    preview = RestorePreview(hold, dry_run, may_ask=len(members) == 1)
     if is_continuous(source):
         if bump_revision:
             raise click.UsageError("--bump-revision could repeat revisions of a continuous backup")
         archive = open_archive(source, encryption_key_file)
-        point = _checked_point(archive, until, revision, cluster, scratch, when_checked)
+        point = _checked_point(archive, until, revision, cluster, scratch, preview, when_checked)
         click.echo(f"restoring {point_text(point)}")
         pieces = partial(point.store.snapshot, has_history=False)
         index = int(point.store.applied_index)
@@ -270,7 +274,9 @@ def restore(
         found = _survey(file, pieces_of(backup), cluster_token)
         pieces, revision, index = partial(pieces_of, backup), found.revision, found.applied_index
         lineage, saved_revision = found.lineage, revision
+        preview.show(pieces())
     else:
+        preview.refuse_dry_run()
         offline = read_folder(file, salvage)
         # A damaged folder may not name its members any more.
         if not majority_lost and (offline.voters or not salvage):
@@ -290,7 +296,7 @@ def restore(
     values |= amend(pieces(), values, saved_revision, lineage) if amend else {}
     if new_root_password_file is not None:
         values[password_key(ROOT)] = kept_password(read_password(new_root_password_file))
-    holds, sessions = _holds(pieces()) if hold else ({}, ())
+    holds, sessions = _holds(pieces()) if preview.hold else ({}, ())
     chunks = restarted(pieces(), bump_revision or REVISION_BUMP, values, [*added, *holds], sessions)
     now_ms = unix_ms()
     lowest = 0 if bump_revision else start_revision(revision, now_ms)
@@ -308,7 +314,9 @@ def restore(
         risk = "revisions can go back if the cluster was restored since this backup was saved"
         click.echo(f"warning: {why}, so {risk}", err=True)
     if offline is None:
-        click.echo(_what_goes_back(is_held=hold, keeps_users=amend is not None), err=True)
+        but = ", except the passwords of the server's own users" if amend else ""
+        note = f"tokens and passwords that were revoked or changed since are valid again{but}"
+        click.echo(f"note: {note}", err=True)
     else:
         _tell_of_folder(offline, salvage=salvage, majority_lost=majority_lost)
 
@@ -319,6 +327,7 @@ def _checked_point(
     revision: int | None,
     cluster: int | None,
     scratch: Path,
+    preview: RestorePreview,
     when_checked: Callable[[], bool],
 ) -> "Restored":
     """Build the chosen point, and call `when_checked`, which tells if it has stopped a member."""
@@ -328,6 +337,7 @@ def _checked_point(
 
     listing = archive.listing()
     point = restore_point(archive, until, revision, cluster, listing, scratch)
+    preview.show(point.store.snapshot(has_history=False))
     if not when_checked() or (until, revision) != (None, None):
         return point
     if ends(later := archive.listing()) == ends(listing):
@@ -343,18 +353,6 @@ def _tell_of_folder(offline: "OfflineMember", *, salvage: bool, majority_lost: b
         click.echo(what_is_lost(offline))
     if majority_lost or not salvage:
         click.echo(what_is_taken(offline))
-
-
-def _what_goes_back(*, is_held: bool, keeps_users: bool) -> str:
-    """Name the effects of restoring a backup that nothing reports later."""
-    when = "after `coord backup release`" if is_held else "at once, unless you restore with --hold"
-    but = ", except the passwords of the server's own users" if keeps_users else ""
-    return (
-        f"note: jobs and steps that have run since this backup run again {when}\n"
-        "note: jobs that were created since, as by a schedule or a pipeline, get another id and "
-        "`flow.key`, so a service that knows them by these will repeat their work\n"
-        f"note: tokens and passwords that were revoked or changed since are valid again{but}"
-    )
 
 
 def _holds(pieces: Iterator[bytes]) -> tuple[dict[bytes, str], Collection[int]]:

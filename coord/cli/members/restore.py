@@ -54,6 +54,7 @@ _OF_ACCESS = (STAMP, server_passwords.PREFIX, invitation.PREFIX.encode())
     help="Restore all these members from the same BACKUP, n1=tcp://host:port,n2=tcp://host:port. "
     "Default: this one alone.",
 )
+@click.option("--dry-run", is_flag=True, help="Only check BACKUP, and show what would run again.")
 @peer_option
 @client_option
 @wait_option
@@ -168,6 +169,8 @@ def _stop_for_new_data(
         return True
 
     if source is None or Path(source).resolve() == member.data.resolve():
+        if how["dry_run"]:
+            raise click.UsageError("--dry-run needs a backup, not the data folder of a member")
         stop()  # its own folder can be read only then
     try:
         return _restore_into(fresh, operator, config, source, initial_cluster, how, stop)

@@ -12,7 +12,11 @@ def test_every_state_can_be_reached_and_every_step_is_taken_somewhere() -> None:
 def test_from_an_ended_state_little_but_a_replay_leads_on() -> None:
     others = {each for each in TRANSITIONS if each[0] in ENDED and each[1] is not Transition.REPLAY}
     # Only the id of a moved job had ended, and a dead one still waits for a decision.
-    assert others == {(State.CANCELLED, Transition.MOVE_BACK), (State.DEAD, Transition.CANCEL)}
+    assert others == {
+        (State.CANCELLED, Transition.MOVE_BACK),
+        (State.CANCELLED, Transition.UNCANCEL),
+        (State.DEAD, Transition.CANCEL),
+    }
 
 
 def test_a_job_ends_well_only_in_a_workers_hands() -> None:

@@ -11,8 +11,10 @@ from coord.recipes.errors import Contended
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.durable import AT_ONCE, FlowKeys
 from coord.workers.jobs.lifecycle.transitions import Move, ask_to_end, cancel_dead_job, end_waiting
+from coord.workers.jobs.lifecycle.uncancel import save_job
 from coord.workers.jobs.operations.wakeup import act, resuming
 from coord.workers.jobs.queries.lookup import JobStatus, find_moved
 from coord.workers.jobs.role_fallback import send
@@ -52,7 +54,7 @@ async def try_cancel(
     elif found.state is State.HELD:
         move = ask_to_end(site.places, found.id, found.kv, AT_ONCE * now + reason)
     else:
-        move = await cancelled(site, found, reason)
+        move = await cancelled(site, found, reason, is_requested=True)
         state = State.CANCELLED
     return state if await take(site, Move((*move.compare, *guards), move.ops)) else None
 
@@ -101,11 +103,18 @@ async def undoing(site: Site, found: JobStatus, reason: str, by: str = "") -> Mo
 
 
 async def cancelled(
-    site: Site, found: JobStatus, reason: str, log: str = "", *, is_bare: bool = False
+    site: Site,
+    found: JobStatus,
+    reason: str,
+    log: str = "",
+    *,
+    is_bare: bool = False,
+    is_requested: bool = False,
 ) -> Move:
     """Return the step that ends a waiting job as cancelled.
 
     If it `is_bare`, a full store takes it: nothing is kept but a short ending for the job's group.
+    If it `is_requested`, and not replaced by other work, the ending saves the job for an uncancel.
 
     Raises:
         Refused: its value is not a job; purge it instead.
@@ -124,6 +133,7 @@ async def cancelled(
         ended_unix_ms=now,
         tags=job.tags,
         history=job.history,
+        saved_job=save_job(attempts.parked(job, found.kv)) if is_requested else None,
     )
     kept_ms = job.kept_ms
     lease = await site.leases.lease_for(kept_ms) if kept_ms else 0

@@ -263,7 +263,7 @@ async def _drop_at_once(site: Site, chunk: Sequence[JobStatus], *, is_bare: bool
 async def _dropping(site: Site, found: JobStatus, *, is_bare: bool) -> Move:
     if found.state in WAITING and found.job is not None:
         note = NOT_UNDONE if found.job.is_durable else ""
-        return await cancelled(site, found, REASON, note, is_bare=is_bare)
+        return await cancelled(site, found, REASON, note, is_bare=is_bare, is_requested=True)
     if found.state is State.DEAD:
         return purge_dead(site.places, found.id, found.kv, found.job)
     unchanged = ops.modified(found.kv.key, "==", found.kv.mod_revision)

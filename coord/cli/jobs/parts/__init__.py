@@ -7,5 +7,6 @@ run_params, removed_options               `--param`, and the options that say wh
 data_files, data_lines, yaml_text         JSON, YAML and TOML files, and the line of a fault
 pipeline_source                           a pipeline from a file or a module
 confirmation, known_names, skipped_undos  questions and warnings
+recovery                                  the options and steps that bring jobs back
 redraw                                    `--watch`
 """

@@ -1,6 +1,6 @@
 """The commands for queues, and for what holds their jobs back.
 
-queue                 `coord queue`
+queue, uncancel       `coord queue`
 gate, gate_condition  `coord gate`, and its conditions as options
 limit, quota          `coord limit` and `coord quota`
 """

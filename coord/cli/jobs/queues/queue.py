@@ -11,6 +11,7 @@ from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.known_names import known_option, known_queues, warn_unknown
 from coord.cli.jobs.parts.redraw import shown, watch_option
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
+from coord.cli.jobs.queues.uncancel import uncancel
 from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
 from coord.cli.recipes.items import under_former_name
 from coord.errors import Refused
@@ -43,6 +44,7 @@ def queue() -> None:
     """
 
 
+queue.add_command(uncancel)
 for _name, _former in (("put", "put"), ("take", "take"), ("list", "items"), ("gate", "gate")):
     queue.add_command(under_former_name(_name, _former))
 
@@ -157,6 +159,7 @@ async def purge(store: JobStore, name: str, states: Sequence[str], yes: bool) ->
 
     Asks for confirmation with the number of jobs. Running jobs continue; see `coord job cancel`.
     Durable functions do not run their undos; a warning names those that have planned any.
+    To undo a purge, see `coord queue uncancel`.
 
     \b
     Example:

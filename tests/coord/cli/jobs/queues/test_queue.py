@@ -162,3 +162,19 @@ def test_the_first_job_of_an_order_key_ends_last(coord_command, words):
     first, *others = ended = [asyncio.run(store.find(job_id)) for job_id in ids]
     assert {each.state for each in ended} == {State.CANCELLED}
     assert all(each.kv.mod_revision < first.kv.mod_revision for each in others)
+
+
+def test_a_purge_is_undone_after_a_preview(coord_command: Any) -> None:
+    unwanted = enqueued(coord_command)
+    wanted = enqueued(coord_command)
+    coord_command("job", "cancel", str(unwanted))
+    coord_command("queue", "purge", "mail", "--yes")
+    undo = ("queue", "uncancel", "mail", "--since", "1970-01-02", "--reason", "purged")
+    assert "1 x send, cancelled (purged): will run" in coord_command(*undo, "--dry-run").stderr
+    assert "--yes" in coord_command(*undo).stderr
+    assert counts(coord_command)[State.READY] == 0
+    done = coord_command(*undo, "--yes", "--hold", "-w", "json")
+    assert json.loads(done.stdout)["ids"] == [str(wanted)]
+    assert counts(coord_command)[State.READY] == 1
+    assert "pause" in asyncio.run(coord_command.store.view("mail")).shut
+    assert "0 jobs" in coord_command(*undo, "--yes").stdout

@@ -1,0 +1,97 @@
+"""`coord queue uncancel`: undoes a purge or a cancellation."""
+
+from collections import Counter
+from collections.abc import Sequence
+
+import click
+
+from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
+from coord.cli.jobs.parts.recovery import Recovery, recovery_options
+from coord.cli.moments import past_moment
+from coord.workers import job_recovery
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.queries.lookup import find_moved
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+
+
+@click.command(name="uncancel")
+@click.argument("name")
+@click.argument("job_ids", type=JOB_ID, nargs=-1, metavar="[ID]...")
+@click.option(
+    "--since",
+    metavar="TIME",
+    help="All jobs cancelled since this time, such as 14:02 or 2026-03-01T14:02:59Z.",
+)
+@click.option(
+    "--reason", help='With --since, only jobs cancelled for this reason; a purge gives "purged".'
+)
+@recovery_options
+@with_job_store
+async def uncancel(
+    store: JobStore,
+    name: str,
+    job_ids: Sequence[JobId],
+    since: str | None,
+    reason: str | None,
+    recovery: Recovery,
+) -> None:
+    """Bring back cancelled or purged jobs.
+
+    The jobs keep their IDs, options and scheduled times. Workers can keep running, and no other
+    job is changed. The command first shows what it will do. You can safely repeat it.
+
+    It needs the record of each job, which is kept for the job's result_ttl and holds up to 16 KiB.
+    For other jobs, use `coord backup restore-queue`.
+
+    \b
+    Example:
+        coord queue uncancel mail --since 2026-03-01T14:02 --reason purged --dry-run
+    """
+    if bool(job_ids) == (since is not None) or (job_ids and reason is not None):
+        raise click.UsageError("give either job IDs, or --since and optionally --reason")
+    for job_id in job_ids:
+        if job_id.queue != name:
+            raise click.UsageError(f"{job_id} is not in the queue {name}")
+    if since is not None:
+        since_unix_ms = round(1000 * past_moment(since, "--since").timestamp())
+        job_ids = await _cancelled_since(store, name, since_unix_ms, reason)
+
+    async def describe(job_id: JobId) -> str:
+        found = await find_moved(store.site, job_id)
+        await job_recovery.plan_uncancel(store.site, found, force=recovery.force)
+        assert found.ending is not None
+        return f"{found.name}, cancelled ({found.ending.cause}): will run"
+
+    async def bring_back(job_id: JobId) -> bool:
+        await job_recovery.uncancel(store.site, job_id, force=recovery.force)
+        return True
+
+    await recovery.run(store, name, job_ids, describe, bring_back)
+
+
+async def _cancelled_since(
+    store: JobStore, queue: str, since_unix_ms: int, reason: str | None
+) -> list[JobId]:
+    job_ids = []
+    automatic = Counter[str]()
+    async for found in store.every(queue, State.CANCELLED):
+        ending = found.ending
+        if ending is None or ending.moved_to or ending.ended_unix_ms < since_unix_ms:
+            continue
+        if reason not in (None, ending.cause):
+            continue
+        if ending.saved_job is None:
+            automatic[ending.cause] += 1
+        else:
+            job_ids.append(found.id)
+    for cause, count in automatic.most_common(10):
+        text = f"skipping {count} cancelled by coord itself or by an earlier release: {cause}"
+        click.echo(f"note: {text}", err=True)
+    if not job_ids:
+        click.echo(
+            f"note: {queue} has no matching record of a cancelled job. If jobs are missing, check "
+            "the time, or use `coord backup restore-queue`",
+            err=True,
+        )
+    return job_ids
