@@ -49,6 +49,7 @@ from coord.workers.schedules.many.action_plans import ManyAction, Planned
 from coord.workers.schedules.many.action_records import ScheduleAction
 from coord.workers.schedules.many.action_work import Progress
 from coord.workers.schedules.many.actions import ActionResult
+from coord.workers.schedules.many.occurrence_actions import OccurrenceAction, OccurrenceResult
 from coord.workers.schedules.operations.edits import Preview
 from coord.workers.schedules.operations.reads import Listed, SchedulePage
 from coord.workers.schedules.schedule import Backfill, Schedule, StartedId
@@ -485,6 +486,19 @@ class ScheduleStore:
         """Return the next due times of a schedule in Unix milliseconds, as if it were not paused."""
     def changes(self) -> Iterator[tuple[str, Schedule | None]]:
         """Yield all schedules by name, then each edited one; None for a removed schedule."""
+    def act_on_occurrences(
+        self,
+        action: OccurrenceAction,
+        occurrences: Iterable[str],
+        *,
+        to: Day | None = ...,
+        zone: str = ...,
+        again: bool = ...,
+        dry_run: bool = ...,
+        by: str = ...,
+        why: str = ...,
+    ) -> OccurrenceResult:
+        """Send, skip, move or restore occurrences. One that is rejected does not stop the others."""
     def act_on_many(
         self,
         action: ManyAction,
@@ -642,6 +656,7 @@ class ScheduleStore:
         removed: Collection[str] | None = ...,
         idempotency_key: str | None = ...,
         stage: str = ...,
+        repair: bool = ...,
         warn: Callable[[str], object] | None = ...,
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change."""
@@ -656,6 +671,7 @@ class ScheduleStore:
         again: bool = ...,
         removed: Collection[str] | None = ...,
         stage: str = ...,
+        repair: bool = ...,
     ) -> tuple[str, ...]:
         """Return lines that say what `run` would run and repeat, or refuse as it would."""
     def signal(self, name: str, signal: str, due: Day, message: str = ..., by: str = ...) -> None:

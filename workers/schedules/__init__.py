@@ -7,6 +7,7 @@ store                    `ScheduleStore`, the front of all folders below
 operations/              the methods of that store, by subject
 pauses/                  pauses and skips (no I/O)
 starting/                how due times become runs: the steward's part
+occurrences/             the identity of each occurrence through edits (no I/O)
 changes/                 what people do to one schedule
 many/                    actions on many schedules, each with one undo
 lists/                   lists of schedules, and of the due times of a day

@@ -9,7 +9,7 @@ if arguments contain bytes. The first byte distinguishes the two, as for jobs.
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal, Self, TypeAlias, TypeVar
 
 import msgspec
 
@@ -370,11 +370,35 @@ class MissedDeadline(msgspec.Struct, frozen=True):
     count: int
 
 
+class Occurrence(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One occurrence of a schedule after an edit; see the package `occurrences`.
+
+    Attributes:
+        id: its identity, which is the time at which it was first scheduled, in Unix milliseconds.
+        slot_unix_ms: the time that the rule names for it.
+        due_unix_ms: the time at which it is scheduled. It differs from the slot after a move, or
+            if the rule changed after that time.
+        was_unix_ms: the time at which it was scheduled before the edit.
+        ran_unix_ms: the due time of its last run; 0 if it has had none.
+        status: "passed" if an edit moved it into the past, and "dropped" if the rule no longer has
+            it. In both cases it does not run by itself.
+    """
+
+    since: ClassVar[int] = 4
+
+    id: int
+    slot_unix_ms: int
+    due_unix_ms: int
+    was_unix_ms: int = 0
+    ran_unix_ms: int = 0
+    status: Literal["scheduled", "passed", "dropped"] = "scheduled"
+
+
 class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     """One edit, as stored in the history.
 
     Attributes:
-        what: "set", "pause", "resume", "skip", "unskip", "remove", "undo".
+        what: "set", "pause", "resume", "skip", "unskip", "move", "restore", "remove", "undo".
         schedule: the schedule afterwards; None if it was removed.
         by: who made it.
         why: the reason they gave.
@@ -391,6 +415,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
         imported: the schedule as that row described it; None if that equals `schedule`.
         is_declared: for a "set" of a paused schedule, whether a declaration in code or a file made
             it; None for other edits, and for those before 0.8.0.
+        occurrences: those that it has given another time, or dropped.
     """
 
     what: str
@@ -406,6 +431,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     is_import: Annotated[bool, Since(4, is_optional=True)] = False
     imported: Annotated[Schedule | None, Since(4, is_optional=True)] = None
     is_declared: Annotated[bool | None, Since(4, is_optional=True)] = None
+    occurrences: Annotated[tuple[Occurrence, ...], Since(4, is_optional=True)] = ()
 
 
 # --- encoding -------------------------------------------------------------------------------------

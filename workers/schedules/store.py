@@ -10,6 +10,7 @@ from coord.workers.schedules.operations.backfills import Backfills
 from coord.workers.schedules.operations.bulk import BulkActions
 from coord.workers.schedules.operations.edits import Preview as Preview
 from coord.workers.schedules.operations.edits import ScheduleEdits
+from coord.workers.schedules.operations.occurrences import OccurrenceActions
 from coord.workers.schedules.operations.reads import Listed as Listed
 from coord.workers.schedules.operations.reads import SchedulePage as SchedulePage
 from coord.workers.schedules.operations.reads import Summary as Summary
@@ -17,5 +18,5 @@ from coord.workers.schedules.operations.runs import ScheduleRuns
 from coord.workers.timetable.intervals import Fired as Fired
 
 
-class ScheduleStore(ScheduleEdits, ScheduleRuns, Backfills, BulkActions):
+class ScheduleStore(ScheduleEdits, ScheduleRuns, Backfills, BulkActions, OccurrenceActions):
     """The schedules of one space, accessed through one client."""

@@ -9,11 +9,12 @@ import warnings
 import zlib
 from datetime import date, timedelta
 from functools import lru_cache
-from typing import Literal
+from typing import Annotated, Literal, Self
 
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Rewritten
 
 EXCLUDED_MAX = 1_000
@@ -24,16 +25,40 @@ _DAYS = (date(HOLIDAY_YEARS.stop, 1, 1) - _FIRST_DAY).days
 _SATURDAY = 5
 
 
-class Gap(Rewritten, msgspec.Struct, frozen=True):
-    """A period in which nothing starts, with both its ends: a skip, or a pause until a time."""
+class Gap(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
+    """A period in which the times of a rule start nothing, including both its ends.
 
-    kind: Literal["skip", "pause"]
+    It is a skip, a pause until a time, or a move of one occurrence to `to_unix_ms`. Skips and
+    pauses also apply to the occurrences that were moved into them.
+    """
+
+    kind: Literal["skip", "pause", "move"]
     first_unix_ms: int
     last_unix_ms: int
+    to_unix_ms: Annotated[int, Since(4)] = 0
+
+    @classmethod
+    def skip(cls, due_unix_ms: int) -> Self:
+        """Return the skip of one due time."""
+        return cls("skip", due_unix_ms, due_unix_ms)
+
+    @classmethod
+    def move(cls, from_unix_ms: int, to_unix_ms: int) -> Self:
+        """Return the move of one time of a rule."""
+        return cls("move", from_unix_ms, from_unix_ms, to_unix_ms)
+
+    @property
+    def end_unix_ms(self) -> int:
+        """The last time that it affects."""
+        return max(self.last_unix_ms, self.to_unix_ms)
 
     def covers(self, unix_ms: int) -> bool:
         """Tell whether a time is within it."""
         return self.first_unix_ms <= unix_ms <= self.last_unix_ms
+
+    def stops(self, unix_ms: int) -> bool:
+        """Tell whether it is a skip or a pause that covers a time."""
+        return self.kind != "move" and self.covers(unix_ms)
 
 
 class Calendar(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -47,7 +72,7 @@ class Calendar(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
         working_days: leave out weekends: those of the region in `holidays`, else Saturday and
             Sunday.
         days_off: what was looked up for `holidays`, as a compressed bitmap; set when it is saved.
-        gaps: what `skip` and `pause(until=...)` leave out.
+        gaps: the skips, the moves, and the pauses until a time.
     """
 
     first_day: date | None = None
@@ -96,7 +121,7 @@ def check_calendar(calendar: Calendar) -> None:
     if len(calendar.exclude) > EXCLUDED_MAX:
         raise _invalid(f"exclude has {len(calendar.exclude)} days; {EXCLUDED_MAX} are allowed")
     if len(calendar.gaps) > GAPS_MAX:
-        raise _invalid("too many due times are skipped; pause until a time instead")
+        raise _invalid("too many due times are skipped or moved; pause or edit the schedule")
     if calendar.holidays:
         _bitmap(calendar.days_off or _look_up(calendar.holidays, calendar.working_days))
 

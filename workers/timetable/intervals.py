@@ -7,7 +7,7 @@ the list of holes and the conditions that wait for another schedule all read it 
 
 from collections.abc import Iterable
 from enum import Enum
-from typing import Any, TypeAlias
+from typing import Annotated, Any, TypeAlias
 
 import msgspec
 from attrs import frozen
@@ -16,6 +16,7 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.keys import Places, is_pipeline_id
@@ -53,6 +54,8 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         without_steps: whether the pipeline that it continues had no recorded steps.
         stage: the only stage that runs; "" for all. Unless it `continues` the last run of its due
             time, it says nothing about that due time.
+        stands_for_unix_ms: for a run for "now", the due time of the failed or missed occurrence
+            whose place it takes; 0 for none.
     """
 
     due_unix_ms: int
@@ -65,6 +68,7 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     replaces: str = ""
     without_steps: bool = False
     stage: str = ""
+    stands_for_unix_ms: Annotated[int, Since(4, is_optional=True)] = 0
 
     @property
     def is_requested(self) -> bool:
@@ -80,6 +84,11 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     def is_decisive(self) -> bool:
         """Whether its run, if it is the last one, gives its due time its state."""
         return not self.is_for_now and not (self.stage and not self.continues)
+
+    @property
+    def occurrence_unix_ms(self) -> int:
+        """The due time of the occurrence that its run belongs to; 0 for an additional run."""
+        return self.due_unix_ms if self.is_decisive else self.stands_for_unix_ms
 
     @property
     def is_for_the_past(self) -> bool:

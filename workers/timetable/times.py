@@ -79,9 +79,26 @@ def next_due(rule: Rule, after_unix_ms: int) -> int | None:
         rule: a checked rule.
         after_unix_ms: the due time is later than this.
     """
-    due = _next_on_any_day(rule, after_unix_ms)
     if rule.calendar is None:
-        return due
+        return _next_on_any_day(rule, after_unix_ms)
+    due = _next_unmoved(rule, after_unix_ms)
+    gaps = rule.calendar.gaps
+    for gap in gaps:
+        moved = gap.to_unix_ms
+        is_earlier = gap.kind == "move" and moved > after_unix_ms and (due is None or moved < due)
+        if is_earlier and not any(other.stops(moved) for other in gaps):
+            due = moved
+    return due
+
+
+def is_due(rule: Rule, unix_ms: int) -> bool:
+    """Tell whether a time is a due time of a rule."""
+    return next_due(rule, unix_ms - 1) == unix_ms
+
+
+def _next_unmoved(rule: Rule, after_unix_ms: int) -> int | None:
+    assert rule.calendar is not None
+    due = _next_on_any_day(rule, after_unix_ms)
     zone, (first_day, last_day) = find_zone(rule.zone), rule.calendar.bounds
     for _ in range(_DAYS_OFF_MAX):
         if due is None:

@@ -15,7 +15,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.changes.history import Version
-from coord.workers.schedules.pauses.gaps import gaps_of, with_gaps
+from coord.workers.schedules.pauses.gaps import gaps_of, without_stops
 from coord.workers.schedules.schedule import Cron, Every, Once, Recurring, Rule, Schedule
 from coord.workers.schedules.store import Fired, Listed
 from coord.workers.timetable.calendar import Calendar, Gap
@@ -239,7 +239,9 @@ def gap_changes(before: Rule, after: Rule) -> Iterator[str]:
 def _gap_text(gap: Gap, rule: Rule) -> str:
     if gap.kind == "pause":
         return f"paused until {iso(gap.last_unix_ms + 1, rule.zone)}"
-    due = next_due(with_gaps(rule, ()), gap.first_unix_ms - 1)
+    if gap.kind == "move":
+        return f"moves {iso(gap.first_unix_ms, rule.zone)} to {iso(gap.to_unix_ms, rule.zone)}"
+    due = next_due(without_stops(rule), gap.first_unix_ms - 1)
     return f"skips {iso(due, rule.zone) if due and gap.covers(due) else 'nothing'}"
 
 

@@ -3,6 +3,8 @@
 edits, history      the transaction of an edit; versions and their undo
 under_way, removed  stops the runs of a paused or removed schedule; lists removed ones
 retries             whether a dead job may still be retried
+occurrence_status   whether an occurrence still needs a run
+occurrence_edits    skips, moves and restores single occurrences
 manual_runs         runs on request, and backfills
 days                a signal to a day, and marking one as done
 long_waits          warns of a wait for the coming night

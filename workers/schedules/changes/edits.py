@@ -15,7 +15,7 @@ from coord.client import ops
 from coord.errors import ERROR_TEXT, ErrorCode, Misuse, Refused, Unavailable, error_from
 from coord.process.user import this_person
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import SortOrder, TxnOp
+from coord.protocol.requests import Compare, SortOrder, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore, only
@@ -35,33 +35,27 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.run_gates import counting_for
 from coord.workers.pipelines.start import check_gates
-from coord.workers.schedules.changes.history import pauses_in_force, read_history
+from coord.workers.schedules.changes.history import pauses_in_force, read_history, read_last_edits
 from coord.workers.schedules.changes.long_waits import long_waits
-from coord.workers.schedules.checks import as_editor, as_meant, check_schedule, decode_schedule
+from coord.workers.schedules.changes.occurrence_edits import MOVES_LEVEL
+from coord.workers.schedules.changes.occurrence_status import read_series
+from coord.workers.schedules.checks import as_editor, check_schedule, decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.pauses.gaps import adding, gaps_of, with_gaps, with_moved_skips
-from coord.workers.schedules.pauses.repeats import (
-    RUNS_COMPARED,
-    Repeat,
-    lost_run,
-    lost_skips,
-    repeat_of,
-    shifted_stops,
-)
+from coord.workers.schedules.occurrences.rescheduling import Rescheduled, changes_times, reschedule
+from coord.workers.schedules.pauses.gaps import gaps_of, with_gaps
 from coord.workers.schedules.schedule import (
     Edit,
+    Occurrence,
     Once,
     Schedule,
     ScheduleState,
     encode,
 )
 from coord.workers.schedules.starting.firing import edit_skip_event
-from coord.workers.schedules.starting.misses import noting_edit
+from coord.workers.schedules.starting.misses import noting_edit, noting_move
 from coord.workers.schedules.starting.plan import after_edit, is_settled_ahead
-from coord.workers.schedules.starting.runs import read_firings
 from coord.workers.schedules.starting.stored_form import decode_state, encode_state
 from coord.workers.schedules.starting.unended import unended_runs
-from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.times import next_due
 
 Change = Callable[[Schedule | None], Schedule | None]
@@ -90,6 +84,8 @@ class EditAuthor:
     """The kind, author and reason of an edit, and its other fields as in `Edit`.
 
     If there is neither author nor user, the edit is signed with the process's user and machine.
+    `next_period` is as for `ScheduleStore.edit`. `guards` are the conditions under which the edit
+    was decided; if one fails, the edit raises ScheduleChanged.
     """
 
     what: str
@@ -101,6 +97,8 @@ class EditAuthor:
     withdraws: tuple[int, ...] = ()
     imported: Schedule | None = None
     is_declared: bool = False
+    next_period: bool = False
+    guards: tuple[Compare, ...] = ()
 
 
 @frozen
@@ -151,9 +149,11 @@ class EditContext:
             if self.action:
                 move = await self._in_action(move, spec, old)
             with as_editor(name):
-                done = await self.client.txn(move.compare, move.ops)
+                done = await self.client.txn((*move.compare, *signed.guards), move.ops)
             if done.succeeded:
                 return done.revision
+            if signed.guards:
+                raise ScheduleChanged(name, stands_at)
         raise Contended
 
     async def put(
@@ -198,7 +198,7 @@ class EditContext:
             Refused: it is above the format level of the space.
         """
         if _has_new_times(old, new):
-            self.check_ever_due(new if old else _without_gaps(new))
+            self.check_ever_due(_without_gaps(new, keeps_pause=old is not None))
         await FormatLevel(self.client, self.places.space).check(new)
         if new.pipeline is not None:
             await check_gates(self.client, self.places.space, new.pipeline, new.name)
@@ -215,28 +215,26 @@ class EditContext:
             late.append(OLD_RUNS)
         elif await self._leaves_a_run(old, new):
             late.append(_LEFT_RUN)
-        repeat = await self.repeat(old, new)
-        now = self.timer.now_unix_ms()
-        lost = lost_skips(old.rule, new.rule, now) + shifted_stops(old.rule, new.rule, now)
-        run = "" if old.paused or new.paused else lost_run(old.rule, new.rule, now)
-        if run and await self._has_been_due(old):  # otherwise it is still being set up
-            lost.append(run)
-        return [repeat.warning, *lost, *late] if repeat else [*lost, *late]
+        return late
 
-    async def repeat(self, old: Schedule | None, new: Schedule) -> Repeat | None:
-        """Return how an edit would repeat a run of the present period; None if it would not."""
-        if old is None or old.rule == new.rule:
-            return None
-        firings = await self._last_firings(old)
-        return repeat_of(old.rule, new.rule, firings, self.timer.now_unix_ms())
-
-    async def as_stored(
-        self, old: Schedule | None, new: Schedule, *, next_period: bool
-    ) -> Schedule:
-        """Return a valid schedule as an edit would store it."""
-        new = with_moved_skips(old, as_meant(new))
-        repeat = await self.repeat(old, new) if next_period else None
-        return adding(new, repeat.gap, self.timer.now_unix_ms()) if repeat else new
+    async def reschedule(
+        self,
+        old: Schedule | None,
+        new: Schedule,
+        *,
+        next_period: bool = False,
+        state: ScheduleState | None = None,
+    ) -> Rescheduled:
+        """Return a valid schedule as an edit would store it, and the effect on its occurrences."""
+        if old is None and (next_period or gaps_of(new.rule)):  # a removed one may be coming back
+            edits = await read_last_edits(self.client, self.places, new.name, 2)
+            old = edits[0].schedule if edits else None
+        if old is None or not changes_times(old.rule, new.rule):
+            return Rescheduled(new)
+        site = site_of(self)
+        series = await read_series(site, old, state)
+        can_move = next_period and await site.levels.is_reached(MOVES_LEVEL)
+        return reschedule(series, new, next_period=next_period, can_move=can_move)
 
     async def denied(self, names: Sequence[str]) -> set[str]:
         """Return the schedules that a role for some may not edit. One that only reads gets none."""
@@ -264,13 +262,6 @@ class EditContext:
         user = await user_of(self.client)
         return evolve(signed, user=user, by=signed.by or ("" if user else this_person()))
 
-    async def _last_firings(self, old: Schedule) -> list[Interval]:
-        kept = only(await self.client.get(self.places.state(old.name)))
-        state = decode_state(kept.value, old.rule) if kept else None
-        after = state.firings - RUNS_COMPARED if state else 0
-        fired = await read_firings(self.client, self.places, old.name, after)
-        return [each.firing for each in fired]
-
     async def _leaves_a_run(self, old: Schedule, new: Schedule) -> bool:
         """Tell whether an edit excludes the day of an unended run, or moves its single time."""
         was, rule = with_gaps(old.rule, ()), with_gaps(new.rule, ())
@@ -279,9 +270,6 @@ class EditContext:
         runs = await unended_runs(site_of(self), old.name) if rule != was else []
         times = (each.due_unix_ms for each in runs)
         return any(next_due(was, due - 1) == due != next_due(rule, due - 1) for due in times)
-
-    async def _has_been_due(self, old: Schedule) -> bool:
-        return any(not each.is_requested for each in await self._last_firings(old))
 
     async def _must_note(self, name: str, signed: EditAuthor) -> bool:
         """Tell whether an edit that changes nothing is still a record of who wants a stop.
@@ -320,6 +308,13 @@ class EditContext:
     ) -> Move:
         places, now = self.places, self.timer.now_unix_ms()
         spec, kept = read
+        before = decode_state(kept.value, old.rule if old else None) if kept else None
+        occurrences: tuple[Occurrence, ...] = ()
+        if new is not None and before is not None:
+            # Again, under the condition on the state: a run may have started since the plan.
+            effect = await self.reschedule(old, new, next_period=signed.next_period, state=before)
+            new = effect.schedule
+            occurrences = effect.records
         if new is not None and new is not old:
             new = msgspec.structs.replace(
                 new,
@@ -331,7 +326,6 @@ class EditContext:
             check_schedule(new)
         if new is not None and spec:
             check_known(spec.value, Schedule, f"schedule {name!r}")
-        before = decode_state(kept.value, old.rule if old else None) if kept else None
         if signed.what == "skip" and old and new and before:
             _check_in_time(old, new, before)
         state = after_edit(old, before, new, now)
@@ -352,6 +346,7 @@ class EditContext:
             is_import=signed.imported is not None,
             imported=None if is_as_imported else signed.imported,
             is_declared=signed.is_declared if signed.what == "set" and new and new.paused else None,
+            occurrences=occurrences,
         )
         steps: list[TxnOp] = [
             ops.put(places.history(name), encode(edit), sequence=True),
@@ -361,6 +356,9 @@ class EditContext:
             steps += await self._emitting(event)
         if old and before and state.missed > before.missed:
             steps += await self._noting_misses(old, new, before, now)
+        for step in noting_move(places, name, occurrences, now):
+            if await self._is_permitted(name, [step]):
+                steps.append(step)
         if new is None:
             steps += [ops.delete(places.spec(name)), ops.delete(places.backfill(name))]
         else:
@@ -451,7 +449,7 @@ def _check_still_due(
     before, state = states
     since = now_unix_ms if is_settled_ahead(state, now_unix_ms) else state.settled_unix_ms
     if what == "set" and _has_new_times(old, new):
-        _check_due_after(new if old else _without_gaps(new), since)
+        _check_due_after(_without_gaps(new, keeps_pause=old is not None), since)
     elif what in ("resume", "undo") and not state.owed and next_due(new.rule, since) is None:
         # A single push that has gone out long ago loses nothing.
         was_over = before and next_due(with_gaps(new.rule, ()), before.settled_unix_ms) is None
@@ -459,9 +457,10 @@ def _check_still_due(
             log.warning("schedule %s: its rule is never due any more", new.name)
 
 
-def _without_gaps(schedule: Schedule) -> Schedule:
-    """Return a schedule for the check of its creation: it may come back with all times skipped."""
-    return msgspec.structs.replace(schedule, rule=with_gaps(schedule.rule, ()))
+def _without_gaps(schedule: Schedule, *, keeps_pause: bool) -> Schedule:
+    """Return a schedule for the check of its new times, which may all be skipped or moved."""
+    pauses = (gap for gap in gaps_of(schedule.rule) if keeps_pause and gap.kind == "pause")
+    return msgspec.structs.replace(schedule, rule=with_gaps(schedule.rule, pauses))
 
 
 def _check_due_after(schedule: Schedule, unix_ms: int) -> None:

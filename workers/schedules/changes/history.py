@@ -9,8 +9,10 @@ from itertools import pairwise
 
 from attrs import evolve, frozen
 
+from coord.protocol.requests import SortOrder
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.paging import Pages
 from coord.workers.errors import NothingToUndo
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.stops import has_same_settings, pause_end, with_stops_of
@@ -48,6 +50,19 @@ async def read_history(client: KeyStore, places: SchedulePlaces, name: str) -> t
         for number, key in enumerate(sorted(kvs), 1)
         if (edit := decode(kvs[key].value, Edit)) is not None
     )
+
+
+async def read_last_edits(
+    client: KeyStore, places: SchedulePlaces, name: str, count: int
+) -> list[Edit]:
+    """Return the last `count` edits of a schedule, oldest first."""
+    edits: list[Edit] = []
+    pages = Pages(client, places.history(name), limit=count, sort_order=SortOrder.DESCEND)
+    async for page in pages:
+        edits += filter(None, (decode(kv.value, Edit) for kv in page.kvs))
+        if len(edits) >= count:
+            break
+    return edits[:count][::-1]
 
 
 def settings_versions(history: Sequence[Version]) -> list[Version]:

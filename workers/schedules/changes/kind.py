@@ -15,11 +15,10 @@ from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.pipelines.spec import changed_calls
 from coord.workers.reconcile.kind import Definition, Kind
 from coord.workers.reconcile.merge import Fields
-from coord.workers.schedules.changes.edits import EditAuthor, EditContext
+from coord.workers.schedules.changes.edits import EditAuthor, EditContext, tell
 from coord.workers.schedules.changes.history import pauses_in_force, read_history
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args
-from coord.workers.schedules.pauses.gaps import with_moved_skips
 from coord.workers.schedules.pauses.stops import with_pause
 from coord.workers.schedules.schedule import Schedule, decode, encode
 from coord.workers.schedules.settings import MAPPINGS, WHEN, settings_of, with_settings
@@ -160,8 +159,8 @@ class ScheduleKind(Kind[Schedule]):
     ) -> Move:
         """See Kind."""
         if new is not None:
-            new = with_moved_skips(old, new)
             await self.context.check_storable(old, new)
+            tell(name, (await self.context.reschedule(old, new)).warnings, None)
         return await self.context.prepare(
             name, EditAuthor("set" if new else "remove", by, why, is_declared=True), old, new
         )

@@ -16,8 +16,8 @@ from attrs import evolve, field, frozen
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse, Refused, Unavailable
-from coord.protocol.requests import PutReply, RangeReply
+from coord.errors import ErrorCode, Misuse, Refused
+from coord.protocol.requests import Compare, PutReply, RangeReply
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
@@ -47,6 +47,7 @@ from coord.workers.pipelines.store import PipelineStore, stage_names
 from coord.workers.schedules.changes.edits import EditContext, tell
 from coord.workers.schedules.changes.edits import site_of as site_of
 from coord.workers.schedules.changes.history import Version, read_history
+from coord.workers.schedules.changes.occurrence_status import read_series, read_status
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
     Backfill,
@@ -79,6 +80,7 @@ from coord.workers.schedules.starting.repairs import (
     Repairs,
     Rerun,
     cancel_left,
+    conditions_of,
     continuing,
     left_children,
     superseding,
@@ -96,7 +98,6 @@ from coord.workers.timetable.times import (
     iso,
     next_due,
     parse_time,
-    previous_due,
     unpaused,
 )
 
@@ -168,7 +169,10 @@ async def intervals(
 
 @frozen
 class RunOptions:
-    """A request for one run; see `ScheduleStore.run`."""
+    """A request for one run; see `ScheduleStore.run`.
+
+    `occurrence_unix_ms` is like `due`, but without `again` it never repeats a success.
+    """
 
     overlap: bool = False
     due: Day | None = None
@@ -177,6 +181,8 @@ class RunOptions:
     again: bool = False
     removed: Collection[str] | None = None
     stage: str = ""
+    repair: bool = False
+    occurrence_unix_ms: int = 0
 
 
 @frozen
@@ -188,6 +194,7 @@ class _Decided:
     retry: PreparedRetry | None
     overlap: bool
     warnings: Sequence[str] = ()
+    guards: Sequence[Compare] = ()
 
 
 async def plan_run(context: EditContext, name: str, options: RunOptions) -> list[str]:
@@ -200,6 +207,12 @@ async def plan_run(context: EditContext, name: str, options: RunOptions) -> list
         return [f"run {retry.pipeline} {how}", *retry.lines, *decided.warnings]
     if decided.fire and decided.fire.continues:
         return [f"run {decided.fire.continues} goes on", *decided.warnings]
+    if options.due is None and decided.fire and (due := decided.fire.occurrence_unix_ms):
+        when = iso(due, decided.known.schedule.rule.zone)
+        return [
+            f"the run is for the occurrence of {when}, which did not succeed",
+            *decided.warnings,
+        ]
     what = f"stage {options.stage}" if options.stage else "all its jobs"
     return [f"a new run starts, with {what}", *decided.warnings]
 
@@ -229,11 +242,32 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
     known, site = await known_schedule(context, name, options.revision), site_of(context)
     schedule, now, overlap = known.schedule, context.timer.now_unix_ms(), options.overlap
     given = _overrides(schedule, options.params or {}, context.codecs)
+    if options.due is None and not options.occurrence_unix_ms:
+        return await _decide_for_now(
+            context, known, options, Interval(now, Cause.RUN, params=given)
+        )
+    series = await read_series(site, schedule, known.state, all_runs=True)
+    firings = series.firings
+    guards: Sequence[Compare] = ()
+    warnings: list[str] = []
     if options.due is None:
-        return _Decided(known, Interval(now, Cause.RUN, params=given), None, overlap)
-    firings = await read_firings(context.client, context.places, name)
-    times = await _only_interval(context, schedule, firings, options.due, now)
-    last = await _record_of(context, known, firings, *times)
+        due = options.occurrence_unix_ms
+        if not series.exists(due):
+            raise Refused("the occurrence has just been moved; nothing was started")
+        status = await read_status(site, series, due)
+        status.check_open(again=options.again)
+        guards = status.guards
+        starts = (await _timeline(context, schedule, firings)).interval_starts(due - 1, due, 1)
+        start = starts.get(due) or interval_start(schedule.rule, due)
+        last = await _record_of(context, known, firings, start, due)
+        if last.state == "owed":  # the steward does not settle skipped times
+            last = evolve(last, state="missing")
+    else:
+        start, due = await _only_interval(context, schedule, firings, options.due, now)
+        last = await _record_of(context, known, firings, start, due)
+        is_moved = series.ledger.of_run(due).due_unix_ms != due
+        if is_moved or any(fired.firing.is_for_now for fired in series.runs_of(due)):
+            warnings.append("this occurrence also has a run at another time, which this repeats")
     rerun = Rerun(given, options.again, stage_names(options.removed), options.stage)
     if last.state in ("waiting", "running"):
         if rerun.only_repairs and (retry := await _retry_of_living(site, last.id, rerun.removed)):
@@ -247,7 +281,37 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
         with nullcontext() if fire.stage else if_permitted():
             retry = await continuing(site, schedule, fire)
     overlap = overlap or (bool(known.standing) and _waits_for_itself(schedule))
-    return _Decided(known, fire, retry, overlap, await repairs.warnings([fire]))
+    warnings += await repairs.warnings([fire])
+    return _Decided(known, fire, retry, overlap, warnings, guards)
+
+
+async def _decide_for_now(
+    context: EditContext, known: ScheduleSnapshot, options: RunOptions, fire: Interval
+) -> _Decided:
+    """Decide a run without a due time. It counts for the last occurrence if that is unsent."""
+    site = site_of(context)
+    schedule = known.schedule
+    additional = _Decided(known, fire, None, options.overlap)
+    series = await read_series(site, schedule, known.state)
+    if (due := series.latest_due()) is None:
+        return additional
+    status = await read_status(site, series, due)
+    is_missed = status.state == "not run" and not series.was_stopped(due)
+    if status.state != "failed" and not is_missed:
+        return additional
+    when = iso(due, schedule.rule.zone)
+    hint = f"to repair that one, give --due {when} (due=)"
+    if schedule.pipeline is not None or fire.params:  # such a run does different work
+        warning = f"this run is for the time since the last due time, whose run failed; {hint}"
+        return additional if is_missed else evolve(additional, warnings=[warning])
+    warning = f"this run counts for the unsent occurrence of {when}, but not its interval; {hint}"
+    if options.repair:
+        try:
+            return await _decide(context, schedule.name, evolve(options, occurrence_unix_ms=due))
+        except Refused as error:  # such as for a durable function with recorded steps
+            warning = str(error)
+    fire = replace(fire, stands_for_unix_ms=due)
+    return evolve(additional, fire=fire, warnings=[warning], guards=status.guards)
 
 
 async def _retry_of_living(
@@ -278,16 +342,16 @@ async def _start(context: EditContext, decided: _Decided, fire: Interval) -> Sta
             unfilled = [] if fire.is_for_now else [no_new_backfill(context.places, known)]
             previous = ops.get(context.places.standing(name), prefix=True, limit=1)
             reply = await context.client.txn(
-                [*move.compare, *unfilled], [*move.ops, *purge], [previous]
+                [*move.compare, *unfilled, *decided.guards, *conditions_of(purge)],
+                [*move.ops, *purge],
+                [previous],
             )
     if reply is None:  # the role may edit the schedule, but not write to its queues
         _check_free(known, overlap=overlap)
-        return await request_run(site, known, fire, overlap=overlap)
+        return await request_run(site, known, fire, overlap=overlap, conditions=decided.guards)
     answer = reply.replies[0]
     if isinstance(answer, PutReply):
         await cancel_left(site, left)
-        if fire.is_for_now:
-            await _warn_if_no_repair(context, known, now)
         made = fire.continues or answer.key.rpartition(b"/")[2].decode()
         return JobId(known.schedule.queue, made) if known.schedule.pipeline is None else made
     assert isinstance(answer, RangeReply)
@@ -317,25 +381,6 @@ async def _record_of(
 ) -> IntervalRecord:
     known = evolve(known, backfill=None)  # its last run counts, even if another is to come
     return (await read_intervals(site_of(context), known, firings, {due_unix_ms: start_unix_ms}))[0]
-
-
-async def _warn_if_no_repair(
-    context: EditContext, known: ScheduleSnapshot, now_unix_ms: int
-) -> None:
-    """Warn somebody who may take a run for now for the repair of the last due time."""
-    schedule = known.schedule
-    if (due := previous_due(schedule.rule, now_unix_ms)) is None:
-        return
-    # The run has started, and the caller must learn its id.
-    with suppress(Unavailable), if_permitted():
-        firings = await read_firings(context.client, context.places, schedule.name)
-        if (await _record_of(context, known, firings, due, due)).state in FAILED:
-            log.warning(
-                "schedule %s: this run is for the time since the last due time, whose run did not "
-                "succeed; to repair that one, give --due %s (due=)",
-                schedule.name,
-                iso(due, schedule.rule.zone),
-            )
 
 
 def span(day: Day, zone: str) -> tuple[int, int]:

@@ -1,6 +1,9 @@
 """Tells whether the schedule and the origins of a dead job still stand behind it."""
 
 from collections.abc import Sequence
+from itertools import pairwise
+
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.protocol.requests import Compare
@@ -9,18 +12,24 @@ from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId, enqueued_revision
 from coord.workers.jobs.queries.lookup import JobStatus, find_moved
 from coord.workers.jobs.queries.restarts import undone_origin, why_replaced
-from coord.workers.jobs.run_info import RunInfo, run_of
+from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.schedules.changes.history import Version, read_history
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.pauses.gaps import with_gaps
-from coord.workers.schedules.pauses.repeats import repeat_of
+from coord.workers.schedules.occurrences.ledger import Ledger
+from coord.workers.schedules.occurrences.rescheduling import changes_times, reschedule
+from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.stops import is_paused
-from coord.workers.schedules.schedule import Once, Rule
-from coord.workers.timetable.intervals import NO_PIPELINE, Cause, Interval, last_runs, read_fired
+from coord.workers.schedules.schedule import Edit, ScheduleState
+from coord.workers.timetable.intervals import (
+    NO_PIPELINE,
+    Fired,
+    decode_fired,
+    read_fired,
+)
 from coord.workers.timetable.times import iso
 
 
@@ -43,29 +52,35 @@ async def objection(site: Site, found: JobStatus) -> tuple[str, list[Compare]]:
     was = next((it.edit.schedule for it in reversed(history) if it.revision <= began), None)
     if was and not was.starts_the_same(present):
         return f"its schedule {name} was corrected{note}, and it has the old arguments", []
-    if was and _is_moved(run, was.rule, present.rule, history):
-        return f"its schedule {name} was moved to another time, whose run takes its place", []
-    later = last_runs(await read_fired(site.client, site.places, name, run.number))
-    if (last := later.get(run.due_unix_ms)) and not last.firing.continues:
-        how = "marked as done" if last.job_id == NO_PIPELINE else f"run again as {last.job_id}"
+    own = decode_fired(at.firings(name), fired) if fired else None
+    due = (own and own.firing.stands_for_unix_ms) or run.due_unix_ms
+    if (moved := Ledger(_recorded(history, own)).of_run(due).due_unix_ms) != due:
+        return f"its occurrence of {name} was moved to {iso(moved, present.rule.zone)}", []
+    later = await read_fired(site.client, site.places, name, run.number)
+    reruns = [other for other in later if other.firing.occurrence_unix_ms == due]
+    if reruns and not reruns[-1].firing.continues:
+        last = reruns[-1].job_id
+        how = "marked as done" if last == NO_PIPELINE else f"run again as {last}"
         return f"its due time of {name} was {how}", []
     if 0 < job.expires_unix_ms <= now:
         return f"its run of {name} has expired at {iso(job.expires_unix_ms, run.zone)}", []
-    return "", [ops.modified(spec.key, "==", spec.mod_revision)]
+    next_run = at.firing(name, (later[-1].number if later else run.number) + 1)
+    return "", [ops.modified(spec.key, "==", spec.mod_revision), ops.missing(next_run, prefix=True)]
 
 
-def _is_moved(run: RunInfo, old: Rule, new: Rule, history: Sequence[Version]) -> bool:
-    """Tell whether an edit of the rule has given a run a second due time."""
-    times = with_gaps(new, ())
-    if isinstance(old, Once) and isinstance(new, Once):
-        return old.at_unix_ms != new.at_unix_ms
-    edited_unix_ms = 0
-    for each in reversed(history):
-        if each.edit.schedule and with_gaps(each.edit.schedule.rule, ()) != times:
-            break
-        edited_unix_ms = each.edit.at_unix_ms
-    ran = [Interval(run.due_unix_ms, Cause.DUE)]
-    return bool(edited_unix_ms and repeat_of(old, new, ran, edited_unix_ms))
+def _recorded(history: Sequence[Version], run: Fired | None) -> list[Edit]:
+    """Return the edits of a history, with the records that those of 0.7.0 lack since a run."""
+    edits = [version.edit for version in history[:1]]
+    for before, edit in pairwise(version.edit for version in history):
+        old = before.schedule
+        new = edit.schedule
+        records = edit.occurrences
+        if run and old and new and not records and edit.at_unix_ms >= run.firing.fired_unix_ms:
+            series = Series(old, ScheduleState(edit.at_unix_ms), edits, [run], edit.at_unix_ms)
+            if changes_times(old.rule, new.rule):
+                records = reschedule(series, new, next_period=False).records
+        edits.append(replace(edit, occurrences=records))
+    return edits
 
 
 async def replay_unseen(

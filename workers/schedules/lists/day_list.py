@@ -1,6 +1,6 @@
 """The due times of all schedules on one day, with what was or will be sent.
 
-Nothing is stored for this list. It follows from the edits, the state and the recorded runs of each
+The list has no keys of its own. It follows from the edits, the state and the recorded runs of each
 schedule, so it also has the days before an upgrade, and costs the steward nothing.
 """
 
@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from datetime import date
 from functools import lru_cache
 from heapq import nsmallest
+from itertools import pairwise
 from operator import attrgetter
 from typing import get_args
 
@@ -36,7 +37,9 @@ from coord.workers.schedules.lists.due_times import (
 )
 from coord.workers.schedules.lists.listing import IN_A_TURN
 from coord.workers.schedules.message import details_of, text_of
-from coord.workers.schedules.schedule import NO_JOB, Once, Schedule
+from coord.workers.schedules.occurrences.ledger import Ledger, id_text
+from coord.workers.schedules.pauses.gaps import is_skipped
+from coord.workers.schedules.schedule import NO_JOB, Edit, Once, Schedule, decode
 from coord.workers.schedules.starting.runs import read_outcomes
 from coord.workers.schedules.starting.stored_form import decode_state
 from coord.workers.timetable.days import date_of, days_from
@@ -66,14 +69,18 @@ class DueTime:
         at_unix_ms: its place in the day: the due time, or the start if it was due on another day.
         due_unix_ms: the due time.
         started_unix_ms: when its job was enqueued; 0 if it has none.
-        outcome: the state of its run. Without one, "planned", "paused", "skipped", "missed",
-            "waiting" for its turn, or "unknown" if the history no longer tells.
+        outcome: the state of its run. Without one, "planned", "paused", "skipped", "moved",
+            "missed", "waiting" for its turn, or "unknown" if the history no longer tells.
         note: the error of its run, or why it has none.
         id: its job or pipeline; None if there is none.
         cause: why its run was started; None without one.
         is_removed: whether its schedule has been removed since.
         ended_unix_ms: when its run ended, after all retries; 0 if it has not, or has no run.
         tags: those of its job.
+        occurrence: the ID for `act_on_occurrences`; "" for an additional run.
+        original_unix_ms: when it was first scheduled, if that was another time; otherwise 0.
+        moved_to_unix_ms: its new time, if this line shows where it was before; otherwise 0.
+        by, why: who skipped, paused, moved or dropped it, and the reason that they gave.
     """
 
     name: str
@@ -90,6 +97,11 @@ class DueTime:
     is_removed: bool
     ended_unix_ms: int = 0
     tags: tuple[str, ...] = ()
+    occurrence: str = ""
+    original_unix_ms: int = 0
+    moved_to_unix_ms: int = 0
+    by: str = ""
+    why: str = ""
 
 
 @frozen
@@ -148,7 +160,7 @@ class DayList:
             pasts = [each for each in self._known.values() if name in ("", each.name)]
             dues = Dues(period, OFTEN_ALONE if name else OFTEN)
             found, frequent, forgotten = await self._entries(pasts, dues, words)
-            removed = {each.name for each in pasts if each.versions[-1].timing is None}
+            known = self._known
         needs_all = bool(wanted) or totals
         await self._look_up(found if needs_all else [each for each in found if each.is_followed])
         found = [each for each in found if not (each.is_followed and each.outcome in _IN_VAIN)]
@@ -162,7 +174,7 @@ class DayList:
         return DayPage(
             day=first,
             zone=zone,
-            due_times=tuple(_line(each, each.name in removed) for each in shown),
+            due_times=tuple(_line(each, known[each.name.encode()]) for each in shown),
             count=len(found),
             after="/".join(map(str, _place(shown[-1]))) if len(rest) > limit else "",
             frequent=(*frequent,),
@@ -242,26 +254,64 @@ class DayList:
         for entry, outcome in zip(started, await read_outcomes(self._site, runs), strict=True):
             entry.outcome, entry.note = outcome.state, outcome.error
             entry.ended_unix_ms = outcome.ended_unix_ms
+            if entry.moved_to_unix_ms and entry.outcome in _IN_VAIN and not entry.is_followed:
+                entry.outcome = "moved"
 
 
-def _line(entry: Entry, is_removed: bool) -> DueTime:
+def _line(entry: Entry, past: Past) -> DueTime:
     schedule, run = entry.settings.schedule() or _UNREADABLE, entry.run
+    ledger = Ledger(past.versions)
+    due = entry.due_unix_ms
+    identity = ledger.at(entry.moved_to_unix_ms or due).id
+    edit = None if run else _deciding_edit(entry, past, identity, ledger.former_times[identity])
     return DueTime(
         name=entry.name,
         title=schedule.title,
         text=text_of(schedule),
         details=details_of(schedule),
         at_unix_ms=entry.at_unix_ms,
-        due_unix_ms=run.interval.due_unix_ms if run else entry.at_unix_ms,
+        due_unix_ms=run.interval.due_unix_ms if run and not due else due,
         started_unix_ms=run.interval.fired_unix_ms if run else 0,
         outcome=entry.outcome,
         note=entry.note,
         id=run.id if run and run.id != NO_PIPELINE else None,
         cause=run.interval.cause if run else None,
-        is_removed=is_removed,
+        is_removed=past.versions[-1].timing is None,
         ended_unix_ms=entry.ended_unix_ms,
         tags=schedule.job.tags,
+        occurrence=id_text(entry.name, identity) if due else "",
+        original_unix_ms=identity if identity in ledger.latest and identity != due else 0,
+        moved_to_unix_ms=entry.moved_to_unix_ms,
+        by=(edit.by or edit.user) if edit else "",
+        why=edit.why if edit else "",
     )
+
+
+def _deciding_edit(entry: Entry, past: Past, identity: int, former: set[int]) -> Edit | None:
+    """Return the edit because of which an occurrence does not run at the time of its line."""
+    times = {entry.at_unix_ms, *former}
+
+    def skips(version: Settings) -> bool:
+        timing = version.timing
+        return timing is not None and any(is_skipped(timing.rule, time) for time in times)
+
+    def decides(before: Settings, version: Settings) -> bool:
+        if entry.outcome == "paused":
+            return version.what == "pause" and version.since_unix_ms < entry.at_unix_ms
+        if entry.outcome == "skipped" and not entry.note:
+            return skips(version) and not skips(before)
+        return any(
+            record.id == identity
+            and (entry.outcome == "moved" or record.status != "scheduled")
+            and (record.was_unix_ms != record.due_unix_ms or record.status == "dropped")
+            for record in version.occurrences
+        )
+
+    if entry.outcome in ("paused", "skipped", "moved", "missed"):
+        for version, before in pairwise(reversed(past.versions)):
+            if decides(before, version):
+                return decode(version.value, Edit)
+    return None
 
 
 def _checked(outcomes: Collection[str]) -> set[str]:

@@ -75,7 +75,9 @@ def _take(past: Past, kvs: Sequence[KeyValue], count: int, period: Period) -> bo
         oldest, oldest_unix_ms = kv, interval.fired_unix_ms
         if (
             after_unix_ms < oldest_unix_ms <= until_unix_ms
-            or after_unix_ms < interval.due_unix_ms <= until_unix_ms
+            or after_unix_ms
+            < (interval.stands_for_unix_ms or interval.due_unix_ms)
+            <= until_unix_ms
         ):
             _, number, started = kv.key.rsplit(b"/", 2)
             runs.append(Started(int(number, 16), started.decode(), kv.create_revision, interval))

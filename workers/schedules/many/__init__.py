@@ -3,6 +3,7 @@
 actions            begins, finishes and undoes an action
 action_plans       what it would do to each schedule
 action_work        makes its edits, several at a time
+occurrence_actions sends, skips, moves or restores selected occurrences
 action_records     its record
 abandoned_actions  settles one that has failed, or whose process has died
 """

@@ -8,11 +8,12 @@ from attrs import Factory, evolve, frozen
 from msgspec.structs import replace
 
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
+from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NothingToUndo, ScheduleChanged
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.reconcile.merge import merge
-from coord.workers.schedules.changes.edits import Change, EditContext, there
+from coord.workers.schedules.changes.edits import Change, EditContext, site_of, there
 from coord.workers.schedules.changes.history import (
     Pause,
     Version,
@@ -22,11 +23,15 @@ from coord.workers.schedules.changes.history import (
     restored,
 )
 from coord.workers.schedules.changes.kind import ScheduleKind
-from coord.workers.schedules.changes.manual_runs import Day, span
-from coord.workers.schedules.checks import check_schedule
+from coord.workers.schedules.changes.manual_runs import Day, known_schedule, span
+from coord.workers.schedules.changes.occurrence_edits import OccurrenceEditor
+from coord.workers.schedules.changes.occurrence_status import read_series
+from coord.workers.schedules.checks import as_meant, check_schedule
 from coord.workers.schedules.many.action_records import ScheduleAction, find_action
+from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.pauses import gaps, stops
 from coord.workers.schedules.schedule import FOR_GOOD, Overlap, Schedule
+from coord.workers.schedules.starting.firing import unchanged
 from coord.workers.schedules.starting.owed import count_owed
 from coord.workers.schedules.starting.stored_form import decode_state
 from coord.workers.timetable.times import count_dues, dues, iso, next_due, parse_time
@@ -45,11 +50,13 @@ class Planned:
         revision: that of `before`; 0 for none.
         what: the kind of edit, for the history.
         warnings: what it would send, or not send, against the likely intention.
-        repeats: whether it would run again in a period that has had its run; see `next_period`.
+        repeats: whether an occurrence that has run would run again; see `next_period`.
         left: why it is left alone; "" if it is not.
         error: why it cannot be done; None if it can.
         restores, until_unix_ms, withdraws: as in the `Edit` that it would store.
         imported: for an import, what its row says, if that has to be recorded.
+        occurrences: if its times change, what happens to each occurrence near the present.
+        next_period, guards: as in `EditAuthor`.
     """
 
     name: str
@@ -65,6 +72,9 @@ class Planned:
     until_unix_ms: int = 0
     withdraws: tuple[int, ...] = ()
     imported: Schedule | None = None
+    occurrences: tuple[OccurrenceChange, ...] = ()
+    next_period: bool = False
+    guards: tuple[Compare, ...] = ()
 
     @property
     def is_change(self) -> bool:
@@ -134,10 +144,10 @@ class Planner:
                 warnings.append("it stays paused until it is resumed")
             new = replace(stops.with_stops_of(new, last), paused=last.paused or new.paused)
         new = new if keeps_stops and old and new.job == old.job else await self.context.fitted(new)
-        new = await self.context.as_stored(old, new, next_period=next_period)
-        await self.context.check_storable(old, new, warnings.append)
-        repeats = bool(warnings and await self.context.repeat(old, new))
-        return evolve(plan, after=new, warnings=tuple(warnings), repeats=repeats)
+        plan = await self._rescheduled(plan, new, next_period=next_period)
+        warnings += plan.warnings
+        await self.context.check_storable(old, there(plan.after, plan.name), warnings.append)
+        return evolve(plan, warnings=tuple(warnings))
 
     async def act(self, plan: Planned, action: str, time: Day | None = None) -> Planned:
         """Decide a pause until a time, a skip of one, an "unskip", a removal or a run."""
@@ -220,7 +230,7 @@ class Planner:
             raise NothingToUndo(f"schedule {plan.name!r} was never edited")
         number, after = restored(history, to, plan.before)
         plan = await self._with_settings(plan, after, next_period=next_period)
-        if to is None and (last := history[-1].edit.what) in ("pause", "skip"):
+        if to is None and (last := history[-1].edit.what) in ("pause", "skip", "move"):
             stays = f"this restores the settings of version {number}; the {last} stays"
             plan = evolve(plan, warnings=(*plan.warnings, stays))
         return evolve(plan, restores=number)
@@ -233,7 +243,7 @@ class Planner:
         made, was, present = history[at], history[at - 1].edit.schedule if at else None, plan.before
         if present is None and made.edit.schedule is not None:
             return evolve(plan, left=did(history[-1], "removed")) if was else plan
-        if made.edit.what not in ("pause", "resume", "skip", "unskip"):
+        if made.edit.what not in ("pause", "resume", "skip", "unskip", "move", "restore"):
             return await self._undo_edit(plan, history, at, next_period=next_period)
         if present is None or was is None:
             return plan
@@ -250,7 +260,7 @@ class Planner:
                 present, max(end, stops.pause_end(present, self._now)), self._now
             )
             return evolve(plan, after=after, what="pause", until_unix_ms=end)
-        return self._undo_skips(plan, history, at, present, was)
+        return await self._undo_gaps(plan, history, at)
 
     async def roll_back(self, plan: Planned, action: str, since_revision: int) -> Planned:
         """Like `undo`, but also end the stops of an action that has not taken place as a whole."""
@@ -298,31 +308,42 @@ class Planner:
     ) -> Planned:
         if after is None:
             return evolve(plan, after=None, what="undo")
-        after = await self.context.as_stored(plan.before, after, next_period=next_period)
-        warnings = await self.context.warnings(plan.before, after)
-        repeats = bool(warnings and await self.context.repeat(plan.before, after))
-        return evolve(plan, after=after, what="undo", warnings=tuple(warnings), repeats=repeats)
+        plan = await self._rescheduled(plan, after, next_period=next_period)
+        warnings = await self.context.warnings(plan.before, there(plan.after, plan.name))
+        return evolve(plan, what="undo", warnings=(*plan.warnings, *warnings))
 
-    def _undo_skips(
-        self, plan: Planned, history: Sequence[Version], at: int, present: Schedule, was: Schedule
-    ) -> Planned:
-        made, now = history[at].edit, self._now
-        for before, each in pairwise(history[at:]):
-            what, is_repeated = each.edit.what, each.edit.schedule == before.edit.schedule
-            if what == "unskip" or (what == "skip" and is_repeated):
-                return evolve(plan, left=did(each, "changed the skips of"))
-        old, new = gaps.gaps_of(was.rule), gaps.gaps_of(there(made.schedule, plan.name).rule)
-        if made.what == "skip":
-            added = {*new} - {*old}
-            moved = {gaps.moved(each, was.rule, present.rule.zone) for each in added}
-            after = gaps.ending(present, "skip", now, only=added | moved)
-        else:
-            after = present
-            for gap in (each for each in old if each not in new and each.last_unix_ms > now):
-                coming = replace(gap, first_unix_ms=max(gap.first_unix_ms, now + 1))
-                after = gaps.adding(after, coming, now)
+    async def _rescheduled(self, plan: Planned, new: Schedule, *, next_period: bool) -> Planned:
+        effect = await self.context.reschedule(plan.before, as_meant(new), next_period=next_period)
+        return evolve(
+            plan,
+            after=effect.schedule,
+            warnings=effect.warnings,
+            repeats=bool(effect.repeats_in),
+            occurrences=effect.changes,
+            next_period=next_period,
+        )
+
+    async def _undo_gaps(self, plan: Planned, history: Sequence[Version], at: int) -> Planned:
+        """Decide the undo of the skips and moves of one edit."""
+        made = history[at].edit
+        for before, later in pairwise(() if made.occurrences else history[at:]):
+            is_repeated = later.edit.schedule == before.edit.schedule
+            if later.edit.what == "unskip" or (later.edit.what == "skip" and is_repeated):
+                return evolve(plan, left=did(later, "changed the skips of"))
+        known = await known_schedule(self.context, plan.name)
+        series = await read_series(site_of(self.context), known.schedule, known.state)
+        editor = OccurrenceEditor(series)
+        reasons = editor.undo([version.edit for version in history[: at + 1]])
+        if editor.schedule == known.schedule:
+            return evolve(plan, left="; ".join(reasons))
         what = "unskip" if made.what == "skip" else "skip"
-        return evolve(plan, after=after, what=what) if after != present else plan
+        return evolve(
+            plan,
+            after=editor.schedule,
+            what="move" if made.occurrences else what,
+            warnings=tuple(reasons),
+            guards=tuple(unchanged(self.context.places, known)),
+        )
 
     @property
     def _now(self) -> int:
@@ -354,7 +375,7 @@ def _due_to_skip(schedule: Schedule, due: Day | None, now_unix_ms: int) -> int:
             raise Refused(f"schedule {schedule.name} is never due again")
         return wanted
     first, last = span(due, schedule.rule.zone)
-    found = list(islice(dues(gaps.with_gaps(schedule.rule, ()), first - 1, last), 2))
+    found = list(islice(dues(gaps.without_stops(schedule.rule), first - 1, last), 2))
     if len(found) != 1:
         raise Refused(f"{due} has {'several due times' if found else 'no due time'}")
     return found[0]

@@ -16,6 +16,7 @@ from coord.workers.schedules.changes.manual_runs import Day
 from coord.workers.schedules.checks import as_meant, check_schedule, not_permitted
 from coord.workers.schedules.job_settings import as_declared
 from coord.workers.schedules.many.action_plans import Planned
+from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.operations.reads import ScheduleReads
 from coord.workers.schedules.pauses import gaps, stops
 from coord.workers.schedules.schedule import (
@@ -34,11 +35,13 @@ class Preview:
         schedule: the schedule afterwards.
         warnings: what it would send against the likely intention.
         repeats_in: the period in which it would run again, such as "day"; "" for none.
+        occurrences: if its times change, what happens to each occurrence near the present.
     """
 
     schedule: Schedule
     warnings: tuple[str, ...]
     repeats_in: str
+    occurrences: tuple[OccurrenceChange, ...] = ()
 
 
 class ScheduleEdits(ScheduleReads):
@@ -80,6 +83,7 @@ class ScheduleEdits(ScheduleReads):
         declared = (await self._catalog()).options(job.name) if job.retry_for_ms else None
         schedule = await self._context.fitted(schedule, declared)
         await self._context.check_storable(old, schedule)
+        tell(schedule.name, (await self._context.reschedule(old, schedule)).warnings, None)
         if old and stops.ends_a_stop(old, schedule, self.timer.now_unix_ms()):
             tell(schedule.name, ["`set` ends its pause or its skips; `edit` would keep them"], None)
         return await self._context.put(
@@ -103,8 +107,8 @@ class ScheduleEdits(ScheduleReads):
             name: the name of the schedule.
             unset: the names of arguments to delete, or entries such as "params.region".
             by, why, revision: as for `set`.
-            next_period: if new times would repeat a run of today, or of this week or month, leave
-                that one out. Otherwise it is logged as a warning.
+            next_period: keep an occurrence that has already run from running at its new time.
+                Otherwise it runs again, and a warning is logged.
             settings: those of a file for `coord apply`. The entries of `args`, `params` and
                 `headers` are added to the stored ones.
 
@@ -169,11 +173,12 @@ class ScheduleEdits(ScheduleReads):
         self, old: Schedule | None, new: Schedule, *, next_period: bool = False
     ) -> Preview:
         """Return what `update` would make of a change to a valid schedule; nothing is changed."""
-        new = await self._context.as_stored(old, new, next_period=next_period)
-        repeat = await self._context.repeat(old, new)
+        effect = await self._context.reschedule(old, as_meant(new), next_period=next_period)
+        new = effect.schedule
         warnings = [str(not_permitted(name)) for name in await self._context.denied([new.name])]
+        warnings += effect.warnings
         warnings += await self._context.warnings(old, new)
-        return Preview(new, tuple(warnings), repeat.unit if repeat else "")
+        return Preview(new, tuple(warnings), effect.repeats_in, effect.changes)
 
     @recorded("schedule", is_rare=True)
     async def pause(

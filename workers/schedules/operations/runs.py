@@ -52,12 +52,16 @@ class ScheduleRuns(ScheduleReads):
         removed: Collection[str] | None = None,
         idempotency_key: str | None = None,
         stage: str = "",
+        repair: bool = False,
         warn: Callable[[str], object] | None = None,
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change.
 
         If the pipeline of `due` has failed or still waits, it continues by the current definition,
         and keeps its finished work. A due time that has succeeded is repeated, with a warning.
+
+        Without `due` and `params`, a job takes the place of the last occurrence if that failed or
+        was missed. The dead job of that occurrence is then only retried with `force`.
 
         Args:
             name: the name of the schedule.
@@ -71,6 +75,7 @@ class ScheduleRuns(ScheduleReads):
             idempotency_key: for 24 hours, this user's calls with this key start only one run, and
                 all return its id.
             stage: run only this stage for `due`, by the current definition.
+            repair: in that case, also give the run the due time and interval of that occurrence.
             warn: gets the warnings, which are otherwise logged.
 
         Returns:
@@ -94,6 +99,7 @@ class ScheduleRuns(ScheduleReads):
             "again": again,
             "removed": stage_names(removed),
             **({"stage": stage} if stage else {}),
+            **({"repair": True} if repair else {}),
         }
         if idempotency_key is None:
             return await self._run(name, self._context, given | {"warn": warn})
@@ -125,9 +131,10 @@ class ScheduleRuns(ScheduleReads):
         again: bool = False,
         removed: Collection[str] | None = None,
         stage: str = "",
+        repair: bool = False,
     ) -> tuple[str, ...]:
         """Return lines that say what `run` would run and repeat, or refuse as it would."""
-        options = RunOptions(overlap, due, params, revision, again, removed, stage)
+        options = RunOptions(overlap, due, params, revision, again, removed, stage, repair)
         return tuple(await manual_runs.plan_run(self._context, name, options))
 
     @recorded("schedule")

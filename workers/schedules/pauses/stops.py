@@ -35,7 +35,7 @@ def has_same_settings(one: Schedule | None, other: Schedule | None) -> bool:
 
 def ends_a_stop(old: Schedule, new: Schedule, now_unix_ms: int) -> bool:
     """Tell whether replacing a schedule ends its pause, or drops a gap that is not over."""
-    coming = {each for each in gaps.gaps_of(old.rule) if each.last_unix_ms > now_unix_ms}
+    coming = {each for each in gaps.gaps_of(old.rule) if each.end_unix_ms > now_unix_ms}
     return not new.paused and (old.paused or not coming <= {*gaps.gaps_of(new.rule)})
 
 

@@ -22,6 +22,7 @@ from coord.workers.schedules.pauses.gaps import paused_until
 from coord.workers.schedules.schedule import (
     CatchUp,
     Cause,
+    Occurrence,
     Rule,
     Schedule,
     ScheduleState,
@@ -127,6 +128,17 @@ def noting_edit(
     if is_single and new is not None and next_due(new.rule, now_unix_ms) is not None:
         return []
     return noting(places, old, after_unix_ms, until_unix_ms, count)
+
+
+def noting_move(
+    places: SchedulePlaces, name: str, occurrences: Iterable[Occurrence], now_unix_ms: int
+) -> Iterator[TxnOp]:
+    """Yield the operations by which occurrences that move into the future are no longer lost."""
+    has_none = ops.missing(places.misses(name), prefix=True)
+    for moved in occurrences:
+        if moved.was_unix_ms <= now_unix_ms < moved.due_unix_ms:
+            yield ops.txn([has_none], [], [ops.put(places.made_up(name, moved.was_unix_ms))])
+            yield ops.delete(places.space.expired_due(name, moved.was_unix_ms))
 
 
 def forgetting(places: SchedulePlaces, name: str, before_unix_ms: int) -> TxnOp:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, Refused
 from coord.process.lazy_log import LazyLog
-from coord.protocol.requests import TxnOp
+from coord.protocol.requests import Compare, Txn, TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.codecs.chain import Codecs
@@ -455,6 +455,11 @@ async def superseding(site: Site, schedule: str, fire: Interval) -> list[TxnOp]:
     if await found_steps(site, failed):
         raise Refused("it was retried meanwhile, and has recorded steps since")
     return []
+
+
+def conditions_of(purge: Sequence[TxnOp]) -> list[Compare]:
+    """Return the conditions that the job which `superseding` deletes has not been retried."""
+    return [condition for step in purge if isinstance(step, Txn) for condition in step.compare]
 
 
 async def _has_succeeded(site: Site, schedule: str, fire: Interval) -> bool:

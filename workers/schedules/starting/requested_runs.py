@@ -40,6 +40,7 @@ from coord.workers.schedules.starting.firing import (
 )
 from coord.workers.schedules.starting.repairs import (
     cancel_left,
+    conditions_of,
     continuing,
     left_children,
     superseding,
@@ -82,7 +83,12 @@ class StopRequest(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 async def request_run(
-    site: Site, known: ScheduleSnapshot, interval: Interval, *, overlap: bool
+    site: Site,
+    known: ScheduleSnapshot,
+    interval: Interval,
+    *,
+    overlap: bool,
+    conditions: Sequence[Compare] = (),
 ) -> StartedId | None:
     """Let the steward start a run; return its id, or None if the schedule has changed meanwhile.
 
@@ -97,7 +103,7 @@ async def request_run(
     receipts = Receipts.written_by(client) or Receipts.of(site, place, ("", "run", token), None)
     scope, prefix = (it.removeprefix(place).decode() for it in (receipts.scope, receipts.prefix))
     key, request = place + _RUN + token.encode(), RunRequest(interval, overlap, scope, prefix)
-    guards = [*unchanged(at, known), no_new_backfill(at, known)]
+    guards = [*unchanged(at, known), no_new_backfill(at, known), *conditions]
     state = known.state_value or encode_state(known.state)
     if not (revision := await _send(site, name, key, request, state, guards)):
         return None
@@ -236,6 +242,7 @@ async def _start(tenure: Tenure, site: Site, name: str, kv: KeyValue) -> None:
     purge = await _superseded(site, known, interval) if interval.replaces else []
     proof = [ops.modified(key, "==", kv.mod_revision) for key in (kv.key, at.state(name))]
     proof.append(ops.modified(at.backfill(name), "<", kv.mod_revision))
+    proof += conditions_of(purge)
     scope, prefix = (at.receipts_of(name) + it.encode() for it in (request.scope, request.prefix))
     left = await left_children(site, name, interval)
     receipt = await Receipts(site, scope, prefix).once(

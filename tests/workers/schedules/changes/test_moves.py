@@ -22,7 +22,7 @@ def kit():
     [
         ("0 20 * * *", "UTC", 8, "Asia/Tokyo", []),
         ("0 20 * * *", "UTC", 12, "Asia/Tokyo", ["the new time 2031"]),
-        ("0 8 * * *", "Asia/Tokyo", 1, "UTC", ["it has run today"]),
+        ("0 8 * * *", "Asia/Tokyo", 1, "UTC", ["the occurrence of"]),
     ],
 )
 def test_a_run_belongs_to_the_day_of_its_own_zone(kit, line, old, hour, new, told):

@@ -12,13 +12,11 @@ from coord.workers.errors import ScheduleChanged
 from coord.workers.jobs.job import DAY_MS, Job
 from coord.workers.schedules.message import details_of
 from coord.workers.schedules.pauses.gaps import PAST_GAPS_KEPT, gaps_of
-from coord.workers.schedules.pauses.repeats import repeat_of
-from coord.workers.schedules.schedule import Cause, Cron, Once, Overlap, Schedule
+from coord.workers.schedules.schedule import Cron, Once, Overlap, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.timetable.calendar import Calendar
-from coord.workers.timetable.intervals import Interval
-from coord.workers.timetable.times import next_due, parse_time
+from coord.workers.timetable.times import parse_time
 
 HOUR_MS = 3_600_000
 NOON = Schedule("s", Job("f"), Cron("0 12 * * *"), overlap=Overlap.ALLOW)  # it is 22 Nov, 10:00:30
@@ -60,7 +58,7 @@ async def test_a_move_that_loses_a_skip_says_so(world: ScheduleWorld) -> None:
     await started(world, rule=Cron("0 12,18 * * *"))
     await world.schedules.skip("s")
     old = (await world.schedules.find("s")).schedule
-    new = replace(old, rule=replace(old.rule, line="0 13,18 * * *"))
+    new = replace(old, rule=replace(old.rule, line="0 18 * * *"))
     (warning,) = (await world.schedules.preview(old, new)).warnings
     assert "skipped due time 2026-11-22T12:00:00" in warning
 
@@ -145,37 +143,9 @@ async def test_a_moved_push_warns_or_begins_tomorrow(world: ScheduleWorld) -> No
     await world.advance_to("2026-11-22T12:30")
     preview = await world.schedules.preview(NOON, replace(NOON, rule=Cron("0 20 * * *")))
     assert preview.repeats_in == "day"
-    assert "has run today already" in preview.warnings[0]
+    assert "has already run" in preview.warnings[0]
     await world.schedules.edit("s", cron="0 20 * * *", next_period=True)
     assert await sent_within(world, 2) == ["22T12:00", "23T20:00"]
-
-
-@pytest.mark.parametrize(
-    ("old", "new", "ran", "unit", "then"),
-    [
-        ("0 9 * * *", "0 22 * * *", ["23T09"], "day", "11-24T22:00"),
-        ("0 9 * * MON", "0 9 * * THU", ["23T09"], "week", "12-03T09:00"),
-        ("0 9 2 * *", "0 9 28 * *", ["02T09"], "month", "12-28T09:00"),
-        ("0 * * * *", "45 * * * *", ["23T10"], "hour", "11-23T11:45"),
-        ("0 9,18 * * *", "0 11,18 * * *", ["23T09"], "day", "11-23T18:00"),
-        ("0 9 * * *", "0 8 * * *", ["23T09"], "", ""),
-        ("0 9 * * *", "0 9,18 * * *", ["23T09"], "", ""),
-        ("0 11 * * *", "0 22 * * *", ["22T11"], "", ""),
-        ("*/5 * * * *", "*/10 * * * *", ["23T10"], "", ""),
-    ],
-)
-def test_an_edit_repeats_a_run_if_its_period_gets_one_too_many(
-    old: str, new: str, ran: list[str], unit: str, then: str
-) -> None:
-    zone = "America/Los_Angeles"
-    now = parse_time("2026-11-23T10:30", zone)
-    dues = [parse_time(f"2026-11-{each}:00", zone) for each in ran]
-    firings = [Interval(due, Cause.DUE, due) for due in dues] + [Interval(now, Cause.RUN, now)]
-    repeat = repeat_of(Cron(old, zone), Cron(new, zone), firings, now)
-    assert (repeat.unit if repeat else "") == unit
-    if repeat:
-        rule = Cron(new, zone, Calendar(gaps=(repeat.gap,)))
-        assert next_due(rule, now) == parse_time(f"2026-{then}", zone)
 
 
 @in_world
@@ -322,19 +292,18 @@ def test_a_move_to_a_time_that_has_passed_warns_of_the_lost_run(kit):
     assert warnings_of(kit, time="16:00") == ()
 
 
-def test_a_skip_that_spreads_to_other_days_warns(kit):
+def test_a_skip_does_not_spread_to_other_days(kit):
     kit.schedules.edit("s", cron="0 19 * * TUE")
     kit.schedules.skip("s")
     assert warnings_of(kit, days="Thu") == ()
-    (warning,) = warnings_of(kit, days="Mon-Fri")
-    assert "4 other days from 2027-03-01 to 2027-03-05" in warning
+    kit.schedules.edit("s", cron="0 19 * * MON-FRI")
+    assert kit.schedules.find("s").skips_unix_ms == (parse_time("2027-03-02T19:00"),)
 
 
-def test_stops_that_cannot_follow_into_another_zone_warn(kit):
+def test_a_pause_that_cannot_follow_into_another_zone_warns(kit):
     kit.schedules.skip("s", due="2027-03-10")
     kit.schedules.pause("s", until="2027-03-03")
-    skip, pause = warnings_of(kit, zone="Asia/Tokyo", time="04:00")
-    assert "leaves out 2027-03-11" in skip
+    (pause,) = warnings_of(kit, zone="Asia/Tokyo", time="04:00")
     assert "ends at 2027-03-03T09:00:00+09:00" in pause
 
 

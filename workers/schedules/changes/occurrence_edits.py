@@ -1,0 +1,132 @@
+"""Decides how a skip, a move or a restore of single occurrences changes the gaps of a schedule."""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from coord.errors import Refused
+from coord.workers.schedules.checks import check_rule
+from coord.workers.schedules.occurrences.ledger import Ledger
+from coord.workers.schedules.occurrences.pairing import local_day
+from coord.workers.schedules.occurrences.series import Series
+from coord.workers.schedules.pauses import gaps
+from coord.workers.schedules.schedule import Edit, Occurrence, Schedule
+from coord.workers.timetable.calendar import Gap
+from coord.workers.timetable.times import is_due, is_in_pause, iso
+
+MOVES_LEVEL = 4
+
+
+class OccurrenceEditor:
+    """Collects changes in `schedule`. A method that raises has changed nothing."""
+
+    def __init__(self, series: Series) -> None:
+        self._series = series
+        self._now = series.now_unix_ms
+        self.schedule = series.schedule
+
+    def skip(self, found: Occurrence) -> None:
+        """Skip an upcoming occurrence."""
+        self._check_upcoming(found)
+        if not gaps.is_skipped(self.schedule.rule, found.due_unix_ms):
+            self._accept(gaps.adding(self.schedule, Gap.skip(found.due_unix_ms), self._now))
+
+    def restore(self, found: Occurrence) -> int:
+        """Undo the skip of an upcoming occurrence, or else its move; return its time."""
+        self._check_upcoming(found)
+        if gaps.is_skipped(self.schedule.rule, found.due_unix_ms):
+            self._accept(gaps.unskipping(self.schedule, found.due_unix_ms, self._now))
+            return found.due_unix_ms
+        if found.slot_unix_ms == found.due_unix_ms:
+            raise Refused("it is neither skipped nor moved")
+        self.move(found, found.slot_unix_ms)
+        return found.slot_unix_ms
+
+    def move(self, found: Occurrence, to_unix_ms: int) -> None:
+        """Let an occurrence run at a time in the future, even if it was skipped."""
+        rule = self.schedule.rule
+        if to_unix_ms <= self._now:
+            raise Refused(f"{iso(to_unix_ms, rule.zone)} has passed")
+        if self.schedule.paused or is_in_pause(rule, to_unix_ms):
+            raise Refused("its schedule is paused at that time; resume the schedule first")
+        self.place(found, to_unix_ms)
+
+    def place(self, found: Occurrence, to_unix_ms: int) -> None:
+        """Give an occurrence any time. At a time in the past, it does not run by itself."""
+        rule = self.schedule.rule
+        slot = found.slot_unix_ms
+        due = found.due_unix_ms
+        if self.schedule.pipeline is not None and (
+            due <= self._now or local_day(due, rule.zone) != local_day(to_unix_ms, rule.zone)
+        ):
+            raise Refused(
+                "a pipeline processes the day of its run, so it can only move within that day, "
+                "and before it is due"
+            )
+        if to_unix_ms != due and is_due(gaps.without_stops(rule), to_unix_ms):
+            raise Refused(f"its schedule has another occurrence at {iso(to_unix_ms, rule.zone)}")
+        if self._series.of_slot(slot).id != found.id:
+            raise Refused("an edit has given its place to another occurrence")
+        schedule = gaps.unskipping(self.schedule, due, self._now)
+        schedule = gaps.unskipping(schedule, to_unix_ms, self._now)
+        others = (gap for gap in gaps.gaps_of(schedule.rule) if gap != Gap.move(slot, due))
+        schedule = replace(schedule, rule=gaps.with_gaps(rule, others))
+        if to_unix_ms != slot or not is_due(gaps.with_gaps(rule, ()), slot):
+            schedule = gaps.adding(schedule, Gap.move(slot, to_unix_ms), self._now)
+        self._accept(schedule)
+
+    def undo(self, edits: Sequence[Edit]) -> list[str]:
+        """Undo the skips and moves of the last of some edits; return why any move must stay."""
+        series = self._series
+        made = edits[-1]
+        stopped_before = _stopped(edits[:-1], made.at_unix_ms)
+        stopped_after = _stopped(edits, made.at_unix_ms)
+        moved = {record.id: record for record in made.occurrences}
+        reasons: list[str] = []
+        for identity in sorted({*moved, *(stopped_before ^ stopped_after)}):
+            found = series.at(series.ledger.due_of(identity))
+            due = found.due_unix_ms
+            is_skipped = identity in stopped_before
+            if record := moved.get(identity):
+                is_skipped = is_skipped or gaps.is_skipped(self.schedule.rule, due)
+                try:
+                    due = self._move_back(found, record, made.at_unix_ms)
+                except Refused as error:
+                    reasons.append(f"{iso(due, self.schedule.rule.zone)} stays: {error}")
+                    continue
+            self._accept(gaps.unskipping(self.schedule, due, self._now))
+            if is_skipped and due > self._now:
+                self._accept(gaps.adding(self.schedule, Gap.skip(due), self._now))
+        return reasons
+
+    def _move_back(self, found: Occurrence, move: Occurrence, moved_unix_ms: int) -> int:
+        self._check_upcoming(found)
+        if found.due_unix_ms != move.due_unix_ms:
+            raise Refused("it has been moved again")
+        was = move.was_unix_ms
+        if was > moved_unix_ms:
+            if was == move.slot_unix_ms:  # it follows the rule again, which may have changed
+                was = found.slot_unix_ms
+            if was <= self._now:
+                raise Refused("its earlier time has passed")
+        self.place(found, was)
+        return was
+
+    def _check_upcoming(self, found: Occurrence) -> None:
+        if found.due_unix_ms <= self._now:
+            raise Refused("its time has passed")
+        if found.status == "dropped":
+            raise Refused("an edit has dropped it; you can still send it or move it")
+
+    def _accept(self, schedule: Schedule) -> None:
+        check_rule(schedule.rule)
+        self.schedule = schedule
+
+
+def _stopped(edits: Sequence[Edit], now_unix_ms: int) -> set[int]:
+    """Return the identities of the occurrences that are skipped or dropped after some edits."""
+    ledger = Ledger(edits)
+    schedule = edits[-1].schedule
+    skipped = gaps.skipped_dues(schedule.rule, now_unix_ms) if schedule else []
+    dropped = {record.id for record in ledger.latest.values() if record.status == "dropped"}
+    return dropped | {ledger.at(due).id for due in skipped}

@@ -1,0 +1,81 @@
+"""Reads the occurrences of a schedule, and whether one of them still needs a run."""
+
+from typing import Literal
+
+from attrs import frozen
+
+from coord.client import ops
+from coord.errors import Refused
+from coord.protocol.requests import Compare
+from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.paging import read_keys
+from coord.workers.jobs.site import Site
+from coord.workers.schedules.changes.history import read_last_edits
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.occurrences.ledger import EDITS_READ
+from coord.workers.schedules.occurrences.series import Series
+from coord.workers.schedules.schedule import Schedule, ScheduleState
+from coord.workers.schedules.starting.intervals import FAILED, complete_since
+from coord.workers.schedules.starting.owed import is_owed
+from coord.workers.schedules.starting.runs import read_firings, read_runs
+from coord.workers.schedules.starting.stored_form import decode_state
+
+RECENT_RUNS = 100
+_REASONS = {
+    "succeeded": "it has already succeeded",
+    "unknown": "the history no longer shows whether it succeeded",
+    "running": "its run has not finished",
+    "waiting": "it is due, and is waiting for a worker or for the previous run",
+}
+
+
+@frozen
+class Status:
+    """How far an occurrence has come, and the conditions that no retry has changed this since."""
+
+    state: Literal["upcoming", "not run", "failed", "waiting", "running", "succeeded", "unknown"]
+    guards: tuple[Compare, ...] = ()
+
+    @property
+    def may_have_succeeded(self) -> bool:
+        """Whether a further run could be a repetition."""
+        return self.state in ("succeeded", "unknown")
+
+    def check_open(self, *, again: bool = False) -> None:
+        """Raise Refused unless it may get a run; `again` allows a repetition."""
+        if self.state in _REASONS and not (again and self.may_have_succeeded):
+            raise Refused(_REASONS[self.state])
+
+
+async def read_series(
+    site: Site, schedule: Schedule, state: ScheduleState | None = None, *, all_runs: bool = False
+) -> Series:
+    """Return the occurrences of a schedule. Without `state`, it is read too."""
+    places = SchedulePlaces(site.places)
+    if state is None and (stored := only(await site.client.get(places.state(schedule.name)))):
+        state = decode_state(stored.value, schedule.rule)
+    state = state or ScheduleState(site.timer.now_unix_ms())
+    edits = await read_last_edits(site.client, places, schedule.name, EDITS_READ)
+    after = 0 if all_runs else state.firings - RECENT_RUNS
+    firings = await read_firings(site.client, places, schedule.name, after) if state.firings else []
+    return Series(schedule, state, edits, firings, site.timer.now_unix_ms())
+
+
+async def read_status(site: Site, series: Series, due_unix_ms: int) -> Status:
+    """Return the status of the occurrence that is scheduled at a time."""
+    if due_unix_ms > series.now_unix_ms:
+        return Status("upcoming")
+    if not (firings := series.runs_of(due_unix_ms)):
+        if series.is_undecided(due_unix_ms) or is_owed(series.state, due_unix_ms):
+            return Status("waiting")
+        return Status("not run" if due_unix_ms > complete_since(series.firings) else "unknown")
+    # A retry deletes the outcome of its run. Only the last run can be retried without force.
+    key = site.places.run_outcome(series.schedule.name, firings[-1].number)
+    (outcome,) = await read_keys(site.client, [key])
+    guards = (ops.modified(key, "==", outcome.mod_revision if outcome else 0),)
+    states = {run.state for run in await read_runs(site, series.schedule, firings)}
+    if states & {"waiting", "running"}:
+        return Status("running", guards)
+    if states <= FAILED:
+        return Status("failed", guards)
+    return Status("succeeded" if "done" in states else "unknown", guards)

@@ -1,0 +1,87 @@
+"""Looks up the occurrences that edits have recorded, and converts their IDs to and from text."""
+
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Protocol
+
+from coord.errors import ErrorCode, Misuse
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.schedules.schedule import Occurrence
+from coord.workers.timetable.times import iso, parse_time
+
+EDITS_READ = 256  # an occurrence that none of these has changed is identified by its time
+
+
+class Recording(Protocol):
+    """An edit, or the part of it that the list of a day decodes."""
+
+    @property
+    def occurrences(self) -> tuple[Occurrence, ...]:
+        """The occurrences that it changed."""
+
+
+class Ledger:
+    """The occurrences that some edits have changed; give the oldest edit first.
+
+    Attributes:
+        latest: the last record of each occurrence, by identity.
+        former_times: the times at which each was scheduled before, by identity.
+    """
+
+    def __init__(self, edits: Iterable[Recording]) -> None:
+        self.latest: dict[int, Occurrence] = {}
+        self.former_times = defaultdict[int, set[int]](set)
+        self._id_of_run: dict[int, int] = {}
+        for edit in [*edits][-EDITS_READ:]:
+            for record in edit.occurrences:
+                self.latest.pop(record.id, None)  # keeps the newest records last
+                self.latest[record.id] = record
+                self.former_times[record.id].add(record.was_unix_ms)
+                self._id_of_run[record.ran_unix_ms] = record.id
+        # Another occurrence may have taken over the time of a dropped one.
+        records = sorted(self.latest.values(), key=lambda record: record.status != "dropped")
+        self.by_due = {record.due_unix_ms: record for record in records}
+
+    def at(self, due_unix_ms: int) -> Occurrence:
+        """Return the occurrence that is scheduled at a time, assuming that there is one."""
+        if record := self.by_due.get(due_unix_ms):
+            return record
+        identity = due_unix_ms
+        while identity in self.latest:  # the first occurrence at this time has moved away
+            identity += 1
+        return Occurrence(identity, due_unix_ms, due_unix_ms)
+
+    def of_run(self, due_unix_ms: int) -> Occurrence:
+        """Return the occurrence of a run with this due time; it may have moved since."""
+        identity = self._id_of_run.get(due_unix_ms)
+        return self.at(due_unix_ms) if identity is None else self.latest[identity]
+
+    def due_of(self, identity: int) -> int:
+        """Return the time at which an occurrence is scheduled; the reverse of `at`."""
+        if record := self.latest.get(identity):
+            return record.due_unix_ms
+        while identity - 1 in self.latest:
+            identity -= 1
+        return identity
+
+
+def id_text(name: str, identity: int) -> str:
+    """Return the public ID of an occurrence, such as "lunch/2031-03-03T10:30:00Z"."""
+    return f"{name}/{iso(identity)}"
+
+
+def parse_id(text: str) -> tuple[str, int]:
+    """Return the name of the schedule and the identity in a public ID.
+
+    Raises:
+        Misuse: the text is not such an ID.
+    """
+    name, _, time = text.strip().partition("/")
+    try:
+        return check_name("schedule", name), parse_time(time)
+    except Misuse:
+        raise Misuse(
+            f"{text!r:.200} is not an occurrence ID such as lunch/2031-03-03T10:30:00Z; "
+            "take it from the list of a day",
+            ErrorCode.INVALID_OPTION,
+        ) from None

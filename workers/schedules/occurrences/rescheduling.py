@@ -1,0 +1,279 @@
+"""Works out what an edit does to occurrences. The preview and the edit both call `reschedule`."""
+
+from collections.abc import Iterator, Sequence
+from typing import Literal, TypeAlias
+
+from attrs import frozen
+from msgspec.structs import replace
+
+from coord.workers.jobs.job import DAY_MS
+from coord.workers.schedules.occurrences.ledger import Ledger, id_text
+from coord.workers.schedules.occurrences.pairing import (
+    HOUR_MS,
+    Pair,
+    local_day,
+    pairs,
+    pattern_of,
+    step_ms,
+)
+from coord.workers.schedules.occurrences.series import Series
+from coord.workers.schedules.pauses import gaps
+from coord.workers.schedules.schedule import Edit, Occurrence, Once, Rule, Schedule
+from coord.workers.timetable.calendar import Gap
+from coord.workers.timetable.times import is_due, is_in_pause, iso
+
+Effect: TypeAlias = Literal[
+    "unchanged", "moved", "added", "repeated", "not_repeated", "skipped", "paused", "passed",
+    "dropped",
+]  # fmt: skip
+_TEXTS: dict[Effect, str] = {
+    "unchanged": "{before} stays as it is",
+    "moved": "{before} moves to {after}",
+    "added": "{after} is added",
+    "repeated": "the occurrence of {before} has already run, and runs again at {after}",
+    "not_repeated": "the occurrence of {before} has already run, and does not run again",
+    "skipped": "{after} stays skipped",
+    "paused": "{after} falls into a pause",
+    "passed": (
+        "the new time {after} has passed, so the run of {before} is left out "
+        "unless you send it from the list of that day"
+    ),
+    "dropped": "{before} is dropped",
+}
+_PERIODS = {"year": 365 * DAY_MS, "month": 28 * DAY_MS, "week": 7 * DAY_MS, "day": 2 * HOUR_MS + 1}
+
+
+@frozen
+class OccurrenceChange:
+    """What an edit does to one occurrence.
+
+    Attributes:
+        occurrence: its ID.
+        before_unix_ms: its scheduled time before the edit; 0 if it is added.
+        after_unix_ms: its scheduled time after the edit.
+        effect: it runs at that time if this is "unchanged", "moved", "added" or "repeated". It does
+            not with "not_repeated", "skipped", "paused", "passed" or "dropped".
+        text: the same as a sentence.
+    """
+
+    occurrence: str
+    before_unix_ms: int
+    after_unix_ms: int
+    effect: Effect
+    text: str
+
+
+@frozen
+class Rescheduled:
+    """The result of `reschedule`.
+
+    Attributes:
+        schedule: the schedule to store, whose skips and moves have followed their occurrences.
+        records: for the history.
+        changes: the nearby occurrences, earliest first.
+        warnings: the changes that the editor probably did not intend.
+        repeats_in: if an occurrence runs again, the period of the rule, such as "day".
+    """
+
+    schedule: Schedule
+    records: tuple[Occurrence, ...] = ()
+    changes: tuple[OccurrenceChange, ...] = ()
+    warnings: tuple[str, ...] = ()
+    repeats_in: str = ""
+
+
+def changes_times(old: Rule, new: Rule) -> bool:
+    """Tell whether two rules differ in more than their skips and pauses."""
+    return old != new and gaps.without_stops(old) != gaps.without_stops(new)
+
+
+def reschedule(
+    series: Series, new: Schedule, *, next_period: bool, can_move: bool = True
+) -> Rescheduled:
+    """Return the effect of replacing a schedule. Giving it its own result changes nothing more.
+
+    Args:
+        series: the schedule before the edit.
+        new: the schedule that was asked for.
+        next_period: whether an occurrence that has run is kept from running at its new time.
+        can_move: whether all workers know moves; otherwise a skip prevents that run.
+    """
+    paired = pairs(series, new.rule)
+    if pattern_of(series.schedule.rule) != pattern_of(new.rule):
+        new = _with_carried_gaps(series, new, paired, next_period=next_period, can_move=can_move)
+    return _Comparison(series, new).result(paired)
+
+
+def _with_carried_gaps(
+    series: Series, new: Schedule, paired: Sequence[Pair], *, next_period: bool, can_move: bool
+) -> Schedule:
+    """Return a schedule whose skips and moves are at the new slots of their occurrences."""
+    old = series.schedule.rule
+    now = series.now_unix_ms
+    shared = gaps.with_gaps(
+        old, (gap for gap in gaps.gaps_of(old) if gap in gaps.gaps_of(new.rule))
+    )
+    moves = gaps.moves_of(shared)
+    left: set[Gap] = set()
+    added: list[Gap] = []
+    for found, slot in paired:
+        if found is None or slot is None or slot == found.slot_unix_ms:
+            continue
+        due = found.due_unix_ms
+        is_moved = moves.get(found.slot_unix_ms) == due and max(found.slot_unix_ms, due) > now
+        has_started = series.has_started(due)
+        is_skipped = gaps.is_skipped(shared, due) and not has_started
+        is_reused = _is_reused(series, found, new.rule)
+        left.add(Gap.move(found.slot_unix_ms, due))
+        if is_skipped and due > now and (is_reused or not is_moved):
+            left.add(Gap.skip(due))
+        if is_reused or slot == due or max(slot, due) <= now:
+            continue
+        if is_moved or (has_started and next_period and can_move):
+            added.append(Gap.move(slot, due))
+        elif is_skipped or (has_started and next_period):
+            added.append(Gap.skip(slot))
+    exact = gaps.gaps_of(gaps.with_exact_skips(shared, now))
+    own = [gap for gap in gaps.gaps_of(new.rule) if gap not in gaps.gaps_of(shared)]
+    kept = [gap for gap in exact if gap not in left]
+    new = replace(new, rule=gaps.with_gaps(new.rule, dict.fromkeys([*kept, *own])))
+    for gap in sorted({*added} - {*kept, *own}, key=lambda gap: gap.first_unix_ms):
+        new = gaps.adding(new, gap, now)
+    return new
+
+
+def _is_reused(series: Series, found: Occurrence, new: Rule) -> bool:
+    """Tell whether a one-time schedule gets a new date, which is a request to run on that date."""
+    old = series.schedule.rule
+    return (
+        isinstance(old, Once)
+        and isinstance(new, Once)
+        and local_day(old.at_unix_ms, old.zone) != local_day(new.at_unix_ms, new.zone)
+        and new.at_unix_ms not in series.ledger.former_times[found.id]
+    )
+
+
+class _Comparison:
+    """Compares a series with the schedule that replaces it."""
+
+    def __init__(self, series: Series, new: Schedule) -> None:
+        self._series = series
+        self._old = series.schedule.rule
+        self._new = new
+        self._now = series.now_unix_ms
+        self._moves = gaps.moves_of(new.rule)
+        self._unmoved = gaps.with_gaps(new.rule, ())
+
+    def result(self, paired: Sequence[Pair]) -> Rescheduled:
+        records: list[Occurrence] = []
+        changes: list[OccurrenceChange] = []
+        added: list[int] = []
+        for found, slot in paired:
+            if found is None or not self._series.exists(found.due_unix_ms):
+                if slot and slot > self._now and self._is_free(slot):
+                    added.append(slot)
+                continue
+            record = self._record(found, slot)
+            if _placement(record) != _placement(found):
+                records.append(record)
+            if effect := self._effect(found, record):
+                changes.append(self._change(record, effect))
+        if added:
+            ledger = Ledger([*self._series.edits, Edit("set", None, occurrences=(*records,))])
+            for slot in added:
+                record = replace(ledger.at(slot), was_unix_ms=0)
+                changes.append(self._change(record, self._stop(slot) or "added"))
+        changes.sort(key=lambda change: (change.after_unix_ms, change.occurrence))
+        records.sort(key=lambda record: record.id)
+        repeats_in = ""
+        is_reused = any(old and _is_reused(self._series, old, self._new.rule) for old, _ in paired)
+        if not is_reused and any(change.effect == "repeated" for change in changes):
+            step = step_ms(self._new.rule, self._now)
+            repeats_in = next((unit for unit, least in _PERIODS.items() if step >= least), "hour")
+        warnings = () if is_reused else tuple(self._warnings(changes))
+        return Rescheduled(self._new, tuple(records), tuple(changes), warnings, repeats_in)
+
+    def _is_free(self, slot: int) -> bool:
+        """Tell whether the calendar includes a slot, and no move leads to or away from it."""
+        is_taken = slot in self._moves or slot in self._moves.values()
+        return not is_taken and is_due(self._unmoved, slot)
+
+    def _record(self, found: Occurrence, slot: int | None) -> Occurrence:
+        was = found.due_unix_ms
+        ran = was if self._series.has_started(was) else found.ran_unix_ms
+        record = Occurrence(found.id, slot or found.slot_unix_ms, was, was, ran, found.status)
+        due = self._moves.get(record.slot_unix_ms)
+        if slot is None and due != was and pattern_of(self._old) != pattern_of(self._new.rule):
+            due = None  # that move belongs to the occurrence that has taken over its slot
+        if due is None and slot and self._is_free(slot):
+            due = slot
+        if due is not None and due > self._now:
+            return replace(record, due_unix_ms=due, status="scheduled")
+        if was <= self._now:
+            return record
+        if ran and record.slot_unix_ms not in self._moves:  # its further run is withdrawn
+            due = ran
+        if due is None:
+            return replace(record, status="dropped")
+        if due == ran:
+            return replace(record, due_unix_ms=ran, status="scheduled")
+        while self._series.exists(due):  # an earlier rule had another occurrence at that time
+            due -= 1
+        return replace(record, due_unix_ms=due, status="passed")
+
+    def _effect(self, found: Occurrence, record: Occurrence) -> Effect | None:
+        """Return what the preview says about an occurrence; None if there is nothing to say."""
+        was = found.due_unix_ms
+        due = record.due_unix_ms
+        if record.status == "dropped":
+            return None if found.status == "dropped" else "dropped"
+        if due > self._now:
+            if stop := self._stop(due):
+                return stop
+            if found.status == "dropped":
+                return "added"
+            if record.ran_unix_ms == was:
+                return "repeated"
+            return "unchanged" if due == was else "moved"
+        if due == record.ran_unix_ms:
+            return "not_repeated" if max(was, record.slot_unix_ms) > self._now else None
+        if was > self._now:
+            return self._stop(due) or "passed"
+        is_given_up = self._series.is_undecided(was) and not gaps.agree_until(
+            self._old, self._new.rule, self._series.state.settled_unix_ms, self._now
+        )
+        return "passed" if is_given_up else None
+
+    def _stop(self, due: int) -> Effect | None:
+        if gaps.is_skipped(self._new.rule, due):
+            return "skipped"
+        return "paused" if self._new.paused or is_in_pause(self._new.rule, due) else None
+
+    def _change(self, record: Occurrence, effect: Effect) -> OccurrenceChange:
+        before = record.ran_unix_ms if effect == "not_repeated" else record.was_unix_ms
+        after = record.due_unix_ms
+        text = _TEXTS[effect].format(
+            before=iso(before, self._old.zone), after=iso(after, self._new.rule.zone)
+        )
+        return OccurrenceChange(id_text(self._new.name, record.id), before, after, effect, text)
+
+    def _warnings(self, changes: Sequence[OccurrenceChange]) -> Iterator[str]:
+        old = self._old
+        new = self._new.rule
+        # A time before the creation of a schedule was never meant to run.
+        created = self._series.edits[0].at_unix_ms if self._series.edits else 0
+        for change in changes:
+            if change.effect == "repeated" or (
+                change.effect == "passed" and change.after_unix_ms > created
+            ):
+                yield change.text
+            elif change.effect == "dropped" and gaps.is_skipped(old, change.before_unix_ms):
+                skipped = iso(change.before_unix_ms, old.zone)
+                yield f"the skipped due time {skipped} no longer exists, and no other is skipped"
+        until = gaps.paused_until(new, self._now)
+        if until and iso(until, old.zone) != iso(until, new.zone):
+            yield f"in the new zone, its pause ends at {iso(until, new.zone)}"
+
+
+def _placement(record: Occurrence) -> tuple[int, int, str]:
+    return record.slot_unix_ms, record.due_unix_ms, record.status

@@ -1,0 +1,117 @@
+"""The occurrences of one schedule at one moment, from its rule, its edits and its runs."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from coord.workers.schedules.occurrences.ledger import Ledger
+from coord.workers.schedules.pauses.gaps import is_skipped, moves_of, without_stops
+from coord.workers.schedules.schedule import Edit, Occurrence, Overlap, Schedule, ScheduleState
+from coord.workers.schedules.starting.owed import is_owed
+from coord.workers.schedules.starting.plan import is_settled_ahead
+from coord.workers.timetable.intervals import Fired
+from coord.workers.timetable.times import is_due, is_in_pause, previous_due
+
+
+class Series:
+    """Answers questions about occurrences. All times are in Unix milliseconds.
+
+    Attributes:
+        now_unix_ms: the current time, or that of the steward if its clock is ahead.
+        moves: the scheduled time of each moved occurrence, by its time under the rule.
+    """
+
+    def __init__(
+        self,
+        schedule: Schedule,
+        state: ScheduleState,
+        edits: Sequence[Edit],
+        firings: Sequence[Fired],
+        now_unix_ms: int,
+    ) -> None:
+        self.schedule = schedule
+        self.state = state
+        self.edits = edits
+        self.firings = firings
+        self.now_unix_ms = now_unix_ms
+        if not is_settled_ahead(state, now_unix_ms):
+            self.now_unix_ms = max(now_unix_ms, state.settled_unix_ms)
+        self.ledger = Ledger(edits)
+        self.moves = moves_of(schedule.rule)
+        self._slot_of = {due: slot for slot, due in self.moves.items()}
+        self._past_due_of = {
+            record.slot_unix_ms: record.due_unix_ms
+            for record in self.ledger.latest.values()
+            if max(record.slot_unix_ms, record.due_unix_ms) <= self.now_unix_ms
+        }
+        self._runs = defaultdict[int, list[Fired]](list)
+        for fired in firings:
+            if due := fired.firing.occurrence_unix_ms:
+                self._runs[due].append(fired)
+
+    def at(self, due: int) -> Occurrence:
+        """Return the occurrence that is scheduled at a time, assuming that there is one."""
+        found = self.ledger.at(due)
+        if due in self._slot_of:
+            return replace(found, slot_unix_ms=self._slot_of[due])
+        return replace(found, slot_unix_ms=due) if due > self.now_unix_ms else found
+
+    def of_slot(self, slot: int) -> Occurrence:
+        """Return the occurrence for a time of the rule, wherever it is scheduled."""
+        return self.at(self.moves.get(slot) or self._past_due_of.get(slot, slot))
+
+    def latest_due(self) -> int | None:
+        """Return the time of the most recent occurrence that is not in the future."""
+        rule = without_stops(self.schedule.rule)
+        times = [previous_due(rule, self.now_unix_ms + 1), *self.ledger.by_due, *self._runs]
+        past = sorted((due for due in times if due and due <= self.now_unix_ms), reverse=True)
+        return next(filter(self.exists, past), None)
+
+    def runs_of(self, due: int) -> Sequence[Fired]:
+        """Return the recorded runs for a scheduled time, oldest first."""
+        return self._runs.get(due, ())
+
+    def exists(self, due: int) -> bool:
+        """Tell whether an occurrence is scheduled at a time, even a skipped or dropped one."""
+        record = self.ledger.by_due.get(due)
+        if record and (due <= self.now_unix_ms or record.status == "dropped"):
+            return True
+        if due in self._runs:
+            return self.ledger.of_run(due).due_unix_ms == due
+        for edit in self.edits:
+            if edit.at_unix_ms >= due and any(due == old.was_unix_ms for old in edit.occurrences):
+                return False  # it was missed, and has moved away since
+        version = self._version_at(due)
+        return version is not None and is_due(without_stops(version.rule), due)
+
+    def was_stopped(self, due: int) -> bool:
+        """Tell whether a skip, a pause or an edit was meant to keep an occurrence from running."""
+        version = self._version_at(due) or self.schedule
+        return (
+            version.paused
+            or is_in_pause(version.rule, due)
+            or is_skipped(version.rule, due)
+            or is_skipped(self.schedule.rule, due)
+            or self.ledger.at(due).status == "dropped"
+        )
+
+    def is_undecided(self, due: int) -> bool:
+        """Tell whether the time of an occurrence has come, but the steward has not seen it yet."""
+        schedule = self.schedule
+        if schedule.paused and schedule.overlap is not Overlap.QUEUE_ALL:
+            return False
+        return self.state.settled_unix_ms < due <= self.now_unix_ms and is_due(schedule.rule, due)
+
+    def has_started(self, due: int) -> bool:
+        """Tell whether an occurrence has had its run, or gets one whatever an edit does."""
+        if due > self.now_unix_ms:
+            return False
+        if due in self._runs or self.ledger.at(due).ran_unix_ms == due or is_owed(self.state, due):
+            return True
+        return self.schedule.overlap is Overlap.QUEUE_ALL and self.is_undecided(due)
+
+    def _version_at(self, due: int) -> Schedule | None:
+        if due > self.now_unix_ms or not self.edits:
+            return self.schedule
+        return next((edit.schedule for edit in reversed(self.edits) if edit.at_unix_ms < due), None)
