@@ -58,6 +58,8 @@ class Terminal:
             passed, read = "\n".join(markdown.splitlines()[read : block.line]), block.line
             for awaited in re.findall(r"has logged `(.+?)`", passed):
                 self._wait_until_logged(awaited)
+            if "Stop the worker with Ctrl-C" in passed:
+                self.press_control_c()
             if block.language in ("python", "toml"):
                 self._save(block.text)
             elif block.text.startswith("coord dev "):
@@ -77,7 +79,7 @@ class Terminal:
 
     def press_control_c(self) -> None:
         """End `coord dev`, if that runs; it must succeed."""
-        self.run('if [ -n "$DEV" ]; then kill -INT "$DEV"; wait "$DEV"; fi')
+        self.run('if [ -n "$DEV" ]; then kill -INT "$DEV"; wait "$DEV" && DEV=; fi')
 
     def _wait_until_logged(self, text: str) -> None:
         self._log.touch()
