@@ -1,10 +1,11 @@
 """Run everything that a release must pass, and print one table.
 
-Without names, this runs the parts that have not yet passed on this commit, so repeating the command
-continues an interrupted check. A result of an earlier commit counts if no file that can affect its
-part has changed since. If only pages and test modules have changed, the tests that have failed or
-that they affect are repeated, and no others. Named parts run whole, in any case. A simulation gets
-new seeds at each run, except that those of a failed or interrupted run are kept until they pass.
+Without names, this runs the parts that have not yet passed, so repeating the command continues an
+interrupted check. Named parts always run in full.
+
+The installations and CI must pass on the final commit. Every other result counts until the next
+feature, which is a commit that changes the package and has no `Fixes:` trailer. A simulation runs
+ten batches of new seeds. After a fix, it repeats the batches that failed, and adds one new batch.
 
 The exit code is 0 only if every part has passed for this commit. It is 1 if a part has failed, 2
 if the check was refused, and 3 if a part was skipped, interrupted or has not run.
@@ -17,18 +18,14 @@ import json
 import os
 import random
 import re
-import shlex
 import shutil
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass, replace
-from fnmatch import fnmatchcase
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
-
-from affected_tests import HOUSE, PROSE, affected_tests
 
 ROOT = Path(__file__).resolve().parent.parent
 PASSED, FAILED, SKIPPED = "passed", "FAILED", "SKIPPED"
@@ -36,10 +33,13 @@ INTERRUPTED, NOT_RUN = "INTERRUPTED", "NOT RUN"
 ROOT_USER = "root"
 CLEAN_UP_S = 30
 SEED_END = 10**9
+BATCHES = 10
+PACKAGE = ("coord", "recipes", "transport", "workers")
+CORE = ("coord/raft", "coord/wal", "coord/store", "coord/node")
 # They would make a part check less, or ignore its failures.
 NARROWING = (
     "MAKEFLAGS", "GNUMAKEFLAGS", "PYTEST_ADDOPTS", "SEEDS", "SECONDS", "DRILLS", "TESTS", "OPTIONS",
-    "PASSED", "TIMES",
+    "PASSED", "FAILURES",
 )  # fmt: skip
 
 
@@ -51,16 +51,11 @@ class Part:
     command: str
     needs: tuple[str, ...] = ()
     advice: str = ""
-    unaffected_by: tuple[str, ...] = ()
-    """Patterns of the paths that cannot change its result; `*` also matches a slash."""
-    takes_tests: bool = False
-    """Whether it ends with pytest's closing line, and takes the tests to run as arguments."""
-    takes_seed: bool = False
-    """Whether it takes `SEED=NUMBER` as an argument, and begins with that seed."""
-
-    def is_affected_by(self, path: str) -> bool:
-        """Whether a change of this file calls for a new run."""
-        return not any(fnmatchcase(path, pattern) for pattern in self.unaffected_by)
+    needs_final_commit: bool = False
+    checks_core: bool = False
+    """Whether a fix of Raft, the log, the store or the node repeats it in full."""
+    batches: int = 0
+    """How often a full run calls the command, each time with a new argument `SEED=NUMBER`."""
 
 
 @dataclass(frozen=True)
@@ -73,42 +68,44 @@ class Result:
     failures: int = 0
     """Counts all runs since it had to begin anew, so a pass at the second try is seen as one."""
     commit: str = ""
-    tests_left: list[str] | None = None
-    """The files and folders of tests that have yet to pass; None stands for all."""
-    failed_seed: int | None = None
-    """The first seed of a run that has not passed, so that a lucky draw cannot hide a fault."""
+    pending_seeds: list[int] = field(default_factory=list)
+    """The batches that have not passed, so that a lucky draw cannot hide a bug."""
+    new_batches: int = 0
+    """How many batches of new seeds the next run adds."""
 
 
 class Refused(Exception):
     """A result would not be that of one commit."""
 
 
-# Each of these takes at most about six minutes on two cores.
-_SEEDS = {
-    "sim": 1000, "sim-recipes": 120, "sim-jobs": 80, "sim-combinations": 1000, "sim-edits": 2000,
-}  # fmt: skip
-_WITHOUT_SEEDS = ("sim-costs", "drill-costs", "chaos")
-_OUTSIDE_THE_PACKAGE = (*PROSE, "benchmarks/*", "deploy/*", "docs/*", "examples/*", "tests/*")
-
-
-def _simulation(target: str, variables: str = "") -> Part:
-    return Part(
-        target,
-        f"make {target} {variables}",
-        unaffected_by=_OUTSIDE_THE_PACKAGE,
-        takes_seed=target not in _WITHOUT_SEEDS,
-    )
+def _simulation(target: str, seeds: int, *, checks_core: bool = False) -> Part:
+    command = f"make {target} SEEDS={seeds // BATCHES}"
+    return Part(target, command, checks_core=checks_core, batches=BATCHES)
 
 
 # The short ones come first.
 PARTS = (
-    Part("install-wheel", "make wheel && .ci/install wheel"),
-    Part("install-git", ".ci/install git"),
-    *map(_simulation, ("sim-costs", "chaos", "chaos-jobs", "drill-jobs", "drill-costs")),
-    *(_simulation(name, f"SEEDS={seeds}") for name, seeds in _SEEDS.items()),
-    Part("ci", ".ci/run", takes_tests=True),
-    Part("campaigns", "make examples test-campaigns", unaffected_by=PROSE),
-    Part("week", "make test-week", ("cc",), "see Debian's gcc", unaffected_by=PROSE),
+    Part("install-wheel", "make wheel && .ci/install wheel", needs_final_commit=True),
+    Part("install-git", ".ci/install git", needs_final_commit=True),
+    Part("sim-costs", "make sim-costs"),
+    Part("chaos", "make chaos", checks_core=True),
+    Part("chaos-jobs", "make chaos-jobs", batches=1),
+    Part("drill-jobs", "make drill-jobs", batches=1),
+    Part("drill-costs", "make drill-costs"),
+    Part(
+        "versions",
+        "make check-newest check-oldest types-macos",
+        ("micromamba",),
+        "it installs the newest Python",
+    ),
+    _simulation("sim", 1000, checks_core=True),
+    _simulation("sim-recipes", 120),
+    _simulation("sim-jobs", 80),
+    _simulation("sim-combinations", 1000),
+    _simulation("sim-edits", 2000),
+    Part("ci", ".ci/run", needs_final_commit=True),
+    Part("campaigns", "make examples test-campaigns"),
+    Part("week", "make test-week", ("cc",), "see Debian's gcc"),
     Part(
         "test-chart",
         ".ci/programs && PYTEST_ADDOPTS=--no-skips make test-chart",
@@ -118,7 +115,6 @@ PARTS = (
         ),
         "see Debian's iproute2, buildah and mmdebstrap, and conda-forge's kubernetes-server and "
         "kubernetes-client",
-        unaffected_by=(*PROSE, "tests/*/test_*.py"),  # its test modules also run in ci
     ),
 )
 
@@ -138,17 +134,31 @@ class Check:
             if file.exists():
                 break
         else:
-            return Result()
-        changed = _git(self._root, "diff", "--name-only", "--no-renames", "-z", commit, self.commit)
+            return Result(new_batches=part.batches)
         last = replace(Result(**json.loads(file.read_text())), commit=commit)
-        for path in (paths := list(filter(None, changed.split("\0")))):
-            if part.is_affected_by(path):
-                note = f"{path} has changed since {commit[:8]}"
-                if last.tests_left is None or (more := affected_tests(self._root, paths)) is None:
-                    return Result(note=note, failed_seed=last.failed_seed)
-                left = sorted({*last.tests_left, *more})
-                return Result(note=note, failures=last.failures, tests_left=left)
+        reason = self._reason_to_restart(part, commit)
+        if reason:
+            return Result(note=reason, pending_seeds=last.pending_seeds, new_batches=part.batches)
+        if part.batches > 1 and self._commits_since(commit, PACKAGE):
+            state = NOT_RUN if last.state == PASSED else last.state
+            note = f"needs new seeds for a fix since {commit[:8]}"
+            return replace(last, state=state, note=note, new_batches=max(1, last.new_batches))
         return last
+
+    def _reason_to_restart(self, part: Part, commit: str) -> str:
+        """Return why the result from `commit` no longer counts, or "" if it does."""
+        if part.needs_final_commit and commit != self.commit:
+            return "must pass on the final commit"
+        features = self._commits_since(commit, PACKAGE, "--invert-grep", "--grep=^Fixes: ")
+        if features:
+            return f"{features[0][:8]} is a feature: it has no `Fixes:` trailer"
+        if part.checks_core and self._commits_since(commit, CORE):
+            return f"the core has changed since {commit[:8]}"
+        return ""
+
+    def _commits_since(self, commit: str, paths: Sequence[str], *options: str) -> list[str]:
+        revisions = f"{commit}..{self.commit}"
+        return _git(self._root, "rev-list", *options, revisions, "--", *paths).split()
 
     @contextlib.contextmanager
     def alone(self) -> Iterator[None]:
@@ -164,38 +174,38 @@ class Check:
     def run(self, part: Part, *, whole: bool) -> None:
         """Run `part`, and record its result if the tree has stayed as it was."""
         last = self.result(part)
-        before = Result(failures=last.failures, tests_left=None if whole else last.tests_left)
-        before = replace(before, failed_seed=last.failed_seed)
-        left = [] if before.tests_left is None else sorted({HOUSE, *before.tests_left})
-        tests = [path for path in left if path == HOUSE or (self._root / path).exists()]
         if missing := [need for need in part.needs if not _has(need)]:
             note = f"needs {', '.join(missing)}; {part.advice}"
-            self._record(part, replace(before, state=SKIPPED, note=note))
+            self._record(part, replace(last, state=SKIPPED, note=note))
             return
+        count = part.batches if whole else last.new_batches
+        seeds = last.pending_seeds + random.sample(range(1, SEED_END), count)
         log = self.folder / f"{part.name}.log"
-        seed = (last.failed_seed or random.randrange(1, SEED_END)) if part.takes_seed else None
-        drawn = [f"SEED={seed}"] if seed else []
-        what = " ".join(["running", *drawn])
-        _say(f"{part.name}: {what}, with its output in {log.relative_to(self._root)}")
-        self._record(part, replace(before, state=INTERRUPTED, failed_seed=seed))  # also if killed
+        log.write_text("")
+        _say(f"{part.name}: running, with its output in {log.relative_to(self._root)}")
         started = time.monotonic()
-        code = _shell(f"{part.command} {shlex.join(tests + drawn)}", self._root, log)
-        seconds = round(time.monotonic() - started)
-        if _clean_commit(self._root) != self.commit:
-            raise Refused(f"the commit changed while {part.name} ran")
-        output = log.read_text(errors="replace")
-        if code:
-            note = f"exit code {code}; see {log.relative_to(self._root)}"
-            result = replace(before, state=FAILED, note=note, failures=before.failures + 1)
+        result = Result(INTERRUPTED, failures=last.failures, pending_seeds=list(seeds))
+        has_failed = False
+        for seed in seeds or [None]:
+            self._record(part, result)  # in case this process is killed
+            command = f"{part.command} SEED={seed}" if seed else part.command
+            code = _shell(command, self._root, log)
+            if _clean_commit(self._root) != self.commit:
+                raise Refused(f"the commit changed while {part.name} ran")
+            if code:
+                has_failed = True
+            elif seed:
+                result.pending_seeds.remove(seed)
+        if has_failed:
+            notes = [f"SEED={seed}" for seed in result.pending_seeds]
+            notes.append(f"see {log.relative_to(self._root)}")
+            result = replace(result, state=FAILED, failures=last.failures + 1)
         else:
-            note = "only the tests that were left" if tests else _skips_in(output)
-            result = replace(before, state=PASSED, note=note)
-        note = "; ".join(filter(None, [*drawn, result.note]))
-        result = replace(result, note=note, failed_seed=seed if code else None)
-        if part.takes_tests and _have_all_run(output):
-            failed = re.findall(r"^(?:FAILED|ERROR) (tests/[^\s:]+)", output, re.MULTILINE)
-            result = replace(result, tests_left=sorted(set(failed)))
-        self._record(part, replace(result, seconds=seconds))
+            output = log.read_text(errors="replace")
+            notes = [_skips_in(output), *re.findall(r"^FLAKY .*", output, re.MULTILINE)]
+            result = replace(result, state=PASSED)
+        seconds = round(time.monotonic() - started)
+        self._record(part, replace(result, seconds=seconds, note="; ".join(filter(None, notes))))
 
     def _record(self, part: Part, result: Result) -> None:
         draft = self.folder / f"{part.name}.draft"
@@ -226,7 +236,7 @@ def _has(need: str) -> bool:
 def _shell(command: str, root: Path, log: Path) -> int:
     """Run `command`; at an interruption, let it stop its servers before it is killed."""
     environment = {name: value for name, value in os.environ.items() if name not in NARROWING}
-    with log.open("w") as output:
+    with log.open("a") as output:
         process = subprocess.Popen(
             command, shell=True, cwd=root, env=environment, start_new_session=True,
             stdin=subprocess.DEVNULL, stdout=output, stderr=output,
@@ -241,12 +251,6 @@ def _shell(command: str, root: Path, log: Path) -> int:
             os.killpg(process.pid, signal.SIGKILL)
         process.wait()
         raise
-
-
-def _have_all_run(output: str) -> bool:
-    """Whether pytest has come to its end, so that each test that it does not name has passed."""
-    has_stopped = re.search(r"^!{5}|^INTERNALERROR|maximum crashed workers", output, re.MULTILINE)
-    return not has_stopped and " passed" in output.rstrip().rpartition("\n")[2]
 
 
 def _skips_in(output: str) -> str:

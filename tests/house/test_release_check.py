@@ -4,14 +4,14 @@ import re
 import runpy
 import signal
 import subprocess
+from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-with pytest.MonkeyPatch.context() as patch:
-    patch.syspath_prepend(ROOT / ".ci")
-    SCRIPT = runpy.run_path(str(ROOT / ".ci" / "release_check.py"))
+SCRIPT = runpy.run_path(str(ROOT / ".ci" / "release_check.py"))
 Part = SCRIPT["Part"]
 COMMIT = "git -c user.name=test -c user.email=test@localhost commit -q --allow-empty -m next"
 
@@ -27,6 +27,10 @@ class Checkout:
 
     def shell(self, command):
         subprocess.run(command, shell=True, cwd=self.root, check=True)
+
+    def change(self, path, *, is_fix):
+        trailer = "-m 'Fixes: a lost job'" if is_fix else ""
+        self.shell(f"mkdir -p $(dirname {path}); echo >> {path}; git add .; {COMMIT} {trailer}")
 
     def check(self, parts, *arguments):
         """Return the exit code and the parts that ran; keep what was printed."""
@@ -79,29 +83,13 @@ def test_chosen_parts_run_in_any_case_and_do_not_stand_for_the_others(checkout):
 
 
 def test_results_count_only_for_their_commit_and_a_clean_tree(checkout):
-    parts = [noting("a")]
+    parts = [noting("a", needs_final_commit=True)]
     assert checkout.check(parts) == (0, ["a"])
     checkout.shell("touch stray")
     assert checkout.check(parts) == checkout.check(parts, "--table") == (2, [])
     assert "stray" in checkout.told
     checkout.shell(f"git add stray && {COMMIT}")
     assert checkout.check(parts) == (0, ["a"])
-
-
-def test_after_a_commit_only_the_parts_that_it_can_affect_run_again(checkout):
-    parts = [noting("all"), noting("code", unaffected_by=("docs/*",))]
-    checkout.check(parts)
-    first = checkout.commit
-    checkout.shell(f"mkdir -p docs/ü; echo text > docs/ü/page; git add .; {COMMIT}")
-    assert checkout.check(parts, "--table") == (3, [])
-    assert f"docs/ü/page has changed since {first}" in checkout.table
-    assert checkout.check(parts) == (0, ["all"])
-    assert re.findall(r"0:\d\d  (\w+)", checkout.table) == [checkout.commit, first]
-    # Every commit since a run counts, and both names of a moved file.
-    checkout.shell(f"git mv docs/ü/page code.py; {COMMIT}; {COMMIT}")
-    assert checkout.check(parts) == (0, ["all", "code"])
-    checkout.shell(f"git mv code.py docs/code.py; {COMMIT}")
-    assert checkout.check(parts) == (0, ["all", "code"])
 
 
 def test_a_commit_hides_no_failure_behind_an_older_pass(checkout):
@@ -115,77 +103,45 @@ def test_a_commit_hides_no_failure_behind_an_older_pass(checkout):
     assert "earlier failures: 1" in checkout.table
 
 
-def test_source_tools_and_unknown_files_affect_every_part():
-    def affected(path):
-        return {part.name for part in SCRIPT["PARTS"] if part.is_affected_by(path)}
-
-    for path in ("coord/wal/log.py", "workers/a.md", "Makefile", "pyproject.toml", ".ci/x", "new"):
-        assert len(affected(path)) == len(SCRIPT["PARTS"]), path
-    always = {"install-wheel", "install-git", "ci"}
-    assert affected("docs/guide/jobs.md") == always
-    of_tests = always | {"campaigns", "week"}
-    assert affected("tests/web/test_a.py") == of_tests
-    assert affected("tests/conftest.py") == affected("docs/public.txt") == of_tests | {"test-chart"}
-
-
-MODULES = {
-    "house/test_rules.py": "",
-    "a/test_alone.py": "",
-    "a/test_base.py": "",
-    "a/helper.py": "from tests.a.test_base import thing",
-    "a/test_user.py": "from tests.a import (\n    other,\n    helper,\n)",
-    "b/conftest.py": "import tests.a.helper",
-    "c/test_reader.py": "PAGE = 'README.md'",
-}
-# Prints what build/output holds, notes its arguments, and fails if a test has.
-TESTS = Part(
-    "tests",
-    'f() { cat build/output; echo ran "$@" >> build/ran; ! grep -q failed build/output; }; f',
-    takes_tests=True,
-)
-
-
-@pytest.fixture
-def suite(checkout):
-    """Return a function that changes files, and tells with which arguments the tests then run."""
-    for name, text in MODULES.items():
-        (file := checkout.root / "tests" / name).parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(text + "\n")
-
-    def run(*changed, output="9 passed in 1s", arguments=()):
-        (checkout.root / "build" / "output").write_text(output + "\n")
-        checkout.shell("".join(f"echo >> {path}; " for path in changed) + f"git add .; {COMMIT}")
-        _, (_, *tests) = checkout.check([TESTS], *arguments)
-        return {path.removeprefix("tests/") for path in tests}
-
-    return run
-
-
-def test_a_change_of_pages_or_test_modules_repeats_only_the_tests_that_it_affects(suite, checkout):
-    assert suite() == set()
-    assert suite("tests/a/test_alone.py") == {"house", "a/test_alone.py"}
-    assert "only the tests that were left" in checkout.table
-    assert suite("tests/a/test_base.py") == {"house", "a/test_base.py", "a/test_user.py", "b"}
-    assert suite("README.md") == {"house", "c/test_reader.py"}
-    assert suite("README.md", arguments=["tests"]) == set()
-    assert suite("README.md", "tests/a/helper.py") == suite("source.py") == set()
-
-
-def test_a_failed_test_is_repeated_until_it_passes_whatever_else_has_changed(suite, checkout):
-    suite(output="FAILED tests/a/test_user.py::test_it - no\n1 failed, 8 passed in 1s")
-    assert "a/test_user.py" in suite("tests/a/test_alone.py", output="failed to install")
-    assert checkout.states == ["FAILED"]
-    assert suite() == {"house", "a/test_user.py", "a/test_alone.py"}
-    assert checkout.states == ["passed"]
-    assert "earlier failures: 2" in checkout.table
-
-
 @pytest.mark.parametrize(
-    "output", ["3 passed in 1s\nfailed to install", "!!!!!!! Interrupted !!!\n1 failed, 3 passed"]
+    ("path", "is_fix", "runs"),
+    [
+        ("tests/test_a.py", False, {"ci": 1}),
+        ("workers/a.py", True, {"ci": 1, "sim": 1, "sim-jobs": 1}),
+        ("coord/wal/a.py", True, {"ci": 1, "sim": 10, "sim-jobs": 1, "chaos": 1}),
+        ("workers/a.py", False, {"ci": 1, "sim": 10, "sim-jobs": 10, "chaos": 1, "drill-jobs": 1}),
+    ],
 )
-def test_all_tests_run_again_if_they_have_not_come_to_their_end(suite, output):
-    suite(output=output)
-    assert suite("README.md") == set()
+def test_a_fix_repeats_a_tenth_of_the_seeds_and_a_feature_everything(checkout, path, is_fix, runs):
+    parts = [
+        replace(part, command=noting(part.name).command)
+        for part in SCRIPT["PARTS"]
+        if part.name in ("ci", "sim", "sim-jobs", "chaos", "drill-jobs")
+    ]
+    checkout.check(parts)
+    checkout.change(path, is_fix=is_fix)
+    checkout.change("docs/page.md", is_fix=True)  # it must not hide the commit before it
+    code, ran = checkout.check(parts)
+    assert (code, Counter(ran)) == (0, runs)
+    assert checkout.check(parts) == (0, [])
+
+
+@pytest.mark.parametrize(("is_fix", "new_batches"), [(True, 1), (False, 10)])
+def test_a_batch_of_seeds_that_failed_is_repeated_until_it_passes(checkout, is_fix, new_batches):
+    fails_third = 'f() { echo "$1" >> build/ran; [ -e workers -o $(wc -l < build/ran) != 3 ]; }; f'
+    parts = [Part("sim", fails_third, batches=10)]
+    code, first = checkout.check(parts)
+    assert (code, len(set(first))) == (1, 10)
+    assert re.findall(r"SEED=\d+", checkout.table) == [first[2]]
+    checkout.change("workers/a.py", is_fix=is_fix)
+    code, second = checkout.check(parts)
+    assert (code, len(second)) == (0, 1 + new_batches)
+    assert set(first) & set(second) == {first[2]}
+
+
+def test_flaky_tests_are_listed_in_the_table(checkout):
+    checkout.check([noting("ci", "echo FLAKY tests/test_a.py::test_it")])
+    assert "FLAKY tests/test_a.py::test_it" in checkout.table
 
 
 @pytest.mark.parametrize(
@@ -236,25 +192,8 @@ def test_variables_cannot_narrow_a_part(checkout, monkeypatch):
     assert checkout.check([noting("a", 'test -z "$SEEDS$MAKEFLAGS"')]) == (0, ["a"])
 
 
-def test_seeds_are_new_at_each_run_but_those_that_failed_stay_until_they_pass(checkout):
-    parts = [noting("a", "test ! -e build/broken && echo >> build/seeds", takes_seed=True)]
-
-    def seed():
-        checkout.check(parts, "a")
-        return re.findall(r"SEED=\d+", checkout.table)[0]
-
-    first, second = seed(), seed()
-    checkout.shell("touch build/broken")
-    failed = seed()
-    checkout.shell(f"rm build/broken; touch mend.py; git add .; {COMMIT}")
-    assert seed() == failed
-    last = seed()
-    assert len({first, second, failed, last}) == 4
-    assert (checkout.root / "build/seeds").read_text().split() == [first, second, failed, last]
-
-
 def test_an_interrupted_run_keeps_its_seeds(checkout, monkeypatch):
-    parts, commands = [noting("a", "true", takes_seed=True)], []
+    parts, commands = [Part("a", "echo >> build/ran", batches=1)], []
 
     def interrupted(command, *_):
         commands.append(command)
@@ -263,8 +202,7 @@ def test_an_interrupted_run_keeps_its_seeds(checkout, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setitem(SCRIPT["main"].__globals__, "_shell", interrupted)
         checkout.check(parts)
-    checkout.check(parts)
-    assert re.findall(r"SEED=\d+", checkout.table) == [commands[0].split()[-1]]
+    assert checkout.check(parts) == (0, [commands[0].split()[-1]])
 
 
 def test_tests_that_the_machine_cannot_run_are_counted(checkout):
