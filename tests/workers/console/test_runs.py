@@ -1,12 +1,13 @@
 """Runs and backfills in the console: its API, and the page of a schedule."""
 
 from collections.abc import Iterator
+from datetime import UTC, date, datetime
 from typing import Any
 
 import pytest
 
 from coord.simulation.jobs.harness.steward_term import new_term
-from coord.workers import Cron, Job, Overlap, Schedule, ScheduleStore, Signal
+from coord.workers import Calendar, Cron, Job, Overlap, Schedule, ScheduleStore, Signal
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.schedules.starting.chore import ScheduleChore
@@ -17,7 +18,8 @@ from tests.workers.console.served import IN_BROWSER, Served, bury
 
 pytestmark = IN_BROWSER
 AT = "/api/schedules/nightly"
-YEARLY = Cron("30 0 1 7 *", "Europe/Berlin")
+NOT_THIS_YEAR = Calendar(exclude=(date(datetime.now(UTC).year, 7, 1),))  # so it never fires
+YEARLY = Cron("30 0 1 7 *", "Europe/Berlin", calendar=NOT_THIS_YEAR)
 LOAD = (JobTemplate("load", {"file": "a.csv", "password": "hunter2"}, "mail"),)
 
 

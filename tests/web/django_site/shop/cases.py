@@ -317,10 +317,10 @@ class Settings(SimpleTestCase):
         tasks.ran.clear()
         with with_options(schedules=schedules), self.settings(TIME_ZONE="Europe/Berlin"):
             root.default_task_backend.discover()
-            with Kit(get_app(), start="2026-01-01T00:00:00") as kit:
+            with Kit(get_app(), start=f"2026-{tasks.FAR_MONTH:02}-01T00:00:00") as kit:
                 call_command("coord_schedules", stdout=io.StringIO())
                 kit.advance(hours=3)
-                assert tasks.ran == ["new year", (1,)]
+                assert tasks.ran == ["yearly", (1,)]
                 schedules.clear()
                 call_command("coord_schedules", stdout=io.StringIO())
                 assert [each.schedule.name for each in kit.schedules.list()] == [

@@ -4,6 +4,7 @@ import functools
 import os
 import sys
 import threading
+import time
 
 from asgiref.sync import sync_to_async
 from django.contrib.auth.models import User  # which fails before Django is set up
@@ -82,7 +83,11 @@ def reserve():
     raise OutOfStock if current_job().attempt == 2 else OSError
 
 
-@periodic("0 3 1 1 *", args=["new year"])
+# Six months away, so that it never becomes due while a test runs on the real clock.
+FAR_MONTH = (time.gmtime().tm_mon + 5) % 12 + 1
+
+
+@periodic(f"0 3 1 {FAR_MONTH} *", args=["yearly"])
 @task(takes_context=True)
 def own_id(context, text=""):
     ran.append(text)
