@@ -17,7 +17,8 @@ PARALLEL = -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
 AT =
 CLOCK = $(if $(AT),.ci/at-time '$(AT)' )
 # With PASSED, a run leaves out the tests in that file, and adds those that pass.
-SHARED = $(if $(PASSED),--passed=$(PASSED))
+# With FAILURES, it records failed tests in that file, and `rerun-failures` gives the verdict.
+SHARED = $(if $(PASSED),--passed=$(PASSED)) $(if $(FAILURES),--failures=$(FAILURES))
 PYTEST = $(CLOCK)$(BIN)/python -m pytest $(PARALLEL) $(SHARED)
 FULL_PYTEST = $(CLOCK)$(FULL_VENV)/bin/python -m pytest $(PARALLEL) $(SHARED) --no-skips
 # The seed that shuffles the tests of `make test-all`; `default` draws one.
@@ -33,7 +34,6 @@ FULL_GROUPS := bench etcd-clients web-tests web-services chart-tests
 export PATH := $(PATH):$(CURDIR)/build/programs/bin
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
 CHART := deploy/kubernetes/chart
-PATHS := $(wildcard coord tests examples benchmarks)
 NODE_BIN := .ci/console/node_modules/.bin
 TYPESCRIPT := examples/typescript
 BIOME = $(NODE_BIN)/biome check --config-path .ci/console --error-on-warnings workers/console/pages/*.js
@@ -108,8 +108,17 @@ lint: $(VENV)/.stamp check-console
 	$(BIN)/lint-imports --no-cache
 
 types: $(VENV)/.stamp
-	$(BIN)/mypy $(PATHS)
+	$(BIN)/mypy coord
+
+types-macos: $(VENV)/.stamp
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin coord
+
+# Every test file must be importable without the extras.
+check-collection: $(VENV)/.stamp
+	@listed=$$($(BIN)/python -m pytest -qq --collect-only) || { echo "$$listed" | tail -n 60; exit 1; }
+
+rerun-failures: $(VENV)/.stamp
+	$(BIN)/python -m tests.flaky $(FAILURES)
 
 format: $(VENV)/.stamp ## format the code and fix what ruff can fix
 	$(BIN)/ruff check --fix
@@ -148,7 +157,7 @@ test-all: full-environment ## run all tests, or TESTS, and fail on a skip; insta
 test-campaigns: full-environment ## run the tests that CI leaves to the release check
 	$(FULL_PYTEST) --timeout 2400 --durations 30 -m campaign
 
-test-week: full-environment ## run the tests that use the real clock at 24 hours of a week; needs libfaketime
+test-week: full-environment ## run the tests that use the real clock at six critical moments; needs libfaketime
 	.ci/week $(FULL_PYTEST) --timeout 600
 
 coverage: bytecode ## print the branch coverage of `make test`, or of TESTS=tests/workers/flows

@@ -4,7 +4,7 @@ With --quick, each test function has a budget of processor time, and runs as man
 fit. One that a guarantee names has a much larger budget. What a function costs is in costs.json
 (see `costs.py`). One that is not listed there counts as free, so a new test is quick unless its
 markers say otherwise: `campaign`, `long` and `foreign` have no budget, and `integration` only for a
-guarantee.
+guarantee. A test that is marked `smoke` always runs.
 
 CI leaves the tests that are marked `campaign` to the release check, so no guarantee may name one.
 With --passed, several runs share their tests: each leaves out what an earlier one has passed.
@@ -12,15 +12,19 @@ With --passed, several runs share their tests: each leaves out what an earlier o
 
 import re
 from collections import defaultdict
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 
 from tests.costs import Recorder, function_of, read_costs
+from tests.flaky import FailureRecorder
+from tests.violations import guaranteed
 
 HERE = Path(__file__).parent
-BUDGET_S = 0.15
-GUARANTEE_BUDGET_S = 3.0
+BUDGET_S = 0.05
+GUARANTEE_BUDGET_S = 0.5
+SMOKE_BUDGET_S = 600.0
 COSTLY_FILE_S = 15.0
 SAMPLE_EVERY = 10
 UNLISTED_SLOW_S = 3.0  # a guess for a test with one of these markers
@@ -55,6 +59,8 @@ class Tiers:
 
     def budget_s(self, item):
         markers = {each.name for each in item.iter_markers()}
+        if "smoke" in markers:
+            return SMOKE_BUDGET_S
         if markers & {"campaign", "long", "foreign"}:
             return 0
         if function_of(item.nodeid) in self.guarantees:
@@ -83,6 +89,13 @@ class Tiers:
                 file_s[file] = file_s.get(file, 0) + UNLISTED_SLOW_S
         place = {file: -seconds for file, seconds in file_s.items() if seconds >= COSTLY_FILE_S}
         return sorted(items, key=lambda each: place.get(function_of(each.nodeid)[0], 0))
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_call(self, item):
+        """Every assertion in the test of a guarantee is a check of that guarantee."""
+        is_guarantee = function_of(item.nodeid) in self.guarantees
+        with guaranteed() if is_guarantee else nullcontext():
+            return (yield)
 
     def pytest_ignore_collect(self, collection_path, config):
         """Only saves the quick tier the time of importing files of which it runs nothing."""
@@ -135,6 +148,7 @@ def pytest_addoption(parser):
     parser.addoption(
         "--passed", type=Path, help="leave out the tests in this file, and add those that pass"
     )
+    parser.addoption("--failures", type=Path, help="record failed tests for tests/flaky.py")
     parser.addoption("--quick", action="store_true", help="run only the tests of `make test`")
     parser.addoption(
         "--record-costs", action="store_true", help="update the costs and seeds of the files run"
@@ -150,6 +164,8 @@ def pytest_configure(config):
     config.pluginmanager.register(Tiers(read_costs(), guarantees), "tiers")
     if config.option.passed:
         config.pluginmanager.register(Passed(config.option.passed))
+    if config.option.failures:
+        config.pluginmanager.register(FailureRecorder(config.option.failures))
     if config.option.record_costs:
         config.pluginmanager.register(Recorder(config))
 

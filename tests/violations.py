@@ -2,6 +2,8 @@
 
 from contextlib import contextmanager
 
+import pytest
+
 from coord.simulation.cluster.violation import Violation
 
 __all__ = ["Violation", "guaranteed"]
@@ -9,9 +11,13 @@ __all__ = ["Violation", "guaranteed"]
 
 @contextmanager
 def guaranteed():
-    """Raise `Violation` if an assertion in the block fails."""
+    """Raise `Violation` if an assertion or a `pytest.raises` in the block fails."""
     __tracebackhide__ = True
     try:
         yield
     except AssertionError as error:
+        raise Violation(str(error)) from error
+    except pytest.fail.Exception as error:
+        if str(error).startswith("Timeout"):  # pytest-timeout has no exception of its own
+            raise
         raise Violation(str(error)) from error

@@ -26,6 +26,7 @@ from coord.workers import Snooze, State
 from coord.workers.blocking import JobStore, ScheduleStore
 from coord.workers.jobs.fleet.holds import RESTORE
 from coord.workers.jobs.keys import Places
+from tests.violations import guaranteed
 from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.integration]
@@ -140,6 +141,7 @@ def messages(client: coord.Client, places: Places) -> int:
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_restarted", [False, True])
+@guaranteed()
 def test_beat_sends_each_due_time_of_a_hold_once_after_it(
     beat: Callable[..., Scheduler], client: coord.Client, places: Places, is_restarted: bool
 ) -> None:

@@ -22,6 +22,7 @@ from coord.celery.prefix_reads import list_keys, read_prefix
 from coord.celery.publisher import OutgoingMessage, Publisher, QueueInfo
 from coord.celery.stored_message import decode_message
 from coord.errors import ErrorCode, Refused
+from tests.violations import guaranteed
 from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.integration]
@@ -76,6 +77,7 @@ def wait_until_sent(app: Celery) -> None:
     ("moment", "header"),
     [("storing", "late"), ("committed", "early"), ("publishing", "early"), ("publishing", "late")],
 )
+@guaranteed()
 def test_a_killed_worker_leaves_no_task_of_a_body_unsent_and_none_is_sent_twice(
     app: Celery, start: Start, monkeypatch: pytest.MonkeyPatch, moment: str, header: str
 ) -> None:

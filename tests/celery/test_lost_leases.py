@@ -11,6 +11,7 @@ from celery.app.task import Context
 
 from coord.celery.scheduler import Scheduler
 from coord.recipes.parts.expiry import ExpiryLeases
+from tests.violations import guaranteed
 
 pytestmark = pytest.mark.integration
 
@@ -43,6 +44,7 @@ def waiting(app: Celery) -> int:
         return int(connection.default_channel.queue_declare("celery").message_count)
 
 
+@guaranteed()
 def test_beat_sends_each_due_task_once(app, lose_leases):
     app.conf.result_expires = None  # or beat would add a schedule
     with closing(Scheduler(app)) as beat:

@@ -11,6 +11,7 @@ from coord.celery import together, unsupported
 from coord.celery.batch import collecting
 from coord.celery.pipeline import Pipeline
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
+from tests.violations import guaranteed
 from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.integration]
@@ -136,6 +137,7 @@ def test_copies_of_a_message_are_acknowledged_apart_or_together(connection: Any)
     assert list(map(size, queues)) == [0, 0, 1]
 
 
+@guaranteed()
 def test_no_task_of_a_group_is_lost_because_bindings_have_changed(connection: Any) -> None:
     first = declared(connection, "first", NEWS)
     producer, pipeline = connection.Producer(), Pipeline()

@@ -12,7 +12,7 @@ from tests.house.blocking_types import ROOT, STUBS, stub
 PROGRAM = """
 import coord
 from coord.recipes import blocking
-from coord.workers import App, Kit
+from coord.workers import App, Context, Kit
 
 app = App()
 client = coord.connect()
@@ -29,6 +29,18 @@ reveal_type(app.gates.wait("release"))
 reveal_type(app.limits.show("few").rule)
 reveal_type(Kit(app).schedules.next("report"))
 blocking.Lock(client, "l").aquire(session)
+
+@app.job
+def send(to: str) -> int:
+    return len(to)
+
+@app.job(queue="mail")
+async def send_async(ctx: Context, to: str) -> int:
+    reveal_type(await send_async(ctx, "ann"))
+    return len(to)
+
+reveal_type(send("ann"))
+send(3)
 """
 SEEN = [
     "int",
@@ -43,6 +55,8 @@ SEEN = [
     "coord.workers.gates.gate.GateState",
     "coord.workers.limits.rule.Limit | None",
     "tuple[int, ...]",
+    "int",
+    "int",
 ]
 
 
@@ -61,5 +75,6 @@ def test_a_type_checker_knows_what_each_call_returns(tmp_path: Path) -> None:
     assert ended.stderr == ""
     assert re.findall(r'Revealed type is "(.*)"', told) == SEEN
     errors = [line for line in told.splitlines() if " error: " in line]
-    assert len(errors) == 1
+    assert len(errors) == 2
     assert 'has no attribute "aquire"' in errors[0]
+    assert 'incompatible type "int"; expected "str"' in errors[1]

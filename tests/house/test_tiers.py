@@ -2,13 +2,11 @@
 
 import ast
 import json
-import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
+from tests.house.sample_project import create_project, run_pytest
 from tests.tiers import BUDGET_S, COSTLY_FILE_S, HERE
 
 SAMPLE = """
@@ -32,30 +30,17 @@ def test_promise():
 """
 
 
-def run_pytest(*arguments, root=HERE.parent):
-    command = [sys.executable, "-m", "pytest", "-q", *map(str, arguments)]
-    return subprocess.run(command, cwd=root, capture_output=True, text=True, timeout=280)
-
-
 @pytest.fixture
 def project(tmp_path):
     """A project with these plugins, a few tests, their costs and one guarantee."""
-    for name in ("pyproject.toml", "tests/tiers.py", "tests/costs.py", "tests/seeds.py"):
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        shutil.copy(HERE.parent / name, tmp_path / name)
-    (tmp_path / "docs/reference").mkdir(parents=True)
-    (tmp_path / "docs/reference/guarantees.md").write_text(
-        "[`test_promise`](../../tests/test_it.py)"
-    )
-    (tmp_path / "tests/test_it.py").write_text(SAMPLE)
+    create_project(tmp_path, SAMPLE)
     (tmp_path / "tests/test_slow.py").write_text("def test_slow(): ...")
     costs = {
-        "tests/test_it.py": {"test_costly": 1, "test_seeds": BUDGET_S * 3.9, "test_promise": 1},
+        "tests/test_it.py": {"test_costly": 1, "test_seeds": BUDGET_S * 3.9, "test_promise": 0.3},
         "tests/test_slow.py": {"test_slow": COSTLY_FILE_S},
         "tests/test_deleted.py": {"test_deleted": 1},
     }
     (tmp_path / "tests/costs.json").write_text(json.dumps(costs))
-    (tmp_path / "tests/seeds.json").write_text("{}")
     return tmp_path
 
 

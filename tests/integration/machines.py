@@ -22,6 +22,7 @@ from coord.simulation.cluster.actors.users import ROOT_PASSWORD, apply_change, u
 from coord.testing.local_cluster import free_base_port
 from coord.transport.zmtp_channel import ZmtpDialer
 from tests import shifted_clock
+from tests.violations import guaranteed
 from tests.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -254,6 +255,7 @@ class Load:
     acknowledged: dict[str, str] = attrs.field(factory=dict)
     errors: list[CoordError] = attrs.field(factory=list)
 
+    @guaranteed()
     def check(self, client: coord.Client) -> None:
         """Find every acknowledged write."""
         acknowledged = dict(self.acknowledged)  # more may come while the store is read

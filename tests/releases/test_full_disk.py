@@ -14,6 +14,7 @@ from tests.releases.record_data import SMALL
 from tests.releases.replay import replayed
 from tests.releases.shop_site import PATIENCE_S, ROOT
 from tests.small_disks import SmallDisks, is_refused
+from tests.violations import guaranteed
 
 NAMES = ("n1", "n2", "n3")
 
@@ -31,6 +32,7 @@ def test_a_snapshot_and_each_entry_of_a_log_replay_to_the_digests_of_their_relea
 @pytest.mark.integration
 @pytest.mark.long
 @pytest.mark.timeout(900)
+@guaranteed()
 def test_a_rolling_upgrade_during_an_alarm_loses_nothing(tmp_path, previous_release, monkeypatch):
     fleet = NodeFleet(tmp_path, (*SMALL, "--election-ticks", "150"))
     disks = SmallDisks(fleet, tmp_path / "disks")

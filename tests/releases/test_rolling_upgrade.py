@@ -14,6 +14,7 @@ from coord.simulation.chaos.node_fleet import NodeFleet
 from coord.testing.local_cluster import wait_for
 from tests.releases.record_data import SMALL
 from tests.releases.shop_site import PATIENCE_S, PREVIOUS, ROOT, ShopSite
+from tests.violations import guaranteed
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(900)]
 KEPT_LEVELS = {"member": ("--feature-level", "8"), "worker": ("--format-level", "3")}
@@ -103,6 +104,7 @@ def test_nothing_is_lost_repeated_or_refused(fleet, site, previous_release):
         assert text.count("Traceback") == planted, text
 
 
+@guaranteed()
 def test_the_previous_release_finishes_what_this_one_has_begun(tmp_path, previous_release):
     old, new = previous_release, ROOT
     fleet = NodeFleet(tmp_path, (*SMALL, *KEPT_LEVELS["member"]))

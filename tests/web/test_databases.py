@@ -16,6 +16,7 @@ from sqlalchemy.orm import Session
 from coord.errors import Misuse, Unavailable
 from coord.workers import App, Outbox, Relay, Unique
 from coord.workers.outbox.databases import connector, execute
+from tests.violations import guaranteed
 from tests.waiting import until
 from tests.web.outbox_shop import DRIVERS, Shop
 
@@ -91,6 +92,7 @@ def test_transactions_that_commit_in_reverse_order_both_arrive(shop):
 
 
 @pytest.mark.parametrize("shop", KINDS, indirect=True)
+@guaranteed()
 def test_relays_and_the_writer_together_enqueue_each_row_once(shop):
     before = set(threading.enumerate())
     relays = [Relay(shop.outbox, shop.url, every_s=0.001) for _ in range(2)]

@@ -7,9 +7,11 @@ import pytest
 
 from coord.simulation.chaos.cluster.campaign import Campaign, Plan
 from coord.testing.local_cluster import started_cluster
+from tests.violations import guaranteed
 
 
 @pytest.mark.integration
+@guaranteed()
 def test_nothing_acknowledged_is_lost_when_the_leader_is_killed(tmp_path: Path) -> None:
     plan = Plan(seconds=9.0, writers=4, watchers=2, kill_every_s=3.0)
     with started_cluster(tmp_path, options=["--restart"]) as cluster:

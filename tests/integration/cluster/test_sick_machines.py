@@ -14,6 +14,7 @@ import pytest
 
 import coord
 from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
+from tests.violations import guaranteed
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
@@ -85,6 +86,7 @@ def test_the_embedded_store_with_a_cut_log_tells_programs_the_way_on(tmp_path, m
         shell("coord embedded stop")
 
 
+@guaranteed()
 def test_a_member_alone_loses_nothing_with_its_origin_nor_with_its_whole_folder(tmp_path):
     with started_fleet(tmp_path, "n1", options=["--at-once"]) as fleet:
         folder = fleet.machines["n1"].folder

@@ -18,6 +18,7 @@ from coord.recipes.live import Live
 from coord.recipes.partitioner import Partitioner, Share
 from coord.recipes.registry import Instances, Registry
 from coord.testing.local_cluster import LocalProcesses, started_cluster
+from tests.violations import guaranteed
 
 pytestmark = pytest.mark.integration
 
@@ -108,6 +109,7 @@ async def _tell_fifty(endpoints: str) -> list[list[Notice]]:
         return await asyncio.gather(*readers)
 
 
+@guaranteed()
 def test_fifty_clients_see_each_change_of_a_board_once_and_in_order(
     cluster: LocalProcesses,
 ) -> None:

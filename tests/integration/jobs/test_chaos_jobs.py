@@ -10,11 +10,13 @@ from coord.simulation.chaos.jobs.fleet import Fleet
 from coord.simulation.chaos.jobs.nemesis import Hit
 from coord.simulation.chaos.jobs.plan import Plan
 from coord.testing.local_cluster import started_cluster
+from tests.violations import guaranteed
 
 
 @pytest.mark.long
 @pytest.mark.integration
 @pytest.mark.timeout(900)  # above the three waits of `settle_s`, so that a failure has a report
+@guaranteed()
 def test_every_job_ends_once_though_processes_are_killed_and_frozen(tmp_path: Path) -> None:
     plan = Plan(seconds=12.0, rate=100.0, hit_every_s=1.5, settle_s=240.0, jobs_min=800)
     with started_cluster(tmp_path, options=["--restart"]) as cluster:

@@ -23,6 +23,7 @@ from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.transport.settings import TlsFiles
 from coord.workers import App
 from tests.transport.certificates import Authority, authority
+from tests.violations import guaranteed
 from tests.waiting import until
 
 __all__ = ["authority"]
@@ -113,6 +114,7 @@ async def write_while_users_change(endpoints: str) -> tuple[Counter[bytes], list
         return Counter(kv.value for kv in stored.kvs), told, session.lost.is_set()
 
 
+@guaranteed()
 def test_users_switched_on_under_load_lose_and_double_nothing(cluster: LocalProcesses) -> None:
     stored, told, lost = asyncio.run(write_while_users_change(cluster.endpoints))
     assert len(stored) == TASKS * PUTS_EACH

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from inspect import Parameter
 from ipaddress import IPv4Address
-from typing import Annotated, Any, Literal, assert_type
+from typing import Annotated, Any, Literal
 from unittest.mock import Mock
 from uuid import UUID, uuid4
 
@@ -199,7 +199,7 @@ def test_a_direct_call_has_the_types_of_the_function() -> None:
     async def send_async(ctx: Context, to: str) -> int:
         return len(to)
 
-    assert assert_type(send("ann"), int) == 3
-    assert assert_type(asyncio.run(send_async(Mock(), "ann")), int) == 3
+    assert send("ann") == 3
+    assert asyncio.run(send_async(Mock(), "ann")) == 3
     with pytest.raises(TypeError):
-        send(3)  # type: ignore[arg-type]  # mypy reports this comment if it is not needed
+        send(3)

@@ -25,6 +25,7 @@ from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 from tests.tiers import sampled
+from tests.violations import guaranteed
 from tests.waiting import TIMEOUT_S
 from tests.workers.flows.both import Shop, do
 
@@ -404,6 +405,7 @@ _MANY_SEEDS = sampled([range(n, 1_000, 20) for n in range(20)], pytest.mark.long
 
 
 @pytest.mark.parametrize("seeds", [range(5), *_MANY_SEEDS])
+@guaranteed()
 def test_tasks_that_are_killed_at_random_repeat_no_recorded_step(seeds: range) -> None:
     for seed in seeds:
         asyncio.run(tasks_killed_at_random(seed))
