@@ -230,10 +230,9 @@ sim-jobs: $(VENV)/.stamp ## simulate SEEDS (500) clusters with faults, workers a
 
 sim-combinations: SEEDS = 3000
 sim-combinations: $(VENV)/.stamp ## simulate SEEDS (3000) combinations of job features with faults
-	$(BIN)/python -m coord.simulation.jobs.combinations $(SEED_RANGE)
-	$(BIN)/python -m coord.simulation.jobs.combinations --repairs $(SEED_RANGE)
-	$(BIN)/python -m coord.simulation.jobs.combinations --gated $(SEED_RANGE)
-	$(BIN)/python -m coord.simulation.jobs.combinations --operated $(SEED_RANGE)
+	status=0; for mode in '' --repairs --gated --operated; do \
+	    $(BIN)/python -m coord.simulation.jobs.combinations $$mode $(SEED_RANGE) || status=1; \
+	done; exit $$status
 
 sim-edits: SEEDS = 2000
 sim-edits: $(VENV)/.stamp ## edit SEEDS (2000) random durable functions between their replays

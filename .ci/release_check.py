@@ -4,8 +4,8 @@ Without names, this runs the parts that have not yet passed, so repeating the co
 interrupted check. Named parts always run in full.
 
 The installations and CI must pass on the final commit. Every other result counts until the next
-feature, which is a commit that changes the package and has no `Fixes:` trailer. A simulation runs
-ten batches of new seeds. After a fix, it repeats the batches that failed, and adds one new batch.
+feature, which is a commit that changes the package and has no `Fixes:` trailer. After a fix, a
+simulation repeats the seeds that failed, and adds a tenth as many new seeds as a full run has.
 
 The exit code is 0 only if every part has passed for this commit. It is 1 if a part has failed, 2
 if the check was refused, and 3 if a part was skipped, interrupted or has not run.
@@ -33,7 +33,6 @@ INTERRUPTED, NOT_RUN = "INTERRUPTED", "NOT RUN"
 ROOT_USER = "root"
 CLEAN_UP_S = 30
 SEED_END = 10**9
-BATCHES = 10
 PACKAGE = ("coord", "recipes", "transport", "workers")
 CORE = ("coord/raft", "coord/wal", "coord/store", "coord/node")
 # They would make a part check less, or ignore its failures.
@@ -54,8 +53,8 @@ class Part:
     needs_final_commit: bool = False
     checks_core: bool = False
     """Whether a fix of Raft, the log, the store or the node repeats it in full."""
-    batches: int = 0
-    """How often a full run calls the command, each time with a new argument `SEED=NUMBER`."""
+    seeds: int = 0
+    """How many seeds a full run has; the command then gets `SEED=FIRST SEEDS=COUNT`."""
 
 
 @dataclass(frozen=True)
@@ -68,19 +67,14 @@ class Result:
     failures: int = 0
     """Counts all runs since it had to begin anew, so a pass at the second try is seen as one."""
     commit: str = ""
-    pending_seeds: list[int] = field(default_factory=list)
-    """The batches that have not passed, so that a lucky draw cannot hide a bug."""
-    new_batches: int = 0
-    """How many batches of new seeds the next run adds."""
+    pending_seeds: list[tuple[int, int]] = field(default_factory=list)
+    """First seed and count of each range that has not passed, so that luck cannot hide a bug."""
+    new_seeds: int = 0
+    """How many new seeds the next run adds."""
 
 
 class Refused(Exception):
     """A result would not be that of one commit."""
-
-
-def _simulation(target: str, seeds: int, *, checks_core: bool = False) -> Part:
-    command = f"make {target} SEEDS={seeds // BATCHES}"
-    return Part(target, command, checks_core=checks_core, batches=BATCHES)
 
 
 # The short ones come first.
@@ -89,8 +83,8 @@ PARTS = (
     Part("install-git", ".ci/install git", needs_final_commit=True),
     Part("sim-costs", "make sim-costs"),
     Part("chaos", "make chaos", checks_core=True),
-    Part("chaos-jobs", "make chaos-jobs", batches=1),
-    Part("drill-jobs", "make drill-jobs", batches=1),
+    Part("chaos-jobs", "make chaos-jobs", seeds=1),
+    Part("drill-jobs", "make drill-jobs", seeds=1),
     Part("drill-costs", "make drill-costs"),
     Part(
         "versions",
@@ -98,11 +92,11 @@ PARTS = (
         ("micromamba",),
         "it installs the newest Python",
     ),
-    _simulation("sim", 1000, checks_core=True),
-    _simulation("sim-recipes", 120),
-    _simulation("sim-jobs", 80),
-    _simulation("sim-combinations", 1000),
-    _simulation("sim-edits", 2000),
+    Part("sim", "make sim", seeds=1000, checks_core=True),
+    Part("sim-recipes", "make sim-recipes", seeds=120),
+    Part("sim-jobs", "make sim-jobs", seeds=80),
+    Part("sim-combinations", "make sim-combinations", seeds=1000),
+    Part("sim-edits", "make sim-edits", seeds=2000),
     Part("ci", ".ci/run", needs_final_commit=True),
     Part("campaigns", "make examples test-campaigns"),
     Part("week", "make test-week", ("cc",), "see Debian's gcc"),
@@ -134,15 +128,16 @@ class Check:
             if file.exists():
                 break
         else:
-            return Result(new_batches=part.batches)
+            return Result(new_seeds=part.seeds)
         last = replace(Result(**json.loads(file.read_text())), commit=commit)
         reason = self._reason_to_restart(part, commit)
         if reason:
-            return Result(note=reason, pending_seeds=last.pending_seeds, new_batches=part.batches)
-        if part.batches > 1 and self._commits_since(commit, PACKAGE):
+            return Result(note=reason, pending_seeds=last.pending_seeds, new_seeds=part.seeds)
+        tenth = part.seeds // 10
+        if tenth and self._commits_since(commit, PACKAGE):
             state = NOT_RUN if last.state == PASSED else last.state
             note = f"needs new seeds for a fix since {commit[:8]}"
-            return replace(last, state=state, note=note, new_batches=max(1, last.new_batches))
+            return replace(last, state=state, note=note, new_seeds=max(tenth, last.new_seeds))
         return last
 
     def _reason_to_restart(self, part: Part, commit: str) -> str:
@@ -178,31 +173,35 @@ class Check:
             note = f"needs {', '.join(missing)}; {part.advice}"
             self._record(part, replace(last, state=SKIPPED, note=note))
             return
-        count = part.batches if whole else last.new_batches
-        seeds = last.pending_seeds + random.sample(range(1, SEED_END), count)
+        count = part.seeds if whole else last.new_seeds
+        drawn = [(random.randrange(1, SEED_END), count)] if count else []
+        ranges = last.pending_seeds + drawn
         log = self.folder / f"{part.name}.log"
         log.write_text("")
         _say(f"{part.name}: running, with its output in {log.relative_to(self._root)}")
         started = time.monotonic()
-        result = Result(INTERRUPTED, failures=last.failures, pending_seeds=list(seeds))
+        result = Result(INTERRUPTED, failures=last.failures, pending_seeds=list(ranges))
         has_failed = False
-        for seed in seeds or [None]:
+        for seeds in ranges or [None]:
             self._record(part, result)  # in case this process is killed
-            command = f"{part.command} SEED={seed}" if seed else part.command
+            command = f"{part.command} {_variables(seeds)}" if seeds else part.command
+            offset = log.stat().st_size
             code = _shell(command, self._root, log)
             if _clean_commit(self._root) != self.commit:
                 raise Refused(f"the commit changed while {part.name} ran")
-            if code:
-                has_failed = True
-            elif seed:
-                result.pending_seeds.remove(seed)
+            has_failed = has_failed or code != 0
+            if seeds:
+                result.pending_seeds.remove(seeds)
+            if seeds and code:
+                result.pending_seeds.extend(_failed_seeds(log.read_bytes()[offset:]) or [seeds])
         if has_failed:
-            notes = [f"SEED={seed}" for seed in result.pending_seeds]
+            notes = [_variables(seeds) for seeds in result.pending_seeds]
             notes.append(f"see {log.relative_to(self._root)}")
             result = replace(result, state=FAILED, failures=last.failures + 1)
         else:
             output = log.read_text(errors="replace")
-            notes = [_skips_in(output), *re.findall(r"^FLAKY .*", output, re.MULTILINE)]
+            flaky = re.findall(r"^FLAKY .*", output, re.MULTILINE)
+            notes = [*map(_variables, ranges), _skips_in(output), *flaky]
             result = replace(result, state=PASSED)
         seconds = round(time.monotonic() - started)
         self._record(part, replace(result, seconds=seconds, note="; ".join(filter(None, notes))))
@@ -213,6 +212,19 @@ class Check:
         draft.replace(draft.with_suffix(".json"))
         if result.state != INTERRUPTED:
             _say(f"{part.name}: {result.state}")
+
+
+def _variables(seeds: tuple[int, int]) -> str:
+    first, count = seeds
+    return f"SEED={first} SEEDS={count}"
+
+
+def _failed_seeds(output: bytes) -> list[tuple[int, int]]:
+    """Return the seeds that a simulator lists as failed; none if anything else went wrong too."""
+    if re.search(rb"^(stopped after|never happened|Traceback)", output, re.MULTILINE):
+        return []
+    seeds = re.findall(rb"^seed (\d+) FAILED", output, re.MULTILINE)
+    return sorted({(int(seed), 1) for seed in seeds})
 
 
 def _git(root: Path, *words: str) -> str:

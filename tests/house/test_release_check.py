@@ -4,7 +4,6 @@ import re
 import runpy
 import signal
 import subprocess
-from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
@@ -107,14 +106,18 @@ def test_a_commit_hides_no_failure_behind_an_older_pass(checkout):
     ("path", "is_fix", "runs"),
     [
         ("tests/test_a.py", False, {"ci": 1}),
-        ("workers/a.py", True, {"ci": 1, "sim": 1, "sim-jobs": 1}),
-        ("coord/wal/a.py", True, {"ci": 1, "sim": 10, "sim-jobs": 1, "chaos": 1}),
-        ("workers/a.py", False, {"ci": 1, "sim": 10, "sim-jobs": 10, "chaos": 1, "drill-jobs": 1}),
+        ("workers/a.py", True, {"ci": 1, "sim": 100, "sim-jobs": 8}),
+        ("coord/wal/a.py", True, {"ci": 1, "sim": 1000, "sim-jobs": 8, "chaos": 1}),
+        (
+            "workers/a.py",
+            False,
+            {"ci": 1, "sim": 1000, "sim-jobs": 80, "chaos": 1, "drill-jobs": 1},
+        ),
     ],
 )
 def test_a_fix_repeats_a_tenth_of_the_seeds_and_a_feature_everything(checkout, path, is_fix, runs):
     parts = [
-        replace(part, command=noting(part.name).command)
+        replace(part, command=f"f() {{ echo {part.name} ${{2:-1}} >> build/ran; }}; f")
         for part in SCRIPT["PARTS"]
         if part.name in ("ci", "sim", "sim-jobs", "chaos", "drill-jobs")
     ]
@@ -122,21 +125,24 @@ def test_a_fix_repeats_a_tenth_of_the_seeds_and_a_feature_everything(checkout, p
     checkout.change(path, is_fix=is_fix)
     checkout.change("docs/page.md", is_fix=True)  # it must not hide the commit before it
     code, ran = checkout.check(parts)
-    assert (code, Counter(ran)) == (0, runs)
+    counts = [int(word.removeprefix("SEEDS=")) for word in ran[1::2]]
+    assert (code, dict(zip(ran[::2], counts, strict=True))) == (0, runs)
     assert checkout.check(parts) == (0, [])
 
 
-@pytest.mark.parametrize(("is_fix", "new_batches"), [(True, 1), (False, 10)])
-def test_a_batch_of_seeds_that_failed_is_repeated_until_it_passes(checkout, is_fix, new_batches):
-    fails_third = 'f() { echo "$1" >> build/ran; [ -e workers -o $(wc -l < build/ran) != 3 ]; }; f'
-    parts = [Part("sim", fails_third, batches=10)]
+@pytest.mark.parametrize(("is_fix", "new_seeds"), [(True, "SEEDS=5"), (False, "SEEDS=50")])
+@pytest.mark.parametrize("summary", ["50 seeds, 1 failed", "stopped after 9 seeds"])
+def test_seeds_that_failed_or_did_not_run_are_repeated(checkout, summary, is_fix, new_seeds):
+    failure = f"echo seed 7 FAILED; echo {summary}; false"
+    command = f'f() {{ echo "$@" >> build/ran; [ -e workers ] || {{ {failure}; }}; }}; f'
+    parts = [Part("sim", command, seeds=50)]
     code, first = checkout.check(parts)
-    assert (code, len(set(first))) == (1, 10)
-    assert re.findall(r"SEED=\d+", checkout.table) == [first[2]]
+    assert code == 1
     checkout.change("workers/a.py", is_fix=is_fix)
-    code, second = checkout.check(parts)
-    assert (code, len(second)) == (0, 1 + new_batches)
-    assert set(first) & set(second) == {first[2]}
+    code, (*repeated, seed, count) = checkout.check(parts)
+    assert repeated == (first if "stopped" in summary else ["SEED=7", "SEEDS=1"])
+    assert (code, count) == (0, new_seeds)
+    assert seed not in first
 
 
 def test_flaky_tests_are_listed_in_the_table(checkout):
@@ -193,7 +199,7 @@ def test_variables_cannot_narrow_a_part(checkout, monkeypatch):
 
 
 def test_an_interrupted_run_keeps_its_seeds(checkout, monkeypatch):
-    parts, commands = [Part("a", "echo >> build/ran", batches=1)], []
+    parts, commands = [Part("a", "echo >> build/ran", seeds=1)], []
 
     def interrupted(command, *_):
         commands.append(command)
@@ -202,7 +208,7 @@ def test_an_interrupted_run_keeps_its_seeds(checkout, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setitem(SCRIPT["main"].__globals__, "_shell", interrupted)
         checkout.check(parts)
-    assert checkout.check(parts) == (0, [commands[0].split()[-1]])
+    assert checkout.check(parts) == (0, commands[0].split()[-2:])
 
 
 def test_tests_that_the_machine_cannot_run_are_counted(checkout):
