@@ -66,7 +66,7 @@ def list_members(client: coord.Client, form: Format) -> int:
             raise
         _show(reported_members(statuses), form)
         names = " and ".join(sorted(answer.name for answer in statuses.values()))
-        click.echo(f"{error}; this is what {names} can tell", err=True)
+        click.echo(f"{error}; showing the view of {names}", err=True)
         return ExitCode.UNAVAILABLE
     return ExitCode.OK
 
@@ -84,12 +84,12 @@ def _patience_ms() -> float:
 @write_out()
 @with_client
 def add(client: coord.Client, form: Format, name: str, address: str, learner: bool) -> None:
-    """Add the member NAME, with ADDRESS for the other members.
+    """Add the member NAME with the peer address ADDRESS.
 
-    Members started with --join add themselves, unless the cluster requires log-ins and its peer
-    ports require no certificates. In that case, root must approve each new member with this
-    command. Adding a member beforehand also fixes its name and address, and allows it to start
-    with the cluster's --initial-cluster instead.
+    Members started with --join normally add themselves. If the cluster requires login but no peer
+    certificates, root must approve each new member with this command. Adding a member in advance
+    also reserves its name and address, and lets it start with the cluster's --initial-cluster
+    instead of --join.
 
     \b
     Example:
@@ -115,8 +115,8 @@ def add(client: coord.Client, form: Format, name: str, address: str, learner: bo
 def remove(client: coord.Client, form: Format, name: str) -> None:
     """Remove the member NAME, which then exits. A leader first hands over its leadership.
 
-    The removal is refused if too few of the other members would answer; the message says what to do
-    first. In any case, an unused invitation for NAME ends.
+    The removal is rejected if too few working members would remain, and the error says what to do
+    first. Any unused invitation for NAME is revoked, even if the removal is rejected.
 
     \b
     Example:
@@ -131,7 +131,9 @@ def remove(client: coord.Client, form: Format, name: str) -> None:
 @write_out()
 @with_client
 def promote(client: coord.Client, form: Format, name: str) -> None:
-    """Give the learner NAME a vote. Needed only for members that were started with --learner.
+    """Make the learner NAME a voting member.
+
+    This is only needed for members started with --learner.
 
     \b
     Example:
@@ -167,8 +169,8 @@ def replace(client: coord.Client, form: Format, name: str, address: str) -> None
 
     Pass ADDRESS if the member's address has changed.
 
-    Then start it as before, with an empty data folder. It votes once it has caught up. The command
-    is refused while NAME is running.
+    Afterwards, start the member as before, with an empty data folder. It votes once it has caught
+    up. The command fails if NAME is still running.
 
     \b
     Example:

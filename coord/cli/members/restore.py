@@ -39,15 +39,16 @@ _OF_ACCESS = (STAMP, server_passwords.PREFIX, invitation.PREFIX.encode())
 )
 @point_options
 @click.option(
-    "--hold", is_flag=True, help="Let no worker start a job until `coord backup release`."
+    "--hold", is_flag=True, help="Prevent workers from starting jobs until `coord backup release`."
 )
 @click.option(
     "--majority-lost", is_flag=True,
-    help="Instead of BACKUP, take the member's own data, because the others are lost for good.",
+    help="Restore from this member's data instead of BACKUP, when the others are permanently "
+"lost.",
 )  # fmt: skip
 @click.option(
     "--salvage", is_flag=True,
-    help="Instead of BACKUP, take what is readable of the member's own damaged data.",
+    help="Restore the readable part of this member's damaged data instead of BACKUP.",
 )  # fmt: skip
 @click.option(
     "--initial-cluster",
@@ -68,16 +69,18 @@ def restore(
     wait_ms: int,
     **how: Any,
 ) -> None:
-    """Begin a new cluster on this machine with the data of BACKUP.
+    """Restore BACKUP as a new cluster on this machine.
 
-    BACKUP is a file of `coord snapshot save`, or the place of a continuous backup. It is checked
-    before the member is stopped. The other members must be stopped too, or the command ends after
-    that check. Afterwards, run `coord member rejoin` on each.
+    BACKUP is a file from `coord snapshot save` or the location of a continuous backup. It is
+    verified before the member is stopped. Stop the other members first, or the command exits after
+    the verification. Afterwards, run `coord member rejoin` on each of them.
 
-    Certificates and settings stay, and so do the passwords and removals of the users of `coord
-    server set-up`. Other users are those of the backup; if it requires no log-ins and the member
-    did, the member's stay too. If you log in and there are none to keep, it is refused. The old
-    data are kept as NAME.old.
+    Certificates and settings are kept. The users created by `coord server set-up` keep their
+    current passwords, and removed ones stay removed. Other users come from the backup.
+
+    If the member requires login and the backup does not, the member's users are kept. If there are
+    none to keep and you pass credentials, the restore is rejected. The old data is kept as
+    NAME.old.
 
     \b
     Example:
@@ -92,13 +95,13 @@ def restore(
     initial_cluster = initial_cluster or f"{member.name}={config.advertise_peer}"
     is_alone = len(parse_initial_cluster(initial_cluster)) == 1
     if member.is_prepared and not is_alone:
-        raise click.UsageError("leave out --initial-cluster, and let the other members rejoin")
+        raise click.UsageError("omit --initial-cluster, and let the other members rejoin")
     operator.refuse_plain(config)
     fresh = member.data.with_name(f"{member.name}.restored")
     passwords = _stop_for_new_data(fresh, operator, config, source, initial_cluster, how)
     is_foreign = _cluster_of(member.data) not in (0, _cluster_of(fresh))
     if aside := member.set_data_aside():
-        click.echo(f"its old data are in {aside}")
+        click.echo(f"its old data is in {aside}")
     member.take_data(fresh)
     for user, password in passwords.items():
         ServerPasswords(member.machine).write(user, password)
@@ -108,8 +111,8 @@ def restore(
     operator.service("enable", "--now")
     if is_foreign:
         click.echo(
-            "note: the backup is of another cluster, so restart all programs, and give a "
-            "continuous backup an empty folder",
+            "note: the backup is from another cluster. Restart all programs, and use an "
+            "empty folder for the continuous backup",
             err=True,
         )
     if is_alone and has_services:
@@ -176,7 +179,7 @@ def _stop_for_new_data(
         return _restore_into(fresh, operator, config, source, initial_cluster, how, stop)
     except CoordError:
         shutil.rmtree(fresh, ignore_errors=True)
-        go_on = f"; to go on: systemctl start {member.unit}" if is_stopped else " or stopped"
+        go_on = f"; to continue: systemctl start {member.unit}" if is_stopped else " or stopped"
         click.echo(f"nothing was changed{go_on}", err=True)
         raise
 
@@ -194,7 +197,7 @@ def _refuse_running_cluster(operator: Operator, config: NodeConfig) -> None:
     )
     if running:
         stop = "; ".join(f"systemctl stop coord@{name}" for name in running)
-        raise Misuse(f"other members still run. Stop each on its machine first: {stop}")
+        raise Misuse(f"other members are still running. Stop each on its machine first: {stop}")
 
 
 def _object_to_open_data(operator: Operator) -> None:
@@ -202,14 +205,14 @@ def _object_to_open_data(operator: Operator) -> None:
     is_new = _last_data(operator.member) is None
     if is_new and operator.logs_in:
         raise Misuse(
-            "you log in, but the backup requires no log-ins, and this machine has no users to "
-            "keep. First run `coord member start` and `coord auth enable`, or restore without a "
-            "user or token to let everybody in"
+            "you passed credentials, but the backup does not require login, and this "
+            "machine has no users to keep. First run `coord member start` and `coord auth "
+            "enable`, or restore without a user or token to allow unauthenticated access"
         )
     if is_new or operator.logs_in:
         click.echo(
-            "warning: the restored member requires NO LOG-INS: whoever reaches it can read and "
-            "change all data; see `coord auth --help`",
+            "warning: the restored member requires NO LOGIN: anyone who can reach it can "
+            "read and change all data; see `coord auth --help`",
             err=True,
         )
 

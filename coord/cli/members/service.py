@@ -19,10 +19,12 @@ from coord.machine import writer
 from coord.machine.services import systemctl
 
 peer_option = click.option(
-    "--peer", metavar="ADDRESS", help="Its address for members. Default: that of its settings."
+    "--peer", metavar="ADDRESS", help="The member's peer address. Default: from its settings file."
 )
 client_option = click.option(
-    "--client", metavar="ADDRESS", help="Its address for clients. Default: that of its settings."
+    "--client",
+    metavar="ADDRESS",
+    help="The member's client address. Default: from its settings file.",
 )
 
 
@@ -31,8 +33,8 @@ client_option = click.option(
 @client_option
 @click.option(
     "--initial-cluster",
-    help="Create a cluster of these members, n1=tcp://host:port,n2=tcp://host:port, instead of "
-    "joining that of --endpoints.",
+    help="Create a cluster with these members instead of joining one: "
+    "n1=tcp://host:port,n2=tcp://host:port.",
 )
 @wait_option
 @as_operator
@@ -47,8 +49,9 @@ def start(
 
     You supply the settings and certificates.
 
-    The member joins the cluster of --endpoints, and root approves it by running this. In its
-    settings, only the addresses change. `coord member invite` also brings the certificates.
+    The member joins the cluster at --endpoints. Running this command as the cluster's root user
+    approves it. Only the addresses in its settings file are changed. To have certificates created
+    for you, use `coord member invite` instead.
 
     \b
     Example:
@@ -76,7 +79,7 @@ def start(
 def restart(operator: Operator, wait_ms: int) -> None:
     """Restart this machine's member, and wait until it has caught up.
 
-    After an upgrade or a change of settings, run it on one machine after the other.
+    After an upgrade or a settings change, run this on one machine at a time.
 
     \b
     Example:
@@ -96,10 +99,10 @@ def restart(operator: Operator, wait_ms: int) -> None:
 @wait_option
 @as_operator
 def rejoin(operator: Operator, via: str | None, delete: bool, wait_ms: int) -> None:
-    """Fill this machine's member anew from the others.
+    """Rebuild this machine's member from the other members.
 
-    Use it when its data are lost or damaged, or after another member was restored. The old data
-    are touched only once the cluster expects the member.
+    Use this if the member's data is lost or damaged, or after another member was restored. The old
+    data is not touched until the cluster is ready for the member to rejoin.
 
     \b
     Example:
@@ -123,7 +126,7 @@ def rejoin(operator: Operator, via: str | None, delete: bool, wait_ms: int) -> N
     if delete:
         member.delete_data()
     elif aside := member.set_data_aside():
-        click.echo(f"its old data are in {aside}")
+        click.echo(f"its old data is in {aside}")
     note_members(member, [config.advertise_client, *(each.client for each in others)])
     operator.service("enable", "--now")
     operator.wait(config, wait_ms)
@@ -136,8 +139,9 @@ def leave(operator: Operator) -> None:
 
     Also deletes the member's data and settings.
 
-    It is refused if too few of the other members would answer. On a server of `coord server
-    set-up`, workers, console, backup and timers stop too; running jobs get their grace period.
+    The command fails if too few working members would remain. On a server created with `coord
+    server set-up`, it also stops the workers, console, backup and timers. Running jobs get their
+    grace period.
 
     \b
     Example:
@@ -177,7 +181,9 @@ def _approved_peers(operator: Operator, config: NodeConfig) -> tuple[str, ...]:
         try:
             listed = client.status().members
         except Unavailable as error:
-            click.echo(f"coord: taken for addresses of peers, since {error}", err=True)
+            click.echo(
+                f"coord: treating the endpoints as peer addresses, because {error}", err=True
+            )
             return operator.addresses
         peers = tuple(each.peer for each in listed if each.name != config.name and each.peer)
         operator.refuse_plain(config, *peers)

@@ -109,7 +109,7 @@ def test_a_machines_own_store_enters_a_cluster_that_grows_and_shrinks(site: Site
     site.require_log_ins([first])
     said = first.run("sh", "restore.sh", FILE=saved, CLUSTER=peers([first]))
     assert "the backup requires no log-ins" in said
-    assert "the backup is of another cluster" in said
+    assert "the backup is from another cluster" in said
     assert "initial-cluster" not in first.settings.read_text()
     with site.connect([first]) as client:
         with load(client) as written:

@@ -56,7 +56,7 @@ def test_it_is_read_within_its_command_and_over_several_lines() -> None:
     "text", ["", "n2", "coord-invitation-é", SAMPLE.text[:-3], SAMPLE.text.replace("B", "C")]
 )
 def test_one_that_is_not_whole_is_refused_without_being_quoted(text: str) -> None:
-    with pytest.raises(Misuse, match=r"^an invitation of `coord member invite` [a-z -]+$"):
+    with pytest.raises(Misuse, match=r"^an invitation from `coord member invite` [a-z -]+$"):
         parse(text)
 
 

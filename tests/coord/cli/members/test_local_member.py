@@ -133,7 +133,7 @@ def test_a_backup_without_log_ins_never_opens_a_new_machine_in_silence(
     assert "enable" not in (member.machine.root / "calls").read_text()
     monkeypatch.delenv("COORD_PASSWORD")
     ran = run(member, *words)
-    assert (ran.exit_code, "NO LOG-INS" in ran.output) == (0, True)
+    assert (ran.exit_code, "NO LOGIN" in ran.output) == (0, True)
 
 
 @pytest.mark.parametrize("words", [("start",), ("restore", "--salvage")], ids=" ".join)

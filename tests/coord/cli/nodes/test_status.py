@@ -187,7 +187,7 @@ def test_members_are_listed_as_the_others_know_them_if_the_leader_is_out_of_reac
     answers = {"tcp://c:1": late, "tcp://c:2": follower}
     result = coord_command("member", "list", "-w", "json", members=late, statuses=answers)
     assert result.exit_code == 4
-    assert "n1 leads, and cannot be reached at tcp://c:1; this is what n2 can tell" in result.stderr
+    assert "n1 leads, and cannot be reached at tcp://c:1; showing the view of n2" in result.stderr
     first, second = json.loads(result.stdout)["members"]
     assert (first["name"], first["role"], first["behind"], first["silentMs"]) == (
         "n1", "leader", -1, 300,
