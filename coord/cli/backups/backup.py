@@ -96,7 +96,9 @@ def follow(
     accept_loss: bool,
     encryption_key_file: Path | None,
 ) -> None:
-    """Save a snapshot and then every write to PLACE, until stopped.
+    """Write a continuous backup to PLACE.
+
+    Saves a snapshot and then every write, until stopped.
 
     On TERM or Ctrl-C, it saves once more before it exits. If PLACE shares its disk with a member,
     the oldest points are deleted before the member runs out of space.

@@ -79,7 +79,9 @@ async def list_(store: JobStore, form: Format, watch: bool) -> None:
 @write_out()
 @with_job_store
 async def show(store: JobStore, form: Format, name: str, watch: bool) -> None:
-    """Print the jobs of a queue by state, its limit, and what closes it.
+    """Show the state of a queue.
+
+    Prints its job counts by state, its limit, and why it is closed, if it is.
 
     \b
     Example:
