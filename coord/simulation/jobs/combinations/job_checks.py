@@ -295,6 +295,14 @@ def _check_ending(record: Record, trail: Trail, stay: Stay, ending: JobOutcome) 
             failures = sum(each.fate is Fate.FAILED for each in starts) if is_durable else 0
             is_right = is_hopeless or max(ending.attempt, failures) >= job.attempts_max
         case State.EXPIRED:
+            if record.requests[stay.label].way is Way.SCHEDULE and not job.is_durable:
+                # A dead run that a person retries must start in time again.
+                replay = trail.replayed(stay.revision)
+                starts = [
+                    start
+                    for start in starts
+                    if trail.replayed(record.claim_of(start).revision) == replay
+                ]
             has_started = any(
                 each.label == stay.label and each.fate is not Fate.UNKNOWN and record.is_valid(each)
                 for each in starts
