@@ -17,8 +17,13 @@ from coord.workers import App, Context
 app = App(strict=True)
 
 
-# A late push does harm. `expires_after` limits its first start, and `total_limit` its retries.
-@app.job(queue="push", expires_after=timedelta(minutes=30), total_limit=timedelta(minutes=10))
+# A push must survive an outage of the provider, but a late push does harm.
+@app.job(
+    queue="push",
+    expires_after=timedelta(minutes=30),  # give up if no worker has started it by then
+    retry_for=timedelta(minutes=10),  # keep retrying; the default five attempts take only seconds
+    total_limit=timedelta(minutes=10),  # stop this long after the first start
+)
 def push(
     ctx: Context,
     text: Annotated[str, Meta(min_length=1, max_length=178)],

@@ -54,6 +54,23 @@ def stored(kit, name):
     return kit.schedules.find(name).schedule
 
 
+@pytest.mark.parametrize(("outage_minutes", "outcome"), [(4, "done"), (11, "failed")])
+def test_the_example_retries_a_push_for_ten_minutes(outage_minutes, outcome):
+    is_down = True
+
+    def provider(message):
+        if is_down:
+            raise OSError("503")
+
+    example = runpy.run_path(str(EXAMPLE / "pushes.py"), {"print": provider})
+    with Kit(example["app"], start=START) as kit:
+        imported(kit, HEAD + "a,push,daily,00:01,hello")
+        kit.advance(minutes=1 + outage_minutes)
+        is_down = False
+        kit.advance(hours=1)
+        assert [run.outcome for run in kit.schedules.day().due_times] == [outcome]
+
+
 def test_the_example_sends_what_its_spreadsheet_says():
     with Kit(runpy.run_path(str(EXAMPLE / "pushes.py"))["app"], start=START) as kit:
         kit.schedules.apply_plan(kit.schedules.plan_import((EXAMPLE / "pushes.csv").read_bytes()))
