@@ -24,6 +24,7 @@ import { startDraft, startForm } from "./start_form.js";
 import { journal } from "./journal.js";
 
 const LABELS = { retry: "Retry", cancel: "Cancel", delete: "Delete", wake: "Run now" };
+const SCHEDULE_TAG = "schedule:";
 const NEVER_UNIX_MS = Date.UTC(9999, 0);
 const LOG_MS = 1_000; // between two requests for the log
 let log = null; // {id, attempt, text, problem, nextAt}
@@ -59,6 +60,7 @@ export function view(job, { query }, { refresh, go, draw }) {
         onDone: (response) => (action === "delete" && !response.refused.length ? go("/jobs") : refresh()),
       },
     );
+  const schedule = job.tags.find((tag) => tag.startsWith(SCHEDULE_TAG))?.slice(SCHEDULE_TAG.length);
   const actions = job.can.filter((action) => action !== "wake" || !job.journal); // a journal has its own button
   const cause = job.state === "done" ? "" : ending?.cause || job.job?.history?.at(-1)?.cause || "";
   return [
@@ -72,6 +74,7 @@ export function view(job, { query }, { refresh, go, draw }) {
     facts(
       ["Queue", link(`/queues/${job.queue}`, job.queue)],
       ["Function", job.name && link(`/functions/${encodeURIComponent(job.name)}`, job.name)],
+      ["Schedule", schedule && link(`/schedules/${encodeURIComponent(schedule)}`, schedule)],
       ["Pipeline", job.pipeline && link(`/pipelines/${job.pipeline.id}`, job.pipeline.title)],
       [
         "Stage",
@@ -79,9 +82,10 @@ export function view(job, { query }, { refresh, go, draw }) {
           link(`/pipelines/${job.pipeline.id}?${new URLSearchParams({ stage: job.stage, job: job.id })}`, job.stage),
       ],
       ["Enqueued", absoluteTime(job.created_unix_ms)],
-      ["Tags", job.tags.join(", ")],
+      ["Tags", job.tags.filter((tag) => tag !== SCHEDULE_TAG + schedule).join(", ")],
       ["ID", h("code", null, job.id)],
     ),
+    args ? section("Arguments", jsonText(args)) : blank(),
     cause
       ? h(
           "section",
@@ -105,13 +109,10 @@ export function view(job, { query }, { refresh, go, draw }) {
               h(
                 "ol",
                 { class: "attempts" },
-                job.attempts.map((each, at) =>
-                  attempt(job, each, at, cause, job.state === "done" && at === job.attempts.length - 1),
-                ),
+                attemptGroups(job).map((group) => attemptGroup(job, group, cause)),
               ),
             )
           : null,
-        args ? section("Arguments", jsonText(args)) : null,
         ending && job.state === "done" ? section("Result", jsonText(ending.result)) : null,
       ),
       section("Timeline", h("div", { class: "card" }, timeline(job))),
@@ -175,7 +176,13 @@ const took = (ms) => (ms < 10_000 ? formatShortDuration(ms) : formatDuration(ms)
 
 function timeline(job) {
   const steps = [[job.created_unix_ms, "enqueued"]];
-  for (const each of job.attempts) {
+  for (const group of attemptGroups(job)) {
+    const [each] = group;
+    if (group.length > 1) {
+      steps.push([each.started_unix_ms, `attempt ${each.number} began`]);
+      steps.push([group.at(-1).ended_unix_ms, `attempts ${numbersOf(group)} failed with the same error`]);
+      continue;
+    }
     steps.push([each.started_unix_ms, `attempt ${each.number} began${each.worker ? ` on ${each.worker}` : ""}`]);
     if (each.ended_unix_ms)
       steps.push([
@@ -195,6 +202,39 @@ function timeline(job) {
   );
 }
 
+/** The attempts, with consecutive ones that failed with the same error in one group. */
+function attemptGroups({ attempts }) {
+  const groups = [];
+  for (const next of attempts) {
+    const last = groups.at(-1)?.at(-1);
+    if (last?.cause && last.cause === next.cause && last.number < next.number) groups.at(-1).push(next);
+    else groups.push([next]);
+  }
+  return groups;
+}
+
+const numbersOf = (group) => `${group[0].number}–${group.at(-1).number}`;
+
+const errorOf = (cause, shownCause) =>
+  cause === shownCause
+    ? h("p", { class: "quiet" }, "Its error is shown above.")
+    : h("pre", { tabindex: 0 }, coloured(cause));
+
+function attemptGroup(job, group, shownCause) {
+  const [first] = group;
+  const at = job.attempts.indexOf(first);
+  if (group.length === 1)
+    return attempt(job, first, at, shownCause, job.state === "done" && first === job.attempts.at(-1));
+  const items = group.map((member, index) => attempt(job, member, at + index, first.cause, false));
+  return h(
+    "li",
+    { "data-key": `group ${at}` },
+    h("h3", null, `Attempts ${numbersOf(group)} `, badge("failed")),
+    errorOf(first.cause, shownCause),
+    h("details", null, h("summary", null, "Show each attempt"), h("ol", { class: "attempts" }, items)),
+  );
+}
+
 function attempt(job, each, at, shownCause, hasResult) {
   const failed = Boolean(each.cause);
   return h(
@@ -207,13 +247,9 @@ function attempt(job, each, at, shownCause, hasResult) {
       " ",
       failed ? badge("failed") : hasResult && badge("done"),
       " ",
-      h("small", null, each.worker),
+      h("small", null, each.worker, each.started_unix_ms > 0 && [" ", absoluteTime(each.started_unix_ms)]),
     ),
-    failed
-      ? each.cause === shownCause
-        ? h("p", { class: "quiet" }, "Its error is shown above.")
-        : h("pre", { tabindex: 0 }, coloured(each.cause))
-      : null,
+    failed ? errorOf(each.cause, shownCause) : null,
     each.log
       ? h("details", null, h("summary", null, "Log"), searchableLog(each.log, `${job.id} attempt ${at + 1}`))
       : null,
