@@ -11,6 +11,7 @@ Whoever knows the password can make a temporary token, for which the cluster sto
 * That data is not enough to make a token: the head contains the client key of the password,
   encrypted for the nodes, and they check it.
 * A new password has new data, so it ends all tokens of the old one.
+* It can be bound to a lease, and then ends with that lease.
 """
 
 import hashlib
@@ -34,6 +35,8 @@ class _Head(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     expires_ms: int
     sealed_key: bytes
     name: str = ""
+    lease: int = 0
+    issued_ms: int = 0
 
 
 _heads: Codec[_Head] = Codec(_Head)
@@ -48,6 +51,8 @@ class Token:
     """In cluster time; 0 for a named token."""
     head: bytes
     secret: bytes = attrs.field(repr=False)
+    lease: int = 0
+    """The lease that it is bound to; 0 for none."""
 
     @property
     def text(self) -> str:
@@ -55,18 +60,22 @@ class Token:
         return urlsafe_b64encode(self.secret + self.head).decode().rstrip("=")
 
 
-def issue(user: str, salted_password: bytes, expires_ms: int) -> Token:
+def issue(
+    user: str, salted_password: bytes, expires_ms: int, lease: int = 0, issued_ms: int = 0
+) -> Token:
     """Return a token of a user.
 
     Args:
         user: its name.
         salted_password: see scram.salted.
         expires_ms: when it becomes invalid, in cluster time.
+        lease: a lease whose end also makes it invalid; 0 for none.
+        issued_ms: with a lease, the present cluster time.
     """
     keys = scram.keys(salted_password)
     sealed = scram.xor(keys.client_key, _seal(keys.server_key, user, expires_ms))
-    head = _heads.encode(_Head(user, expires_ms, sealed))
-    return Token(user, expires_ms, head, _secret(keys.server_key, head))
+    head = _heads.encode(_Head(user, expires_ms, sealed, "", lease, issued_ms if lease else 0))
+    return Token(user, expires_ms, head, _secret(keys.server_key, head), lease)
 
 
 def issue_named(user: str, name: str, secret: bytes) -> tuple[Token, Verifier]:
@@ -95,7 +104,7 @@ def parse(text: str) -> Token:
         found = _heads.decode(head)
     except (ValueError, ProtocolError):
         raise error_from(ErrorCode.INVALID_OPTION, "the text is not a token of coord") from None
-    return Token(found.user, found.expires_ms, head, data[:_SECRET_BYTES])
+    return Token(found.user, found.expires_ms, head, data[:_SECRET_BYTES], found.lease)
 
 
 def verifier(kept: Verifier, user: str, head: bytes, time_ms: int) -> Verifier | None:
@@ -117,6 +126,16 @@ def verifier(kept: Verifier, user: str, head: bytes, time_ms: int) -> Verifier |
     if not scram.is_client_key(kept, client_key):
         return None
     return _hashed(head, _secret(kept.server_key, head))
+
+
+def required_lease(head: bytes, applied_ms: int) -> int:
+    """Return the lease that must exist for a verified token to log in; 0 for none.
+
+    `applied_ms` is the cluster time of the member's last applied entry. Before the token's issue,
+    a missing lease proves nothing, because the member may not have applied its grant yet.
+    """
+    found = _heads.decode(head)
+    return found.lease if applied_ms >= found.issued_ms else 0
 
 
 def _hashed(head: bytes, secret: bytes) -> Verifier:

@@ -138,15 +138,21 @@ class Client(NodeCalls):
 
     @warns_of_bare_ms
     async def token(
-        self, ttl_ms: float | timedelta | None = None, *, ttl: Duration | None = None
+        self,
+        ttl_ms: float | timedelta | None = None,
+        *,
+        ttl: Duration | None = None,
+        lease: int = 0,
     ) -> str:
         """Return a token with which others can log in as this user, without its password.
 
         It is for `connect(token=...)`. A new password ends it. Within a twentieth of the time to
-        live, all calls return the same token.
+        live, all calls without a lease return the same token.
 
         Args:
             ttl: how long it is valid at least, and at most a twentieth longer.
+            lease: once this lease has ended, members reject new logins with the token. Members
+                before 0.8.0 ignore it.
 
         Raises:
             Misuse: this client did not log in with a password.
@@ -158,7 +164,8 @@ class Client(NodeCalls):
         except Refused as error:
             if error.code is not ErrorCode.PERMISSION_DENIED:  # a user without roles
                 raise
-        return self._driver.token(ttl_ms)
+        ops.natural(lease=lease)
+        return self._driver.token(ttl_ms, lease)
 
     # --- keys ---
 

@@ -260,10 +260,10 @@ class Driver:
         leader = self._core.routes.leader or greeting.leader
         return next((name for node, name, _ in greeting.members if node == leader), "")
 
-    def token(self, ttl_ms: float) -> str:
+    def token(self, ttl_ms: float, lease: int = 0) -> str:
         """Return a token of this client's user; see `Client.token`."""
         check_timeout(ttl_ms)
-        return self._core.log_ins.token(ttl_ms, self.now_ms()).text
+        return self._core.log_ins.token(ttl_ms, self.now_ms(), lease).text
 
     def endpoints(self) -> list[str]:
         """Return every known address."""

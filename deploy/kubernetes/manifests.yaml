@@ -136,7 +136,7 @@ metadata:
     app.kubernetes.io/version: 0.8.0
     helm.sh/chart: coord-0.8.0
 spec:
-  replicas: 1  # it keeps the sessions of people in memory
+  replicas: 1
   selector:
     matchLabels:
       app.kubernetes.io/name: coord

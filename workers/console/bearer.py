@@ -1,13 +1,14 @@
-"""Lets a request with a bearer token act as the user of that token."""
+"""Lets a request act as the user of its bearer token, or of another console's session cookie."""
 
 from contextlib import AsyncExitStack
 
 from starlette.datastructures import Headers
+from starlette.requests import Request
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from coord.auth import tokens
-from coord.errors import CoordError, Misuse
-from coord.workers.console.console import SESSION
+from coord.errors import CoordError, Misuse, Refused
+from coord.workers.console.console import SESSION, token_of
 from coord.workers.console.responses import failure_response, status_of
 from coord.workers.console.sessions import Sessions
 
@@ -15,8 +16,12 @@ from coord.workers.console.sessions import Sessions
 def bearer_token(headers: Headers) -> tokens.Token | None:
     """Return the token of a request; None also for a foreign one, such as that of a proxy."""
     scheme, _, text = headers.get("authorization", "").partition(" ")
+    return _parse(text.strip()) if scheme.lower() == "bearer" else None
+
+
+def _parse(text: str) -> tokens.Token | None:
     try:
-        return tokens.parse(text.strip()) if scheme.lower() == "bearer" else None
+        return tokens.parse(text)
     except Misuse:
         return None
 
@@ -32,9 +37,23 @@ class BearerAuthentication:
         """Handle a request."""
         respond = self._application
         async with AsyncExitStack() as stack:
-            if scope["type"] == "http" and (token := bearer_token(Headers(scope=scope))):
+            if scope["type"] == "http":
                 try:
-                    scope[SESSION] = await stack.enter_async_context(self._sessions.bearing(token))
+                    await self._authenticate(Request(scope), stack)
                 except CoordError as error:
                     respond = failure_response(error, status_of(error))
             await respond(scope, receive, send)
+
+    async def _authenticate(self, request: Request, stack: AsyncExitStack) -> None:
+        sessions = self._sessions
+        cookie = token_of(request)
+        if token := bearer_token(request.headers):
+            request.scope[SESSION] = await stack.enter_async_context(sessions.bearing(token))
+        elif not cookie or "/api/" not in request.scope["path"]:
+            return  # pages and scripts must load even without the cluster
+        elif sessions.find(cookie) is None and (token := _parse(cookie)) and token.lease:
+            try:
+                request.scope[SESSION] = await stack.enter_async_context(sessions.bearing(token))
+            except Refused:
+                return  # the session has ended, and the page will ask for a new login
+        await sessions.renew(token_of(request))

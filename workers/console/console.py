@@ -104,3 +104,8 @@ def token_of(request: Request) -> str:
 def cookie_name(request: Request) -> str:
     """Return the name of the session cookie; it has the port, because all ports share cookies."""
     return f"coord-console-{request.url.port or 0}"
+
+
+def csrf_cookie_name(request: Request) -> str:
+    """Return the name of the cookie that lets every console recognize the token of a page."""
+    return f"{cookie_name(request)}-csrf"

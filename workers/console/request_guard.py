@@ -2,7 +2,8 @@
 
 Refused are requests with an unknown host name (DNS rebinding), requests from other origins, and
 changes without the token that only the console's own pages can read. Programs need no such token
-under `/api/v1`, where a cookie only counts together with it.
+under `/api/v1`, where a cookie only counts together with it. The token is also kept in a cookie,
+so that the other consoles behind a load balancer accept it.
 """
 
 import secrets
@@ -12,9 +13,10 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from starlette.datastructures import Headers, MutableHeaders
+from starlette.requests import Request
 
 from coord.workers.console.bearer import bearer_token
-from coord.workers.console.console import SESSION
+from coord.workers.console.console import SESSION, csrf_cookie_name
 from coord.workers.console.responses import error_response
 
 V1 = "/api/v1"
@@ -76,11 +78,13 @@ class RequestGuard:
                 headers.setdefault("cache-control", "no-cache" if is_page else "no-store")
             await send(message)
 
-        headers, respond = Headers(scope=scope), self._application
-        if why := self._refusal(scope["method"], path, headers):
+        request = Request(scope)
+        headers = request.headers
+        respond = self._application
+        if why := self._refusal(request, path):
             respond = error_response(why, 403)
         elif path.startswith(f"{V1}/"):
-            if self._check_token(headers):
+            if self._check_token(request):
                 scope = {**scope, SESSION: ""}
             if scope["method"] == "POST" and "content-type" in headers and not _is_json(headers):
                 respond = error_response(_NEEDS_JSON, 415)
@@ -91,8 +95,10 @@ class RequestGuard:
         authority = origin.partition("://")[2].lower()
         return authority == host.lower() or host_name(authority) in self._names - {""}
 
-    def _refusal(self, method: str, path: str, headers: Headers) -> str:
+    def _refusal(self, request: Request, path: str) -> str:
         """Return why a request is refused; "" if it is accepted."""
+        method = request.method
+        headers = request.headers
         host = headers.get("host", "")
         if not is_known_host(host, self._names):
             name = host_name(host)
@@ -104,18 +110,21 @@ class RequestGuard:
         if is_foreign and (path.startswith("/api/") or method != "GET"):
             return "the request comes from another page"
         if path.startswith(f"{V1}/"):
-            # A page may read from another console behind the same address, as nobody.
-            return self._check_token(headers) if TOKEN_HEADER in headers and method != "GET" else ""
+            # A page with an outdated token may still read, as nobody.
+            return self._check_token(request) if TOKEN_HEADER in headers and method != "GET" else ""
         if method in ("GET", "HEAD"):
             return ""
         if not _is_json(headers):
             return _NEEDS_JSON
         if bearer_token(headers):  # it replaces the cookie, and no browser adds it by itself
             return ""
-        return self._check_token(headers)
+        return self._check_token(request)
 
-    def _check_token(self, headers: Headers) -> str:
-        if not secrets.compare_digest(headers.get(TOKEN_HEADER, "").encode(), self.token.encode()):
+    def _check_token(self, request: Request) -> str:
+        given = request.headers.get(TOKEN_HEADER, "").encode()
+        shared = request.cookies.get(csrf_cookie_name(request)) if request.cookies else None
+        valid = (self.token, shared or self.token)
+        if not any(secrets.compare_digest(given, token.encode()) for token in valid):
             return f"a change must have the token of GET /api/session in the header {TOKEN_HEADER}"
         return ""
 

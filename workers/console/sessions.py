@@ -3,18 +3,23 @@
 Requests without a session use a client that is not logged in. It may do what the cluster allows
 everybody: everything if there are no users, otherwise nothing. The console itself has no
 permissions that it could pass on.
+
+Every console of a cluster accepts a browser's session. Its cookie is a temporary token that is
+bound to a lease. Requests renew that lease, and a logout revokes it.
 """
 
 import asyncio
+import logging
 import secrets
 import time
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
-from typing import Protocol
+from typing import Protocol, cast
 
 from attrs import define
 
-from coord.auth.tokens import Token
+from coord.auth.tokens import Token, parse
+from coord.client.client import Client
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, Unavailable
 from coord.workers.console.console import Console
 from coord.workers.interfaces import user_of
@@ -26,6 +31,11 @@ SESSIONS_MAX = 2_000  # with those who wait to log in; each has its own connecti
 LOG_INS_MAX = 8  # simultaneous log-ins; others wait
 WRONG_S = 1.0  # delay after a wrong password, against guessing
 TEMPORARY_S = 60.0  # then a temporary token logs in again, since only a log-in checks its expiry
+RENEW_S = 2.0  # between renewals of a session's lease, which also reveal a logout elsewhere
+LEASE_TIMEOUT_S = 2.0  # so that the console still answers while the cluster has no leader
+_TOKEN_SLACK = 1.05  # a token is valid up to a twentieth longer than requested
+
+log = logging.getLogger("coord.workers")
 
 
 class OpenJobs(Protocol):
@@ -53,6 +63,12 @@ class _Session:
     started_s: float
     used_s: float
     timeout: asyncio.TimerHandle | None = None
+    lease: int = 0
+    renew_at_s: float = 0.0
+
+    @property
+    def client(self) -> Client:
+        return cast(Client, self.console.jobs.client)
 
 
 class Sessions:
@@ -80,7 +96,7 @@ class Sessions:
         await self._connection.aclose()
 
     def stop(self) -> None:
-        """Log out all users, and end the live updates of all pages."""
+        """Close this console's sessions, and end the live updates of all pages."""
         for bearer in list(self._bearers):
             self._retire(bearer)
         for token in list(self._sessions):
@@ -119,8 +135,51 @@ class Sessions:
         if not user or not password:
             raise Misuse("user and password are required", ErrorCode.INVALID_OPTION)
         session = await self._admit(user, password)
-        self._check_timeout(session)
+        try:
+            session = await self._share(session)
+        except CoordError as error:
+            log.warning("the login of %s is valid only on this console: %s", user, error)
+        finally:
+            if session in self._sessions:
+                self._check_timeout(session)
         return session
+
+    async def _share(self, local: str) -> str:
+        """Give a new session a token that the other consoles accept too, and return that."""
+        session = self._sessions[local]
+        lease = 1 + secrets.randbelow(2**53 - 1)  # any user who guessed it could revoke it
+        await session.client.grant(ttl=IDLE_S, lease=lease)
+        token = await session.client.token(ttl=AGE_S / _TOKEN_SLACK, lease=lease)
+        session.lease = lease
+        if self._sessions.pop(local, None):  # otherwise the console is stopping
+            self._sessions[token] = session
+        return token
+
+    async def renew(self, token: str) -> None:
+        """Keep a session alive on all consoles, or close it if it has ended on another one."""
+        session = self._sessions.get(token)
+        if session is None or not session.lease or time.monotonic() < session.renew_at_s:
+            return
+        session.renew_at_s = time.monotonic() + RENEW_S
+        try:
+            reply = await session.client.keep_alive(session.lease, timeout=LEASE_TIMEOUT_S)
+        except CoordError as error:  # the request itself reports an outage or a new password
+            log.debug("cannot renew a session: %s", error)
+            session.renew_at_s = time.monotonic() + RENEW_S
+            return
+        if not reply.ttl_ms:
+            self.log_out(token)
+
+    async def revoke(self, token: str) -> None:
+        """End a session on all consoles; does nothing if it does not exist."""
+        session = self._sessions.get(token)
+        try:
+            if session is not None and session.lease:
+                await session.client.revoke(session.lease)
+        except CoordError as error:
+            log.warning("cannot revoke a session, which ends once it is idle: %s", error)
+        finally:
+            self.log_out(token)
 
     @asynccontextmanager
     async def bearing(self, token: Token) -> AsyncIterator[str]:
@@ -192,12 +251,13 @@ class Sessions:
                 raise Refused("this cluster has no users; reload the page")
             now_s = time.monotonic()
             session = _Session(Console.of(jobs), connection.pop_all(), now_s, now_s)
+        session.lease = parse(bearer).lease if bearer else 0
         token = secrets.token_urlsafe(32)
         self._sessions[token] = session
         return token
 
     def log_out(self, token: str) -> None:
-        """End a session and the live updates of its pages; does nothing if it does not exist."""
+        """Close a session on this console, with the live updates of its pages, if it exists."""
         session = self._sessions.pop(token, None)
         if session is None:
             return

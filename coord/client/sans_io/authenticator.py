@@ -59,7 +59,7 @@ class Authenticator:
         """Reuse the hashes that another client with the same credentials has computed."""
         self._hashes = {salt: salted for salt, salted in other._hashes.copy().items() if salted}
 
-    def token(self, ttl_ms: float, now_ms: float) -> Token:
+    def token(self, ttl_ms: float, now_ms: float, lease: int = 0) -> Token:
         """Return a token of the user; see `Client.token`."""
         if not self._proven or self._credentials.token:
             detail = "only a client that has logged in with a password can make a token"
@@ -69,7 +69,7 @@ class Authenticator:
         time_ms = self._cluster_time_ms + now_ms - self._cluster_time_at_ms
         step_ms = int(ttl_ms / _TOKEN_STEPS) + 1
         expires_ms = (int(time_ms + ttl_ms) // step_ms + 1) * step_ms
-        return issue(self._credentials.user, self._proven, expires_ms)
+        return issue(self._credentials.user, self._proven, expires_ms, lease, int(time_ms))
 
     def is_due(self, address: str, frame: HelloReply) -> bool:
         """Whether a node with this greeting requires a log-in before requests."""

@@ -40,7 +40,7 @@ class Browser:
     @property
     def token(self) -> str:
         """The session token in the cookie."""
-        return next(iter(self.http.cookies.values()), "")
+        return str(self.http.cookies.get("coord-console-7480", ""))
 
     def call(self, work: Callable[[], Awaitable[Any]]) -> Any:
         """Run a coroutine function on the event loop of the console."""

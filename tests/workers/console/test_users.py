@@ -10,6 +10,7 @@ import pytest
 
 import coord
 from coord.client.config.credentials import Access
+from coord.errors import CoordError
 from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.workers import roles
@@ -131,6 +132,27 @@ def test_a_session_ends_with_the_log_out(browser: Browser) -> None:
     browser.post("/api/log-out")
     browser.http.cookies.update(cookies)  # a copy of the cookie is useless
     browser.get("/api/overview", 401)
+
+
+def test_a_login_and_its_logout_reach_every_console(cluster, browser, monkeypatch):
+    from coord.workers.console import sessions
+
+    monkeypatch.setattr(sessions, "RENEW_S", 0)
+    log_in(browser, "operator")
+    with browse(reaching(cluster.endpoints, SPACE), SPACE) as other:
+        other.http.cookies.update(browser.http.cookies)
+        other.headers = {"x-coord-token": "wrong"}
+        other.post("/api/v1/queues/shared/pause", 403)
+        other.headers = browser.headers
+        other.post("/api/v1/queues/shared/pause")
+        other.post("/api/log-out")
+    browser.get("/api/overview", 401)
+    with (
+        pytest.raises(CoordError, match="lease has ended"),
+        coord.connect(cluster.endpoints, token=browser.token) as client,
+    ):
+        client.get(SPACE)
+    log_in(browser, "viewer")  # the old cookie is no obstacle
 
 
 @pytest.mark.parametrize("bound", ["AGE_S", "IDLE_S"])

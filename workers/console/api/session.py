@@ -8,7 +8,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from coord.version import VERSION
-from coord.workers.console.console import console_of, cookie_name, token_of
+from coord.workers.console.bearer import bearer_token
+from coord.workers.console.console import console_of, cookie_name, csrf_cookie_name, token_of
 from coord.workers.console.operation import (
     operation,
 )
@@ -23,18 +24,35 @@ class LogIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     password: str
 
 
-async def show_session(request: Request) -> dict[str, Any]:
-    """Return the user, and the token needed for changes. This does not ask the cluster."""
+async def show_session(request: Request) -> Response:
+    """Return the user, and the token needed for changes."""
     sessions = request.app.state.sessions
     console = sessions.find(token_of(request)) or sessions.anonymous
-    space = console.jobs.places.space.decode(errors="replace")
-    return {
-        "token": request.app.state.token,
-        "user": console.user,
-        "logged_in": console is not sessions.anonymous,
-        "version": VERSION,
-        "space": space,
-    }
+    is_logged_in = console is not sessions.anonymous
+    token = request.cookies.get(csrf_cookie_name(request)) or request.app.state.token
+    response = json_response(
+        {
+            "token": token,
+            "user": console.user,
+            "logged_in": is_logged_in,
+            "can_log_out": is_logged_in and bearer_token(request.headers) is None,
+            "version": VERSION,
+            "space": console.jobs.places.space.decode(errors="replace"),
+        }
+    )
+    _set_cookie(request, response, csrf_cookie_name(request), token)
+    return response
+
+
+def _set_cookie(request: Request, response: Response, name: str, value: str) -> None:
+    response.set_cookie(
+        name,
+        value,
+        path=request.scope["root_path"] or "/",
+        httponly=True,
+        samesite="strict",
+        secure=request.url.scheme == "https",
+    )
 
 
 @operation("GET /rights", released=True, answer=dict[str, bool | list[str]])
@@ -48,22 +66,15 @@ async def log_in(request: Request) -> Response:
     sessions = request.app.state.sessions
     body = await read_body(request, LogIn)
     token = await sessions.log_in(body.user, body.password)
-    sessions.log_out(token_of(request))
+    await sessions.revoke(token_of(request))
     response = json_response({"user": sessions.of(token).user})
-    response.set_cookie(
-        cookie_name(request),
-        token,
-        path=request.scope["root_path"] or "/",
-        httponly=True,
-        samesite="strict",
-        secure=request.url.scheme == "https",
-    )
+    _set_cookie(request, response, cookie_name(request), token)
     return response
 
 
 async def log_out(request: Request) -> Response:
     """End the session."""
-    request.app.state.sessions.log_out(token_of(request))
+    await request.app.state.sessions.revoke(token_of(request))
     response = json_response({})
     response.delete_cookie(
         cookie_name(request), request.scope["root_path"] or "/", httponly=True, samesite="strict"

@@ -15,6 +15,7 @@ import { drawStatus, status } from "./status.js";
 // load gets a second argument, show(data), for what there is so far, which returns false once the page is left.
 // A page with hasSamples, or whose data has it, is loaded again every two seconds, and needs no topic.
 const WITH_DETAILS = ["jobs", "schedules", "queues", "gates", "pipelines", "functions", "leases"]; // these also have a page for a single one
+const WATCHES_MAX = 100; // how many counters of live updates a page remembers
 const ASK_MS = 500; // between two questions for news
 const NEWS_MS = 10_000; // timeout of such a question
 const RELOAD_MS = 10_000; // without news too: much depends on the time, or lies outside the topic
@@ -165,7 +166,7 @@ async function drawUser() {
     post("/api/log-out")
       .then(restart)
       .catch((error) => notify(errorText(error), "bad"));
-  const { user, logged_in: isLoggedIn } = await getSession();
+  const { user, can_log_out: canLogOut } = await getSession();
   const isLoggingIn = main.querySelector(".log-in");
   morph(
     document.getElementById("who"),
@@ -176,7 +177,7 @@ async function drawUser() {
         ? null
         : [
             h("span", { title: `Changes are recorded as made by ${user}` }, user),
-            isLoggedIn ? h("button", { type: "button", onclick: logOut }, "Log out") : null,
+            canLogOut ? h("button", { type: "button", onclick: logOut }, "Log out") : null,
           ],
     ),
   );
@@ -209,13 +210,15 @@ async function askForNews(current) {
   try {
     const { watch, number, lost, log_in: needsLogIn } = await get(`/api/live/last?topic=${topic}`, NEWS_MS);
     status.outage = lost && !needsLogIn ? `The cluster does not answer (${lost}).` : "";
-    const before = current.news;
-    current.news = `${watch} ${number}`;
-    return current.news !== before;
+    // Behind a load balancer, each console counts for itself.
+    if (!current.news || current.news.size > WATCHES_MAX) current.news = new Map();
+    const before = current.news.get(watch);
+    current.news.set(watch, number);
+    return number !== before;
   } catch (error) {
     const isRefusal = [401, 403].includes(error.status); // loading the page shows it
     status.outage = isRefusal ? "" : error.message;
-    current.news = "";
+    current.news = null;
     return isRefusal;
   }
 }

@@ -8,7 +8,7 @@ kind: Deployment
 metadata:
   {{- include "coord.metadata" $own | nindent 2 }}
 spec:
-  replicas: 1  # it keeps the sessions of people in memory
+  replicas: 1
   selector:
     matchLabels:
       {{- include "coord.selector" $own | nindent 6 }}
