@@ -285,7 +285,7 @@ function conflictChoices(work, draw) {
   const sides = (rows, suffix = "") =>
     h(
       "div",
-      { class: "toggles" },
+      { class: "acts sides" },
       sideButton(`Keep current${suffix}`, rows, "current"),
       sideButton(`Use file${suffix}`, rows, "file"),
     );
