@@ -3,8 +3,11 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from coord.workers import Cron, Job, Schedule, ScheduleStore
+from coord.workers import Cron, Job, Recurring, Schedule, ScheduleStore
+from coord.workers.jobs.job import Attempt
+from tests.waiting import until
 from tests.workers.console.served import IN_BROWSER
 
 pytestmark = [*IN_BROWSER, pytest.mark.long]
@@ -106,3 +109,44 @@ def test_a_day_shows_texts_in_any_zone_and_skips_one(served, page):
     page.click("a", "Next page")
     page.wait_for("td time", "00:50")
     assert page.complaints() == []
+
+
+def test_a_conflict_with_a_workbook_is_resolved_on_the_page(served, page):
+    from tests.workers.schedules.sheets.test_workbooks import xlsx  # it skips without openpyxl
+
+    def workbook(text):
+        return xlsx(["name", "job", "cron", "args.text"], ["bins", "push", "@yearly", text])
+
+    page.open(f"{served.address}/schedules?view=import")
+    choose_file(page, workbook("first"))
+    page.click("button", "Apply to 1 schedule")
+    page.wait_for(".changes h2", "Done: 1 created")
+    do(served, lambda store: store.edit("bins", args={"text": "corrected"}, by="bob"))
+    choose_file(page, workbook("second"))
+    page.wait_for("#conflicts tr", "bob has edited it")
+    page.click("#conflicts button", "Use file")
+    page.wait_for("#conflicts [aria-pressed=true]", "Use file")
+    page.click("button", "Apply to 1 schedule")
+    page.wait_for(".changes h2", "1 changed")
+    assert do(served, lambda store: store.names("second")) == ("bins",)
+    assert page.complaints() == []
+
+
+def test_the_form_makes_a_monthly_rule_and_its_failed_job_links_back(served, page):
+    job = Job("push", {"text": "Bins out"})
+    do(served, lambda store: store.set(Schedule("bins", job, Cron("@yearly", "Europe/London"))))
+    failures = tuple(Attempt(number, "provider answered 503", "w", 1, 2) for number in (1, 2, 3))
+    failed = replace(job, tags=("schedule:bins",), history=failures)
+    page.open(f"{served.address}/jobs/{served.do(lambda jobs: jobs.enqueue('push', failed))}")
+    page.wait_for(".attempts h3", "Attempts 1\N{EN DASH}3")
+    assert page.run("return document.querySelector('main h2').textContent") == "Arguments"
+    page.click("dd a", "bins")
+    page.choose("[name=type]", "recurring")
+    page.type("[name=interval]", "1")
+    page.choose("[name=step]", "months")
+    page.choose("[name=start]", "2098-01-31T18:00")
+    page.click("form button", "Save")
+    page.wait_for("dialog", "Every month on day 31")
+    page.click("dialog button", "Save")
+    rule = Recurring(1, "months", "2098-01-31T18:00", "Europe/London")
+    until(lambda: do(served, lambda store: store.find("bins")).schedule.rule == rule)

@@ -1,12 +1,17 @@
 """An import changes only what has changed in the file since its last import."""
 
 import random
+from pathlib import Path
 
 import pytest
 
-from coord.errors import Misuse
+from coord.errors import Misuse, Refused
 from coord.workers import App, Cron, Every, Job, Kit, Recurring, Schedule
+from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.schedules.schedule import Edit, decode, encode
+from coord.workers.views.schedule_text import version_json
 
+GOLDEN = Path(__file__).parents[3] / "golden" / "schedule-imports-4.jsonl"
 SHEET = "name,job,days,time,title,args.text\na,push,daily,9:00,A,old a\nb,push,daily,9:00,B,old b\n"
 
 
@@ -176,3 +181,29 @@ def test_all_date_columns_accept_the_same_spellings(store, day):
     for column in ("anchor", "at"):
         assert rule(column, f"{day} 6:30 PM") == rule(column, "2031-03-24T18:30")
     assert rule("exclude", f"{day}, 1.4.2031") == rule("exclude", "2031-03-24;2031-04-01")
+
+
+def test_the_stored_format_is_stable():
+    for line in GOLDEN.read_bytes().splitlines():
+        assert encode(decode(line, Edit)) == line
+
+
+def test_the_history_does_not_show_the_recorded_row(store):
+    store.edit("a", args={"text": "fixed"}, by="bob")
+    load(store, SHEET.replace("9:00", "10:00"))
+    assert "old a" not in str(version_json(store.history("a")[-1]))
+
+
+def test_alongside_older_workers_imports_work_but_recurring_rules_are_rejected(store, monkeypatch):
+    async def is_reached(self, level):
+        return level < 4
+
+    store.edit("b", repeat="2 weeks", start="2031-03-04T18:00")
+    store.edit("b", cron="0 9 * * *")
+    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
+    with pytest.raises(Refused, match="format level 4"):
+        store.edit("a", repeat="2 weeks", start="2031-03-04T18:00")
+    with pytest.raises(Refused, match="format level 4"):
+        store.undo("b")
+    load(store, SHEET.replace("old", "new"))
+    assert texts(store) == {"a": "new a", "b": "new b"}

@@ -43,3 +43,24 @@ def test_a_large_import_shows_its_progress(coord, monkeypatch):  # noqa: F811
     Path("p.csv").write_text(HEAD + "".join(f"p{n},,push,daily,9:00,x\n" for n in range(70)))
     said = coord("schedule", "import", "p.csv", code=2)
     assert said.index("64 of 70 checked") < said.index("70 of 70 checked")
+
+
+def test_a_conflict_shows_both_values_and_can_be_resolved(coord):  # noqa: F811
+    Path("p.csv").write_text(HEAD + ROWS)
+    coord("schedule", "import", "p.csv", "--yes")
+    coord("schedule", "edit", "b", "args.text=Coffee", "--yes")
+    Path("p.csv").write_text(HEAD + ROWS.replace("Tea", "Juice"))
+    (conflict,) = coord.json("schedule", "import", "p.csv")["conflicts"]
+    assert conflict["cells"] == [{"column": "args.text", "before": "Coffee", "after": "Juice"}]
+    assert "1 to change" in coord("schedule", "import", "p.csv", "--use-file", "b", "--dry-run")
+    coord("schedule", "import", "p.csv", "--keep-current", "b")
+    assert coord.json("schedule", "import", "p.csv")["conflicts"] == []
+
+
+def test_a_recurring_rule_is_set_and_exported(coord):  # noqa: F811
+    command = ("schedule", "set", "bins", "--job", "push", "--start", "2098-03-04 18:00")
+    assert "use --repeat" in coord(*command, "--every", "2 weeks", code=2)
+    coord(*command, "--repeat", "2 weeks")
+    assert "every 2 weeks from 2098-03-04T18:00" in coord("schedule", "list")
+    exported = coord("export")
+    assert "repeat: 2 weeks" in exported
