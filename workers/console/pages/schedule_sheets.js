@@ -293,7 +293,7 @@ function conflictChoices(work, draw) {
     ["row", (row) => row.row],
     ["schedule", (row) => [row.name, h("small", null, row.reason)]],
     [
-      "current, and in the file",
+      "if you use the file",
       (row) => (row.is_removed ? "It was removed. The file would restore it." : cellChanges(row.cells)),
       "cells",
     ],

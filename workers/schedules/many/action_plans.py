@@ -12,6 +12,7 @@ from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NothingToUndo, ScheduleChanged
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.reconcile.merge import merge
 from coord.workers.schedules.changes.edits import Change, EditContext, site_of, there
 from coord.workers.schedules.changes.history import (
@@ -308,6 +309,8 @@ class Planner:
     ) -> Planned:
         if after is None:
             return evolve(plan, after=None, what="undo")
+        if plan.before is None or type(plan.before.rule) is not type(after.rule):
+            await FormatLevel(self.context.client, self.context.places.space).check(after.rule)
         plan = await self._rescheduled(plan, after, next_period=next_period)
         warnings = await self.context.warnings(plan.before, there(plan.after, plan.name))
         return evolve(plan, what="undo", warnings=(*plan.warnings, *warnings))

@@ -208,7 +208,7 @@ class SheetPlanner:
     async def of_file(self, data: bytes, options: ImportOptions) -> ChangePlan:
         """Return the plan for a CSV file or a workbook."""
         find_zone(zone := zone_name(options.zone))
-        table, request = _read_file(data, options)
+        table, request = await _read_file(data, options)
         rows = _rows(table, request)
         for name, choice in options.choices.items():
             if choice not in get_args(Choice):
@@ -371,11 +371,11 @@ class SheetPlanner:
         )
 
 
-def _read_file(data: bytes, options: ImportOptions) -> tuple[Table, _Request]:
+async def _read_file(data: bytes, options: ImportOptions) -> tuple[Table, _Request]:
     if len(data) > FILE_BYTES_MAX:
         raise _invalid(f"the file has more than {FILE_BYTES_MAX} bytes; split it")
     if is_workbook(data):
-        table, warnings = read_workbook(data, options.sheet)
+        table, warnings = await read_workbook(data, options.sheet)
         return table, _Request("import", warnings=warnings)
     text, recognized = decoded(data, options.encoding)
     warnings = [f"the file is not UTF-8, and was read as {recognized}"] if recognized else []

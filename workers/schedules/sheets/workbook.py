@@ -4,6 +4,7 @@ A cell whose meaning is unclear is rejected with its address. openpyxl is import
 because it belongs to an extra.
 """
 
+import asyncio
 import io
 import re
 import warnings
@@ -27,6 +28,7 @@ from coord.workers.schedules.sheets.csv_file import (
 UNPACKED_BYTES_MAX = 64 * 1024 * 1024
 COLUMNS_MAX = 256
 _EXCEL_ROWS_MAX = 1_048_576
+_ROWS_PER_TURN = 200
 _EXACT_DIGITS = 15  # spreadsheets round longer numbers
 # Colours, padding and locales in a number format, which add nothing to the value shown.
 _FORMAT_STYLING = re.compile(r"\[(?!\$[^-])[^\]]*\]|[_*].|\\ ")
@@ -38,7 +40,7 @@ def is_workbook(data: bytes) -> bool:
     return data.startswith(b"PK\x03\x04")
 
 
-def read_workbook(data: bytes, sheet: str = "") -> tuple[Table, list[str]]:
+async def read_workbook(data: bytes, sheet: str = "") -> tuple[Table, list[str]]:
     """Return the table of a workbook, and warnings.
 
     Args:
@@ -56,9 +58,10 @@ def read_workbook(data: bytes, sheet: str = "") -> tuple[Table, list[str]]:
         ) from None
     try:
         _check_size(data)
-        # openpyxl returns either formulas or their results, and warns of features that it ignores.
+        # openpyxl warns of features that saving would lose. `catch_warnings` cannot span an await.
+        warnings.filterwarnings("ignore", category=UserWarning, module="openpyxl")
+        # openpyxl returns either formulas or their results, so the file is opened twice.
         with (
-            warnings.catch_warnings(action="ignore", category=UserWarning),
             closing(load_workbook(io.BytesIO(data), read_only=True, data_only=True)) as values,
             closing(load_workbook(io.BytesIO(data), read_only=True)) as formulas,
         ):
@@ -67,7 +70,7 @@ def read_workbook(data: bytes, sheet: str = "") -> tuple[Table, list[str]]:
             chosen = _choose_sheet(values.worksheets, sheet)
             others = [other.title for other in values.worksheets if other is not chosen]
             skipped = f"only the sheet {chosen.title!r} was read, not {', '.join(others):.200}"
-            table = _read_sheet(chosen, formulas[chosen.title])
+            table = await _read_sheet(chosen, formulas[chosen.title])
             return table, [skipped] if others and not sheet else []
     except Misuse:
         raise
@@ -112,16 +115,18 @@ def _heading_row(sheet: Any) -> int:
     return 0
 
 
-def _read_sheet(sheet: Any, formulas: Any) -> Table:
+async def _read_sheet(sheet: Any, formulas: Any) -> Table:
     first = _heading_row(sheet)
     headings: list[str] = []
     remarks: set[int] = set()
-    rows = {}
+    rows: dict[int, list[str]] = {}
     for number, (cells, sources) in enumerate(zip(sheet.rows, formulas.rows, strict=True), 1):
         if len(rows) > ROWS_MAX or number > _EXCEL_ROWS_MAX:
             raise _too_long()
         if len(cells) > COLUMNS_MAX:
             raise _invalid(f"row {number} has over {COLUMNS_MAX} columns; delete the unused ones")
+        if number % _ROWS_PER_TURN == 0:
+            await asyncio.sleep(0)  # a large sheet takes seconds, and a console must keep answering
         if number < first:
             continue
         row = [
