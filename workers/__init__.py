@@ -50,7 +50,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.flows.suspensions": "SuspendedGroup",
         "coord.workers.gates.conditions": (
             "AllOf AnyOf Arrived Drained Ended JobExists JobThere NoneDead PipelineDone QueueSize "
-            "RunDone RunTime Signal Size Time Waited all_done"
+            "Approval RunDone RunTime Signal Size Time Waited all_done"
         ),
         "coord.workers.gates.gate": "Gate GateState",
         "coord.workers.gates.store": "GateStore",

@@ -79,6 +79,7 @@ from coord.workers.flows.store import FlowView as FlowView
 from coord.workers.flows.suspensions import SuspendedGroup as SuspendedGroup
 from coord.workers.gates.conditions import AllOf as AllOf
 from coord.workers.gates.conditions import AnyOf as AnyOf
+from coord.workers.gates.conditions import Approval as Approval
 from coord.workers.gates.conditions import Arrived as Arrived
 from coord.workers.gates.conditions import Drained as Drained
 from coord.workers.gates.conditions import Ended as Ended

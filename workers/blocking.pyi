@@ -393,6 +393,16 @@ class PipelineStore:
         removed: Collection[str] | None = ...,
     ) -> None:
         """Let a stage count as done although it has failed or not run; those after it go on."""
+    def open_gate(
+        self,
+        pipeline: str,
+        stage: str,
+        reason: str,
+        *,
+        by: str = ...,
+        removed: Collection[str] | None = ...,
+    ) -> None:
+        """Run a stage on the input that has arrived, without waiting for the rest of its gate."""
     def give_up(self, job: JobId | str, reason: str, *, by: str = ...) -> None:
         """Let a pipeline do without a failed job, which is deleted and has no result."""
     def remove(self, pipeline: str) -> None:
@@ -625,6 +635,17 @@ class ScheduleStore:
         outdated: bool = ...,
     ) -> tuple[datetime, ...]:
         """Run the due times of a past period, oldest first, even if the schedule is paused."""
+    def backfill_outdated(
+        self,
+        name: str,
+        first: Day,
+        *,
+        again: bool = ...,
+        dry_run: bool = ...,
+        by: str = ...,
+        warn: Callable[[str], object] | None = ...,
+    ) -> dict[str, tuple[datetime, ...]]:
+        """Rerun the outdated runs of a schedule and of all schedules that depend on it."""
     def backfill(
         self,
         name: str,

@@ -78,6 +78,7 @@ class StageOptions(TypedDict, total=False):
     after: Output[Any] | Sequence[Output[Any]]
     gate: Condition
     gate_timeout: Timeout
+    partition_days_ago: int
     on_timeout: Literal["fail", "skip"]
     when: StageWhen
     skip_if: Literal["any", "all", "never"]

@@ -7,7 +7,8 @@ Names are imported on first use.
 gate, conditions  what a gate is, and what it can wait for
 evaluation        evaluates a condition at one revision
 windows, counts   ended jobs since the last opening, also for stages
-stragglers        whose those jobs are that succeed soon after a stage has opened
+partitions        which partitions belong to a run, and the conditions on them (no I/O)
+partition_reads, partition_cache, partition_retention   read, follow and expire their records
 run_reads         the runs of a schedule that a stage waits for
 doubts            warnings about a condition that may never hold
 store             `GateStore`, for programs

@@ -21,6 +21,7 @@ from coord.protocol.requests import (
 )
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
+from coord.recipes.parts.paging import Pages, read_each
 from coord.workers.errors import UnknownPipeline
 from coord.workers.gates.conditions import (
     Arrived,
@@ -209,6 +210,7 @@ class _Outcome(msgspec.Struct, frozen=True):
     state: str = "unreadable"
     ended_unix_ms: int = 0
     schedule: str = ""
+    newer: "_Outcome | None" = None  # a repaired run is stored in this wrapper
 
 
 class _Reader:
@@ -278,8 +280,42 @@ class _Reader:
             case JobExists():
                 return LeafState(int(await self._is_there(leaf, replies)), 1)
             case PipelineDone():
-                kvs = list(map(only, replies))
-                return await self._done_in_time(leaf, kvs[0] or kvs[1]) or self._done(leaf, *kvs)
+                return await self._pipeline_done(leaf, list(map(only, replies)))
+
+    async def _pipeline_done(self, leaf: PipelineDone, kvs: Sequence[KeyValue | None]) -> LeafState:
+        if by_due_time := await self._done_in_time(leaf, kvs[0] or kvs[1]):
+            return by_due_time
+        last = self._done(leaf, *kvs)
+        if last.holds and leaf.well and not is_pipeline_id(leaf.pipeline):
+            return await self._earlier_failure(leaf) or last
+        return last
+
+    async def _earlier_failure(self, leaf: PipelineDone) -> LeafState | None:
+        """Return the state if a pipeline of the name has a failure that nobody has dealt with."""
+        places = self._places
+        index = Pages(
+            self._client, places.failed_pipelines, limit=PAGE_JOBS, revision=self._revision
+        )
+        entries = [entry async for page in index for entry in page.kvs]
+        reads = [
+            ops.get(places.ended_pipelines + _id_of(entry).encode(), revision=self._revision)
+            for entry in entries
+        ]
+        runs = map(only, await read_each(self._client, reads))
+        for entry, run in zip(entries, runs, strict=True):
+            if run is None or not run.value.startswith(run_prefix(leaf.pipeline)):
+                continue
+            outcome = _outcome(run)
+            counts_until_unix_ms = outcome.ended_unix_ms + leaf.within_ms
+            is_too_old = leaf.within_ms and counts_until_unix_ms < self._now_unix_ms
+            if outcome.state != "failed" or is_too_old:
+                continue
+            seen = only(await self._client.get(places.acknowledged_failure(_id_of(run))))
+            if seen is None or seen.mod_revision < entry.create_revision:
+                self._wakes_unix_ms.append(counts_until_unix_ms + 1)
+                text = f"the earlier pipeline {_id_of(run)} failed; retry, acknowledge or remove it"
+                return LeafState(0, 1, by=text)
+        return None
 
     async def _arrival(self, leaf: Arrived, replies: Sequence[TxnOpReply]) -> LeafState:
         if leaf.unique:
@@ -438,9 +474,10 @@ def waiting_since_unix_ms(job: Job | None) -> int:
 
 def _outcome(run: KeyValue) -> _Outcome:
     try:
-        return msgspec.json.decode(run.value, type=_Outcome)
+        outcome = msgspec.json.decode(run.value, type=_Outcome)
     except UNREADABLE:
         return _Outcome()
+    return outcome.newer or outcome
 
 
 def _id_of(kv: KeyValue) -> str:

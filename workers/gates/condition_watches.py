@@ -91,7 +91,12 @@ def triggers(places: Places, leaf: StoreLeaf, *, ceasing: bool = False) -> list[
             return [Trigger((ended_runs,), key=ended_runs + pipeline.encode())]
         case PipelineDone(name):
             runs = (places.ended_pipelines, *([places.live_pipelines] if ceasing else []))
-            return [Trigger((prefix,), value_prefix=run_prefix(name)) for prefix in runs]
+            found = [Trigger((prefix,), value_prefix=run_prefix(name)) for prefix in runs]
+            return [
+                *found,
+                Trigger((places.failed_pipelines,)),
+                Trigger((places.acknowledgements,)),
+            ]
 
 
 class ConditionWatches:

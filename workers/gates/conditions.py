@@ -9,7 +9,7 @@ serves to decide, to explain, and to find the time at which the clock alone can 
 import datetime
 from collections.abc import Callable, Iterator
 from datetime import timedelta
-from typing import TYPE_CHECKING, Literal, TypeAlias
+from typing import TYPE_CHECKING, ClassVar, Literal, TypeAlias
 
 import msgspec
 
@@ -57,8 +57,9 @@ class QueueSize(msgspec.Struct, frozen=True, tag="queue", forbid_unknown_fields=
 
     "ready" counts every job that waits for its turn, including parked ones; "claimable" leaves the
     parked ones out, except for a gate of that queue, which itself keeps them parked.
-    The other places are the states of jobs. In a schedule's run, and in a gate that rearms, "done"
-    counts the successes since the last opening, and "dead" the jobs that have died since then.
+    The other places are the states of jobs. In a run, "done" and "dead" count the run's own
+    partitions if the queue has partitions. Otherwise a scheduled run, like a gate that rearms,
+    counts the jobs that have succeeded or died since the last opening.
     """
 
     queue: str
@@ -142,7 +143,8 @@ class PipelineDone(
 
     Attributes:
         pipeline: its id, or a name. A name means the pipeline of that name that was started last,
-            once none of that name is running; earlier ones do not count, even if they have failed.
+            once none of that name is running. With `well`, an earlier one that failed must first
+            be repaired, acknowledged or removed, unless it ended longer ago than `within`.
         well: whether it must have succeeded.
         within: it counts only for so long after its end; 0 for as long as it is stored. If both
             pipelines have schedules, it counts back from the due time of the waiting one, and
@@ -173,6 +175,17 @@ JobThere = JobExists  # its former name
 class Signal(msgspec.Struct, frozen=True, tag="signal", forbid_unknown_fields=True):
     """The signal of this name was given."""
 
+    name: str
+
+
+class Approval(msgspec.Struct, frozen=True, tag="approval", forbid_unknown_fields=True):
+    """A person has approved the results of the earlier stages of this pipeline.
+
+    It is given like a signal, but only once those stages have ended. Unlike a signal, it lapses
+    when one of them runs again, and a new run for the same day needs its own approval.
+    """
+
+    since: ClassVar[int] = 4
     name: str
 
 
@@ -227,7 +240,7 @@ StoreLeaf: TypeAlias = (
     QueueSize | Waited | Drained | NoneDead | Arrived | JobExists | PipelineDone | RunDone
 )
 """A leaf that is read from the store; `Arrived` is only for gates, and `RunDone` for stages."""
-Leaf: TypeAlias = Ended | Size | StoreLeaf | Signal | Time | RunTime
+Leaf: TypeAlias = Ended | Size | StoreLeaf | Signal | Approval | Time | RunTime
 Condition: TypeAlias = Leaf | AnyOf | AllOf
 
 
@@ -260,6 +273,8 @@ def condition_text(condition: Condition) -> str:  # noqa: C901 - one case for ea
             return f"job {job} {'has ended' if ended else 'is there'}"
         case Signal(name):
             return f"signal {name} was given"
+        case Approval(name):
+            return f"{name} is approved"
         case Time(at_unix_ms):
             return f"it is {time_text(at_unix_ms)}"
         case RunTime(at):
@@ -274,6 +289,22 @@ def signal_names_of(condition: Condition | None) -> list[str]:
         return []
     found = [leaf.name for leaf in leaves(condition) if isinstance(leaf, Signal)]
     return list(dict.fromkeys(found))
+
+
+def approval_names_of(condition: Condition | None) -> list[str]:
+    """Return the names of the approvals in a condition, without duplicates; none for None."""
+    found = (leaf.name for leaf in leaves(condition) if isinstance(leaf, Approval))
+    return list(dict.fromkeys(found))
+
+
+def only_approvals(condition: Condition | None) -> Condition | None:
+    """Return what remains of a condition, if anything, once all but its approvals are true."""
+    if not isinstance(condition, Combination):
+        return condition if isinstance(condition, Approval) else None
+    remaining = tuple(filter(None, map(only_approvals, condition.of)))
+    if len(condition.of) - len(remaining) >= condition.needed:
+        return None
+    return msgspec.structs.replace(condition, of=remaining)
 
 
 def store_leaves(condition: Condition | None) -> list[StoreLeaf]:
@@ -347,6 +378,8 @@ def _instead(leaf: Leaf) -> str:
                 f'wait for that job with QueueSize("{queue}", 1, "done") in a queue of its own, or '
                 "give Arrived to a Gate of the queue"
             )
+        case Approval():
+            return "a gate of a queue has no results to approve, so write Signal(name)"
         case RunDone():
             return "a gate has no due time, so write PipelineDone(name, within=...)"
         case RunTime():
@@ -356,7 +389,11 @@ def _instead(leaf: Leaf) -> str:
 
 
 def all_done(queue: str, at_least: int = 1) -> AllOf:
-    """Return the condition that jobs have come into a queue, and all of them have succeeded."""
+    """Return the condition that jobs have come into a queue, and all of them have succeeded.
+
+    If the jobs have a `partition`, a run waits for `at_least` different partitions of its own day
+    or interval, and ignores all other jobs.
+    """
     return AllOf((QueueSize(queue, at_least, "done"), Drained(queue), NoneDead(queue)))
 
 
@@ -407,7 +444,7 @@ def _check_leaf(what: str, leaf: Leaf) -> None:
             check_name("queue", leaf.queue)
         case PipelineDone(pipeline):
             check_name("pipeline", pipeline)
-        case Signal(name):
+        case Signal(name) | Approval(name):
             check_name("signal", name)
         case RunTime(at):
             parse_relative(f"{what}: time", at)

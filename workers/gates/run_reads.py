@@ -84,6 +84,13 @@ class _Backfill(msgspec.Struct, frozen=True):
     intervals: tuple[Interval, ...] = ()
     newer: "_Backfill | None" = None
     repairs: "_Backfill | None" = None
+    max_running: int = 0
+
+    @property
+    def starts_all_at_once(self) -> bool:
+        """Whether it starts its runs without waiting for any other run of its schedule."""
+        wrapped = self.newer or self.repairs
+        return wrapped.starts_all_at_once if wrapped else not self.max_running
 
     def owed(self, dues: Sequence[int], stage: str) -> set[int]:
         """Return those of some due times for which it will run a stage; any stage for ""."""
@@ -219,8 +226,9 @@ class RunHistory:
         return since_creation if is_own or (since_creation and not is_backfill) else found
 
     async def awaited_at_gate(self, own: RunInfo, leaf: RunDone) -> list[AwaitedRun] | None:
-        """Like `awaited`, but a run on request also waits for what is about to be made anew."""
-        if own.schedule == self._schedule or own.cause not in ("run", "backfill"):
+        """Like `awaited`, but also wait for the runs that a backfill is about to replace."""
+        is_own = own.schedule == self._schedule
+        if is_own and own.cause == "backfill":
             return await self.awaited(own, leaf.stage, same_day=leaf.same_day)
         # Before the history, or a due time that starts in between would be in neither.
         kv = only(await self._client.get(self._places.backfill(self._schedule)))
@@ -228,7 +236,8 @@ class RunHistory:
             return found
         backfill = decode_as(kv.value, _Backfill) if kv else None
         owed = backfill.owed([it.due_unix_ms for it in found], leaf.stage) if backfill else set()
-        if owed and await self._waits_for(own.schedule):
+        is_unhindered = is_own and backfill is not None and backfill.starts_all_at_once
+        if owed and not is_unhindered and await self._waits_for(own.schedule):
             owed.clear()  # that backfill may stand behind a run which waits for the own schedule
         last = {
             it.firing.due_unix_ms: [it]

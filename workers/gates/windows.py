@@ -9,7 +9,7 @@ so every ended job counts for one opening.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
 import msgspec
 from attrs import field, frozen
@@ -23,9 +23,11 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import ask
 from coord.workers.gates.conditions import Condition, Leaf, LeafState, NoneDead, QueueSize, leaves
 from coord.workers.gates.counts import counting, ended_since, read_totals
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
+from coord.workers.jobs.run_info import RunInfo
 
 DEAD_COUNTED = 100  # for a NoneDead, whose explanation names their number
 
@@ -68,8 +70,10 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
         is_overtaken: whether such successes have come after the stage had opened.
         opened_revision: when it opened, if this record was written again since.
         used: by signal, when a repair last ran all work of the stage that may depend on it.
-        unsure_unix_ms: until when later successes may belong to it, see `stragglers`; 0 if none
-            may, or if that is decided.
+        unsure_unix_ms: until when later successes may belong to it, see `legacy_counts`; 0 if
+            none may, or if that is decided.
+        was_skipped: whether the run only continued without the stage, and accepted no input.
+        has_signals: whether all its signals were given to the day, or an operator opened its gate.
     """
 
     unix_ms: int
@@ -81,6 +85,12 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
     is_overtaken: bool = False
     used: dict[str, int] = {}
     unsure_unix_ms: int = 0
+    was_skipped: Annotated[bool, Since(4, is_optional=True)] = False
+    has_signals: Annotated[bool, Since(4, is_optional=True)] = False
+
+    def put(self, key: bytes) -> TxnOp:
+        """Return the operation that stores it."""
+        return ops.put(key, msgspec.json.encode(self))
 
     @property
     def ends_unix_ms(self) -> int:
@@ -95,6 +105,22 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
 def opening_key(places: Places, schedule: str, due_unix_ms: int, stage: str = "") -> bytes:
     """Return the key of an `Opening`; without a stage, the prefix for a due time."""
     return places.openings(schedule) + b"due/%016x/" % max(due_unix_ms, 0) + stage.encode()
+
+
+def decode_opening(kv: KeyValue | None) -> Opening | None:
+    """Return a stored opening with its `opened_revision`; None unless the run passed the stage."""
+    opening = decode_as(kv.value, Opening) if kv else None
+    if kv is None or opening is None or not opening.is_open:
+        return None
+    return replace(opening, opened_revision=opening.opened_revision or kv.mod_revision)
+
+
+async def read_opening(
+    client: KeyStore, places: Places, run: RunInfo, stage: str
+) -> Opening | None:
+    """Return the last opening of a stage for the due time of a run; see `decode_opening`."""
+    key = opening_key(places, run.schedule, run.due_unix_ms, stage)
+    return decode_opening(only(await client.get(key)))
 
 
 def mark_key(places: Places, schedule: str, stage: str) -> bytes:

@@ -648,6 +648,15 @@ class Places:
         """The prefix of the runs of pipelines that have ended."""
         return self.pipelines + b"ended/"
 
+    @property
+    def failed_pipelines(self) -> bytes:
+        """The prefix of the index of failed pipelines."""
+        return self.pipelines + b"failed/"
+
+    def acknowledged_failure(self, pipeline: str) -> bytes:
+        """Return the key which says that somebody has acknowledged the failure of a pipeline."""
+        return self.acknowledgements + f"pipeline/{pipeline}/failed".encode()
+
     def deleted_pipeline(self, name: str) -> bytes:
         """Return the key with the id of the last deleted pipeline of a name."""
         return self.pipelines + b"deleted/" + name.encode()

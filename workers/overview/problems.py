@@ -24,7 +24,7 @@ from coord.workers.overview.facts import find_facts
 from coord.workers.overview.findings import findings
 
 WRITTEN_AT_ONCE = 200
-EVENTS = frozenset({"dead", "failed", "missed", "expired"})
+EVENTS = frozenset({"dead", "failed", "missed", "expired", "outdated"})
 """The problems that are over, and whose extent tells the next time from the last."""
 
 

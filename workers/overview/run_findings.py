@@ -7,6 +7,7 @@ from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import due_text, local_time
 from coord.workers.overview.backlog import FIX, SEE
 from coord.workers.overview.missed_runs import LostDue
+from coord.workers.overview.outdated_runs import OutdatedRuns
 from coord.workers.overview.run_health import RunHealth, ScheduleHealth
 from coord.workers.reconcile.reconciler import conflict_text
 from coord.workers.views.run_text import backfill_text
@@ -19,12 +20,13 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
     for each in health.schedules:
         yield from _schedule(each, now_unix_ms)
     yield from map(_lost, health.lost)
+    yield from map(_outdated, health.outdated)
     for name, stage, unix_ms in health.carried:
         if now_unix_ms - unix_ms < RECENT_MS:
             yield warning(
                 f"schedule {name}",
                 f"stage {stage} has counted jobs that may be those of another run, so its runs may "
-                "begin too early or late. Give it a gate_timeout, at which a run's count ends"
+                "begin too early or late. Give the jobs a partition, or the stage a gate_timeout"
                 f"{SEE}schedule intervals {name} --outdated",
             )
     for name in health.unreadable:
@@ -39,6 +41,16 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
         failures = (run.stages[name].since_unix_ms for name in run.causes if name in run.stages)
         extent = run.retries, max(failures, default=0)
         yield warning(f"pipeline {pipeline}", text).named("failed", *extent)
+
+
+def _outdated(runs: OutdatedRuns) -> Finding:
+    text = f"the run of {runs.first} is outdated, because {runs.reason}"
+    if runs.count > 1:
+        text += f"; {runs.count} runs are outdated in total"
+    origin = runs.origin
+    text += f"{FIX}schedule backfill {origin.schedule} --from {origin.day} --outdated --downstream"
+    finding = warning(f"schedule {runs.first.schedule}", text)
+    return finding.named("outdated", runs.count, runs.last_number)
 
 
 def _lost(lost: LostDue) -> Finding:

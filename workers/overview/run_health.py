@@ -24,6 +24,7 @@ from coord.workers.jobs.site import Site
 from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.overview.missed_runs import LostDue, read_lost_dues
+from coord.workers.overview.outdated_runs import OutdatedRuns, read_outdated
 from coord.workers.overview.values import SCHEDULES_MAX
 from coord.workers.pipelines import cleanup
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
@@ -88,6 +89,7 @@ class RunHealth:
         lost: of each schedule, the due times that were missed, and those whose runs have expired.
         carried: the schedules and stages without a `gate_timeout` that have counted jobs which may
             be those of another run, each with the last time of that.
+        outdated: the schedules with runs whose input has changed since.
     """
 
     schedules: tuple[ScheduleHealth, ...] = ()
@@ -101,6 +103,7 @@ class RunHealth:
     open: tuple[tuple[Gate, GateState], ...] = ()
     lost: tuple[LostDue, ...] = ()
     carried: tuple[tuple[str, str, int], ...] = ()
+    outdated: tuple[OutdatedRuns, ...] = ()
 
 
 async def read_run_health(site: Site, schedules: Sequence[Listed] | None = None) -> RunHealth:
@@ -123,6 +126,7 @@ async def read_run_health(site: Site, schedules: Sequence[Listed] | None = None)
         opened,
         await read_lost_dues(site, schedules),
         await _carried(site, schedules),
+        await read_outdated(site, schedules),
     )
 
 

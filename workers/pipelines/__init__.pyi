@@ -10,6 +10,7 @@ from coord.workers.errors import PipelineStillRunning as PipelineStillRunning
 from coord.workers.errors import UnknownPipeline as UnknownPipeline
 from coord.workers.gates.conditions import AllOf as AllOf
 from coord.workers.gates.conditions import AnyOf as AnyOf
+from coord.workers.gates.conditions import Approval as Approval
 from coord.workers.gates.conditions import Drained as Drained
 from coord.workers.gates.conditions import Ended as Ended
 from coord.workers.gates.conditions import JobExists as JobExists

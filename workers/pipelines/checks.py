@@ -20,10 +20,13 @@ from coord.workers.gates.conditions import (
     PipelineDone,
     RunDone,
     Size,
+    approval_names_of,
     leaves,
+    signal_names_of,
     timeout_ms,
 )
 from coord.workers.gates.conditions import check as check_condition
+from coord.workers.gates.partitions import DAYS_AGO_MAX, partition_leaves
 from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_job, check_types, check_whole
 from coord.workers.jobs.calls.order import skips_dead
 from coord.workers.jobs.fields.names import check_name
@@ -69,6 +72,8 @@ def check(pipeline: Pipeline) -> None:
     for stage in pipeline.stages:
         _check_stage(stage, stage.name in fed)
         _check_timeout(stage)
+        _check_days_ago(stage)
+        _check_approvals(stage, pipeline)
         _check_when(stage, pipeline)
     _check_order(pipeline)
     for stage in pipeline.stages:
@@ -177,6 +182,25 @@ def _check_timeout(stage: Stage) -> None:
         raise _wrong(f"{what}: gate_timeout needs a gate; jobs have a total_limit")
     if stage.on_timeout != "fail" and not stage.gate_timeout:
         raise _wrong(f"{what}: on_timeout needs gate_timeout")
+
+
+def _check_days_ago(stage: Stage) -> None:
+    what = f"stage {stage.name!r}: partition_days_ago"
+    check_whole(what, stage.partition_days_ago, 0, DAYS_AGO_MAX)
+    if stage.partition_days_ago and not partition_leaves(stage.gate):
+        raise _wrong(f"{what} needs a gate that waits for partitions, such as all_done(queue)")
+
+
+def _check_approvals(stage: Stage, pipeline: Pipeline) -> None:
+    shared = [name for name in signal_names_of(stage.gate) if name in pipeline.approvals]
+    shared += (
+        name for name in approval_names_of(stage.gate) if pipeline.approvals[name] != stage.name
+    )
+    if shared:
+        raise _wrong(
+            f"stage {stage.name!r}: the name {shared[0]!r} is also used by an Approval of stage "
+            f"{pipeline.approvals[shared[0]]!r}. Give each approval its own name"
+        )
 
 
 def _check_sources(stage: Stage, pipeline: Pipeline, fed: Collection[str]) -> None:

@@ -49,6 +49,7 @@ class PipelineChore:
                 view.follow_runs(),
                 view.follow_groups(runs.revision),
                 view.gates.follow(),
+                view.gates.partitions.follow(tenure, self._timer, runs.revision),
                 self._work(Stepper(tenure, site, view, self._children), view),
                 forget_for_ever(tenure, self._timer),
             )

@@ -156,7 +156,7 @@ async def _is_needed(site: Site, places: PipelinePlaces, pipeline: str, run: Run
         return True
     if run.state is not RunState.FAILED or run.keep_ms < KEEP_MS_DEFAULT:
         return False
-    known = site.places.acknowledgements + f"pipeline/{pipeline}/failed".encode()
+    known = site.places.acknowledged_failure(pipeline)
     keys = [places.failed_of(run.info) + pipeline.encode(), known]
     listed, acknowledged = await read_keys(site.client, keys)
     return listed is not None and acknowledged is None

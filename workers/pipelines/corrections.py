@@ -193,7 +193,7 @@ def only_stage(pipeline: Pipeline, name: str) -> Pipeline:
         )
     alone = replace(stage, after=(), when="success", removes=None)
     if alone.needs:
-        alone = replace(alone, gate=None, gate_timeout=0, on_timeout="fail")
+        alone = replace(alone, gate=None, gate_timeout=0, on_timeout="fail", partition_days_ago=0)
     return replace(pipeline, name=f"{pipeline.name}.{name}"[-NAME_CHARS_MAX:], stages=(alone,))
 
 

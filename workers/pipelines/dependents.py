@@ -19,6 +19,12 @@ from coord.workers.timetable.rules import Rule
 from coord.workers.timetable.times import iso
 
 
+class DownstreamWarning(str):
+    """A warning that a repair outdates the runs of another schedule."""
+
+    __slots__ = ()
+
+
 class _Waiter(msgspec.Struct, frozen=True):
     rule: Rule
     pipeline: Pipeline
@@ -31,7 +37,7 @@ async def outdating(
 
     With `stages`, only their work changes. A role that may not read all schedules gets none.
     """
-    warnings = []
+    warnings: list[str] = []
     with if_permitted():
         if not dues or not (await site.client.get(site.places.awaited_schedule(schedule))).kvs:
             return []
@@ -41,11 +47,26 @@ async def outdating(
             if first is not None:
                 later = reachable([name], lambda it: _waiting_for(waiters, it)) - {name}
                 then = f", and then those of {', '.join(sorted(later))}" if later else ""
-                warnings.append(
+                text = (
                     f"this outdates runs of {name}. Once it has succeeded, redo them with `coord "
                     f"schedule backfill {name} --from {first} --outdated`{then}"
                 )
+                warnings.append(DownstreamWarning(text))
     return warnings
+
+
+async def with_downstream(site: Site, schedule: str) -> list[str]:
+    """Return a schedule and all that wait for it, each after the schedules that it waits for."""
+    waiters = await _waiters(site)
+
+    def followers(name: str) -> set[str]:
+        return reachable([name], lambda upstream: _waiting_for(waiters, upstream))
+
+    # A schedule has more followers than any that waits for it, unless they wait for each other.
+    others = sorted(
+        followers(schedule) - {schedule}, key=lambda name: (-len(followers(name)), name)
+    )
+    return [schedule, *others]
 
 
 async def _waiters(site: Site) -> dict[str, _Waiter]:

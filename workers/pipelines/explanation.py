@@ -18,6 +18,7 @@ from coord.workers.gates.conditions import (
     Evaluation,
     Signal,
     Size,
+    approval_names_of,
     decode_given,
     signal_names_of,
     time_text,
@@ -29,12 +30,14 @@ from coord.workers.jobs.job import JobId, decode_ending, decode_job, own_args, p
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
+from coord.workers.pipelines.approvals import unfinished_stages
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.plan import Facts, verdict
 from coord.workers.pipelines.results import PAGE_FAILURES, Failure, endings, failure_of
 from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED_WELL, Run, StageRun, StageState
 from coord.workers.pipelines.run_gates import RunGates, needs_reading
 from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.pipelines.stage_partitions import PartitionReport, partition_reports
 from coord.workers.pipelines.stops import STOPPED
 from coord.workers.pipelines.tally import EMPTY
 from coord.workers.worker_registry import WorkerFunctions, knowing_workers, left_unrun, unrun_text
@@ -122,10 +125,11 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
         done: number of jobs that succeeded.
         failed: the jobs that did not succeed, with the state of each; dead ones first.
         waits_for: what it waits for; None once it has opened.
-        signals: signals that its gate still waits for; () once it has opened.
+        signals: the missing signals, and the approvals that are ready; () once it has opened.
         unrun: why no living worker runs some of its jobs, as text.
         failures: number of jobs that did not succeed; a brief explanation may name fewer.
         errors: the first of them with function, arguments and error.
+        partitions: for each partitioned queue in its gate, the partitions of this run.
     """
 
     name: str
@@ -138,6 +142,7 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
     unrun: tuple[str, ...] = ()
     failures: int = 0
     errors: tuple[Failure, ...] = ()
+    partitions: tuple[PartitionReport, ...] = ()
 
     def lines(self) -> Iterator[str]:
         """Yield the explanation as text."""
@@ -163,6 +168,8 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
                 yield f"    error {errors[job].cause}"
         for text in self.unrun:
             yield f"  {text}"
+        for report in self.partitions:
+            yield from (f"  {line}" for line in report.lines())
         if self.waits_for is not None:
             yield "  it opens when"
             yield from self.waits_for.lines(2)
@@ -250,7 +257,8 @@ async def explain(
             unrun += await _blocked(site, pipeline, stage.name)
         failed = list(counts[stage.name].failed)
         errors = await _errors(site, pipeline, stage.name, failed) if failed else ()
-        stages.append(_stage(stage, run, facts, unrun, errors))
+        partitions = await partition_reports(site, run, stage)
+        stages.append(_stage(spec, stage, run, facts, unrun, errors, partitions))
     return PipelineExplanation(pipeline, run, tuple(stages))
 
 
@@ -322,16 +330,21 @@ async def _facts(
 
 
 def _stage(
+    spec: Pipeline,
     stage: Stage,
     run: Run,
     facts: _CountedFacts,
     unrun: tuple[str, ...],
     errors: tuple[Failure, ...],
+    partitions: tuple[PartitionReport, ...],
 ) -> StageExplanation:
     counts = facts.counts[stage.name]
     at = run.stages[stage.name]
     waits = at.state is StageState.WAITING and run.state not in RUN_ENDED
     of_day = found.states if (found := facts.observed.get(stage.name)) else {}
+    missing = [name for name in signal_names_of(stage.gate) if Signal(name) not in of_day]
+    if not unfinished_stages(spec, run, stage.name):
+        missing += approval_names_of(stage.gate)
     return StageExplanation(
         name=stage.name,
         run=at,
@@ -339,11 +352,8 @@ def _stage(
         done=counts.done,
         failed={job: state.value for job, state in counts.failed.items()},
         waits_for=verdict(stage, run, facts) if waits else None,
-        signals=tuple(
-            each
-            for each in signal_names_of(stage.gate)
-            if waits and each not in facts.signals and Signal(each) not in of_day
-        ),
+        signals=tuple(name for name in missing if waits and name not in facts.signals),
+        partitions=partitions,
         unrun=unrun,
         failures=counts.failures,
         errors=errors,

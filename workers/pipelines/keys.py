@@ -76,7 +76,7 @@ class PipelinePlaces:
     @property
     def failed(self) -> bytes:
         """The prefix of the index of failed pipelines."""
-        return self.space.pipelines + b"failed/"
+        return self.space.failed_pipelines
 
     def failed_of(self, run: RunInfo | None) -> bytes:
         """Return the prefix in that index to which the id of a pipeline is appended."""

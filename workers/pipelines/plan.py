@@ -23,6 +23,7 @@ from coord.old_names.renamed import add_old_names
 from coord.workers.gates.condition_reads import Observation
 from coord.workers.gates.conditions import (
     AllOf,
+    Approval,
     Condition,
     Ended,
     Evaluation,
@@ -38,16 +39,17 @@ from coord.workers.gates.conditions import (
     holds_if,
     leaves,
     next_time,
+    only_approvals,
     signal_state,
     time_state,
     timeout_ms,
 )
 from coord.workers.jobs.states import State
+from coord.workers.pipelines import cause_codes
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     STAGE_ENDED,
     STAGE_ENDED_WELL,
-    WAITED,
     Run,
     RunState,
     StageRun,
@@ -254,10 +256,18 @@ def gate_of(stage: Stage) -> Condition:
     return AllOf((*awaited, *(() if stage.gate is None else (stage.gate,))))
 
 
+def _with_remaining_gate(stage: Stage, at: StageRun) -> Stage:
+    """Return a stage without the conditions that it has passed, or that an operator has waived."""
+    if at.opened_unix_ms and not at.needs_approval:
+        return msgspec.structs.replace(stage, gate=None)
+    if at.opened_unix_ms or at.gate_override:
+        return msgspec.structs.replace(stage, gate=only_approvals(stage.gate))
+    return stage
+
+
 def verdict(stage: Stage, run: Run, facts: Facts) -> Evaluation:
     """Return whether a stage may open, and what it waits for."""
-    if run.stages[stage.name].opened_unix_ms:  # it has passed its gate before a repair
-        stage = msgspec.structs.replace(stage, gate=None)
+    stage = _with_remaining_gate(stage, run.stages[stage.name])
     found = evaluate(gate_of(stage), lambda leaf: _state(leaf, stage, run, facts))
     if stage.when == "success":
         return found
@@ -281,7 +291,7 @@ def _state(leaf: Leaf, stage: Stage, run: Run, facts: Facts) -> LeafState:
             return LeafState(int(ended), 1, found.since_unix_ms if ended else 0)
         case Size():
             return LeafState(facts.size(leaf), leaf.at_least)
-        case Signal(name) if name in facts.signals:
+        case Signal(name) | Approval(name) if name in facts.signals:
             return signal_state(facts.signals[name])
         case Time() if _turn_unix_ms(stage, facts) is None:
             return LeafState(0, 1, by="in a backfill, the run before it comes first")
@@ -348,17 +358,31 @@ def _stop(spec: Pipeline, run: Run, facts: Facts) -> Run:
         cause = causes[0] if run.fail_fast else "; ".join(causes[:CAUSES_NAMED])
         if run.cause:  # of a cancel
             cause = f"{run.cause}; {'then' if run.fail_fast else 'also'} {cause}"
-        return msgspec.structs.replace(run, state=RunState.STOPPING, cause=cause, failed=True)
+        code = cause_codes.CANCELLED if run.cause else cause_codes.STAGE_FAILED
+        return _stopping(run, code, cause, failed=True)
     if run.state is RunState.STOPPING:
         return run
     if is_overdue:
         left = ", ".join(name for name, at in run.stages.items() if at.state not in STAGE_ENDED)
         cause = f"timeout of {exact_text(timeout_ms(spec.timeout))} exceeded; not ended: {left}"
-        return msgspec.structs.replace(run, state=RunState.STOPPING, cause=cause, failed=True)
+        return _stopping(run, cause_codes.TIMEOUT, cause, failed=True)
     for reason in (facts.cancel, facts.soft_cancel):
         if reason is not None:
-            return msgspec.structs.replace(run, state=RunState.STOPPING, cause=reason)
+            return _stopping(run, cause_codes.CANCELLED, reason, failed=False)
     return run
+
+
+def _stopping(run: Run, code: str, cause: str, *, failed: bool) -> Run:
+    return msgspec.structs.replace(
+        run, state=RunState.STOPPING, cause_code=code, cause=cause, failed=failed
+    )
+
+
+def _ended(
+    at: StageRun, state: StageState, cause: str, skip_code: str = cause_codes.NOT_NEEDED
+) -> StageRun:
+    code = skip_code if state is StageState.SKIPPED else ""
+    return msgspec.structs.replace(at, state=state, cause=cause, cause_code=code)
 
 
 def _settle(spec: Pipeline, run: Run, facts: Facts) -> Run:
@@ -419,6 +443,7 @@ def _end(run: Run, facts: Facts) -> Run:
     if all(stage.state in STAGE_ENDED_WELL for stage in run.stages.values()):
         # If it was cancelled when nothing was left to cancel, it has still succeeded.
         state, cause = RunState.DONE, ""
+        run = msgspec.structs.replace(run, cause_code="")
     elif run.state is RunState.RUNNING or (run.causes and not run.failed):
         return run  # a stage has failed, so the run must stop first
     else:
@@ -440,7 +465,7 @@ def _completed(at: StageRun, tally: Tally) -> StageRun:
     # A job that was given up is stored as skipped, but the stages behind it are to run.
     if tally.skipped and len(tally.skipped) == len(tally.ended) and not at.given_up:
         cause = tally.skipped[min(tally.skipped)]
-        return msgspec.structs.replace(at, state=StageState.SKIPPED, cause=cause)
+        return _ended(at, StageState.SKIPPED, cause)
     cause = _failures(tally) if tally.failed else ""
     return msgspec.structs.replace(at, state=StageState.DONE, cause=cause)
 
@@ -449,20 +474,20 @@ def _open_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
     """Return the next state of a waiting stage once all stages before it have ended."""
     awaited = {name: run.stages[name].state for name in stage.awaits}
     if stage.when == "failure" and STAGE_ENDED_WELL.issuperset(awaited.values()):
-        return msgspec.structs.replace(at, state=StageState.SKIPPED)
+        return _ended(at, StageState.SKIPPED, "")
     if any(facts.tally(name).open for name in awaited if awaited[name] is StageState.FAILED):
         return at
     found, skipped = verdict(stage, run, facts), "" if at.opened_unix_ms else _skipping(stage, run)
     if skipped and (found.holds or not _awaits_previous_run(stage, run, facts)):
         cause = f"stage {skipped} was skipped"
-        return msgspec.structs.replace(at, state=StageState.SKIPPED, cause=cause)
+        return _ended(at, StageState.SKIPPED, cause)
     if not found.holds:
-        ending = _never_opens(stage, run, facts) or _timed_out(stage, run, facts, found)
-        return (
-            at if ending is None else msgspec.structs.replace(at, state=ending[0], cause=ending[1])
-        )
+        if ending := _never_opens(stage, run, facts):
+            return _ended(at, *ending)
+        ending = None if at.opened_unix_ms else _timed_out(stage, run, facts, found)
+        return at if ending is None else _ended(at, *ending, cause_codes.GATE_TIMEOUT)
     if at.opened_unix_ms:
-        return msgspec.structs.replace(at, state=StageState.OPEN)
+        return msgspec.structs.replace(at, state=StageState.OPEN, needs_approval=False)
     evidence = found.evidence() if found.parts else ()
     return msgspec.structs.replace(
         at,
@@ -492,8 +517,7 @@ def _skipping(stage: Stage, run: Run) -> str:
 
 def _never_opens(stage: Stage, run: Run, facts: Facts) -> tuple[StageState, str] | None:
     """Return how a waiting stage ends if what it waits for cannot happen any more, and why."""
-    if run.stages[stage.name].opened_unix_ms:
-        stage = msgspec.structs.replace(stage, gate=None)
+    stage = _with_remaining_gate(stage, run.stages[stage.name])
     observed = facts.observed.get(stage.name)
     lost: dict[Leaf, tuple[StageState, str]] = {}
     for leaf in leaves(gate_of(stage)):
@@ -524,7 +548,7 @@ def _timed_out(
         return None
     waited = exact_text(timeout_ms(stage.gate_timeout))
     state = StageState.FAILED if stage.on_timeout == "fail" else StageState.SKIPPED
-    return state, f"{WAITED} {waited} in vain until {found.missing_text()}"
+    return state, f"its gate timed out after {waited}, waiting until {found.missing_text()}"
 
 
 def _run_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:

@@ -27,12 +27,13 @@ from coord.workers.jobs.queries.restarts import Restart, noting_restart
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines import start
+from coord.workers.pipelines.approvals import revoke_lapsed
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.corrections import Correction, corrected, with_new_jobs, with_stage_of
 from coord.workers.pipelines.explanation import count_stage
 from coord.workers.pipelines.journals import check_old_children, has_journals, lost_journals
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.missing_inputs import missing_inputs
+from coord.workers.pipelines.missing_inputs import check_no_empty_list, missing_inputs
 from coord.workers.pipelines.option_changes import (
     changes_between,
     declared_changes,
@@ -61,6 +62,7 @@ from coord.workers.pipelines.run import (
 )
 from coord.workers.pipelines.run_gates import ending_wait, noting_repair
 from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.pipelines.stage_partitions import stages_with_late_partitions
 from coord.workers.timetable.intervals import read_fired
 
 
@@ -156,6 +158,7 @@ async def prepare_retry(
     kv, run, stored, revision = await _read(site, pipeline)
     old, left = decode_pipeline(stored.value), await _leftovers(site, pipeline, run)
     left = left.without(*request.given_up) if request.given_up else left
+    request = await _with_late_partitions(site, old, run, request)
     is_given, asked, renewed = definition is not None, request, set[str]()
     if definition is not None:
         check(definition)
@@ -189,15 +192,15 @@ async def prepare_retry(
     plan = _with_remarks(plan_retry(spec, fit.run, request, evolve(left, durable=durable)), fit)
     now_unix_ms = site.timer.now_unix_ms()
     after = retried(spec, fit.run, plan, now_unix_ms, revision)
+    after = _with_decision(after, request, now_unix_ms)
     remarks: list[str] = []
-    notes: list[TxnOp] = []
+    notes = revoke_lapsed(PipelinePlaces(site.places), pipeline, spec, after, redone)
     if request.scope == "done":
         with if_permitted():
             marked = spec.stage(request.stage)
             notes += await ending_wait(site.client, site.places, fit.run, marked, now_unix_ms)
+        await check_no_empty_list(site, pipeline, spec, run, request.stage)
         remarks = await missing_inputs(site, pipeline, spec, run, request.stage)
-        done = replace(after.stages[request.stage], state=StageState.DONE, cause=request.reason)
-        after = after.with_stage(request.stage, replace(done, since_unix_ms=now_unix_ms))
     remarks += await _standing_signals(site, pipeline, spec, after, redone)
     if is_corrected:
         after = with_new_jobs(after, spec, hooked=hooked)
@@ -219,6 +222,27 @@ async def prepare_retry(
     )
 
 
+async def _with_late_partitions(
+    site: Site, spec: Pipeline, run: Run, request: RetryRequest
+) -> RetryRequest:
+    """Let a repair of the whole run also use the partitions that have been corrected since."""
+    if not run.schedule or request.scope != "all" or request.stage or request.given_up:
+        return request
+    late = await stages_with_late_partitions(site, spec, run)
+    return evolve(request, outdated=(*request.outdated, *late))
+
+
+def _with_decision(run: Run, request: RetryRequest, now_unix_ms: int) -> Run:
+    """Return a run that records an operator's decision to skip a stage or to open its gate."""
+    if request.scope == "open":
+        at = replace(run.stages[request.stage], gate_override=request.reason)
+    elif request.scope == "done":
+        at = replace(run.stages[request.stage], state=StageState.DONE, cause=request.reason)
+    else:
+        return run
+    return run.with_stage(request.stage, replace(at, since_unix_ms=now_unix_ms))
+
+
 async def _standing_signals(
     site: Site, pipeline: str, spec: Pipeline, after: Run, redone: set[str]
 ) -> list[str]:
@@ -233,7 +257,7 @@ async def _standing_signals(
     keys = [PipelinePlaces(site.places).signal(pipeline, name) for _, name in awaited]
     return [
         f"stage {stage}: the signal {name} was given before this repair, and also holds for its "
-        "new results; only a pipeline that has ended, as by a cancel, waits for it again"
+        f"new results. If it approves those results, use Approval({name!r}) in the gate instead"
         for (stage, name), kv in zip(awaited, await read_keys(site.client, keys), strict=True)
         if kv
     ]

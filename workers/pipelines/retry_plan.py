@@ -15,8 +15,9 @@ from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Refused, error_from
 from coord.workers.errors import NothingToRetry, PipelineRuns
-from coord.workers.gates.conditions import Ended, Size, leaves
+from coord.workers.gates.conditions import Approval, Ended, Size, leaves
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
+from coord.workers.pipelines.approvals import approved_stages
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     STAGE_ENDED,
@@ -73,7 +74,10 @@ class RetryRequest:
         scope: "all" selects the failed jobs of every stage, and "stage" only those of `stage`.
             "job" is like that, but the caller itself puts one of them back. "done" selects none,
             and lets `stage` count as done. "alone" runs `stage` anew, and nothing else.
-        reason: for "done", who has decided that and why.
+            "open" starts `stage` without waiting for its gate.
+        outdated: the stages whose input changed after they opened. They run again, and so do all
+            stages after them.
+        reason: for "done" and "open", who has decided that and why.
         given_up: the stage and id of a failed job that is given up together with the retry.
     """
 
@@ -81,10 +85,11 @@ class RetryRequest:
     again: bool = False
     removed: Collection[str] | None = None
     corrected: Collection[str] = ()
-    scope: Literal["all", "stage", "job", "done", "alone"] = "all"
+    scope: Literal["all", "stage", "job", "done", "alone", "open"] = "all"
     reason: str = ""
     is_redefined: bool = False
     given_up: tuple[str, str] | None = None
+    outdated: Collection[str] = ()
 
 
 @frozen
@@ -145,6 +150,8 @@ def plan_retry(
     changed = dict.fromkeys(sorted(asked), ASKED)
     if request.scope != "alone":
         changed |= dict.fromkeys(request.corrected, "its definition has changed")
+        outdated = spec.later_than(*(name for name in request.outdated if name in stages))
+        changed = dict.fromkeys(sorted(outdated), "the input of the run has changed") | changed
     is_adopting = request.is_redefined and run.state is not RunState.DONE
     if not (going_on or changed or is_adopting or request.scope == "done"):
         raise _nothing_to_retry(run, request)
@@ -157,6 +164,7 @@ def plan_retry(
         changes = _Changes(going_on, dict(changed))
         while request.scope != "alone" and (
             _add_followers(spec, stages, changes, without_news)
+            or _add_approved(spec, stages, changes)
             or _add_removed(spec, stages, request, left, changes)
         ):
             pass
@@ -237,7 +245,7 @@ def _is_behind_failures(spec: Pipeline, run: Run, request: RetryRequest) -> bool
 
 
 def _asked(spec: Pipeline, request: RetryRequest) -> set[str]:
-    if request.scope == "alone":
+    if request.scope in ("alone", "open"):
         return {request.stage}
     return spec.later_than(request.stage) if request.again else set()
 
@@ -271,13 +279,17 @@ def retried(
             waits = each.stage in behind and not changing.isdisjoint(spec.suppliers(stage))
             if stage.for_each and stage.for_each.stage in changing:
                 at = replace(at, passes=(*at.passes, revision))
-            state = StageState.WAITING if waits else StageState.OPEN
+            if not changing.isdisjoint(approved_stages(spec, each.stage)):
+                at = replace(at, needs_approval=True)
+            state = StageState.WAITING if waits or at.needs_approval else StageState.OPEN
             at = replace(at, state=state, reviving=at.reviving or each.action == "continue")
         elif each.action != "keep":
             is_cleared = each.action == "redo" or at.state is StageState.CLEARING
             state = StageState.CLEARING if is_cleared else StageState.WAITING
             at = replace(at, state=state, cursor=Cursor(), released=0, reviving=False, passes=())
             at = replace(at, opened_unix_ms=0, opened_by=(), given_up=(), is_stale=False)
+            override = "" if is_cleared else at.gate_override
+            at = replace(at, needs_approval=False, gate_override=override, cause_code="")
         if each.action != "keep":
             at = replace(at, since_unix_ms=now_unix_ms, rounds=0, cause="", is_announced=False)
         stages[each.stage] = replace(at, when=new.when, last_round=new.last_round)
@@ -286,6 +298,7 @@ def retried(
         stages=stages,
         state=fresh.state,
         cause="",
+        cause_code="",
         failed=False,
         ended_unix_ms=0,
         retries=run.retries + 1,
@@ -400,10 +413,40 @@ def _check_request(spec: Pipeline, run: Run, request: RetryRequest) -> None:
             at.state is not StageState.WAITING or at.opened_unix_ms
         ):
             raise Refused(f"stage {request.stage} is {at.state.value}, so it is not marked as done")
+    if request.scope == "open":
+        _check_can_open(spec, run, request.stage)
     if request.stage and run.fail_fast and not _is_behind_failures(spec, run, request):
         for name in sorted((run.causes.keys() & names) - spec.later_than(request.stage)):
             detail = f"stage {name} failed, and it does not come after {request.stage}: retry that"
             raise Refused(detail)
+
+
+def _check_can_open(spec: Pipeline, run: Run, name: str) -> None:
+    if not name:
+        raise error_from(ErrorCode.INVALID_OPTION, f"name a stage: {', '.join(spec.positions)}")
+    gate = spec.stage(name).gate
+    if gate is None:
+        why = "it has no gate"
+    elif run.stages.get(name, StageRun()).opened_unix_ms:
+        why = "it has already started"
+    elif all(isinstance(leaf, Approval) for leaf in leaves(gate)):
+        why = "it waits only for an approval. Give that with `coord pipeline signal`"
+    else:
+        return
+    raise Refused(f"the gate of stage {name} was not opened, because {why}")
+
+
+def _add_approved(spec: Pipeline, stages: Mapping[str, StageRun], changes: _Changes) -> bool:
+    """Add a stage whose approval lapses; return whether there was one.
+
+    Such a stage runs again even if it takes no results, because later stages rely on its approval.
+    """
+    for name in spec.approvals.values():
+        has_lapsed = any(earlier in changes for earlier in approved_stages(spec, name))
+        if has_lapsed and stages[name].opened_unix_ms and name not in changes:
+            changes.anew[name] = "the results that were approved are recomputed"
+            return True
+    return False
 
 
 def _add_followers(

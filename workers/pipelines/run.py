@@ -11,20 +11,21 @@ from enum import Enum
 from functools import cached_property
 from itertools import compress
 from operator import is_not
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 from attrs import define, evolve
 
 from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten, decode_as
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo, RunOutcome
+from coord.workers.pipelines import cause_codes
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, StageWhen
 
 Calls = tuple[JobTemplate, ...]
-WAITED = "it has waited"  # begins the cause of a stage whose gate has timed out
 LEFT_BEHIND = "it is skipped now, but what it made before the repair may still be there"
 STALE = "it has taken results of a stage that has run again since"
 
@@ -104,6 +105,9 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         is_outworn: whether it has kept jobs that the definition of a repair no longer had.
         has_run_before: whether a repair has deleted results of it.
         is_stale: whether a stage whose data it has taken has run again without it.
+        cause_code: why it was skipped, for programs; see `cause_codes`.
+        gate_override: who opened its gate by hand, and why; "" if nobody has.
+        needs_approval: whether a repair has changed its input since it opened with an approval.
 
     A stage that is waiting although it has opened keeps its jobs: it goes on, without its gate,
     once a repair before it is done.
@@ -130,14 +134,24 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     is_outworn: bool = False
     has_run_before: bool = False
     is_stale: bool = False
+    cause_code: Annotated[str, Since(4, is_optional=True)] = ""
+    gate_override: Annotated[str, Since(4)] = ""
+    needs_approval: Annotated[bool, Since(4)] = False
+
+    @property
+    def is_skipped_at_timeout(self) -> bool:
+        """Whether it was skipped because its gate did not open in time."""
+        code = self.cause_code or cause_codes.code_of_old_skip(self.cause)
+        return self.state is StageState.SKIPPED and code == cause_codes.GATE_TIMEOUT
 
     @property
     def lacks(self) -> tuple[str, ...]:
         """In what it differs from the stage of a good run, although it has not failed."""
         is_skipped = self.state is StageState.SKIPPED
-        is_forced = self.state is StageState.DONE or (is_skipped and self.cause.startswith(WAITED))
+        is_forced = self.state is StageState.DONE or self.is_skipped_at_timeout
         others = (
             self.cause if is_forced else "",
+            self.gate_override,
             "it has run by an earlier definition" if self.is_outworn else "",
             STALE if self.is_stale else "",
             LEFT_BEHIND if is_skipped and self.has_run_before else "",
@@ -180,6 +194,7 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
             retry, so that the next retry can tell what a release has changed.
         is_partial: whether it has only one stage of its schedule's pipeline.
         has_own_definition: whether a retry was given its definition, in place of its schedule's.
+        cause_code: what stopped it first, for programs; see `cause_codes`.
     """
 
     name: str
@@ -202,6 +217,7 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
     declared: dict[str, str] = {}
     is_partial: bool = False
     has_own_definition: bool = False
+    cause_code: Annotated[str, Since(4, is_optional=True)] = ""
 
     @property
     def title(self) -> str:
@@ -230,7 +246,8 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
     @property
     def has_only_failed(self) -> bool:
         """Whether it has ended because of failed stages, and not by a cancel or its timeout."""
-        return self.state is RunState.FAILED and self.cause.startswith("stage ")
+        code = self.cause_code or cause_codes.code_of_old_stop(self.cause)
+        return self.state is RunState.FAILED and code == cause_codes.STAGE_FAILED
 
     def with_stage(self, name: str, stage: StageRun) -> "Run":
         """Return the run with one stage replaced."""

@@ -25,6 +25,7 @@ from coord.workers.gates.conditions import (
     Size,
     StoreLeaf,
     Timeout,
+    approval_names_of,
     as_seconds,
     leaves,
     signal_names_of,
@@ -226,6 +227,8 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         on_timeout: whether it then fails or is skipped.
         removes: the stages whose output its jobs delete, which a retry must then make again. A
             retry does not guess this for a stage with when="always"; () says that there is none.
+        partition_days_ago: its gate waits for the partitions of this many days before the run's
+            own days. Use 1 for a morning run on yesterday's data.
 
     Raises:
         BadArguments: the function of a `template` does not take the arguments that it would get.
@@ -247,6 +250,7 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     gate_timeout: Timeout = 0
     on_timeout: Literal["fail", "skip"] = "fail"
     removes: tuple[str, ...] | None = None
+    partition_days_ago: Annotated[int, Since(4)] = 0
 
     def __post_init__(self) -> None:
         as_seconds(self, "gate_timeout")
@@ -406,9 +410,14 @@ class Pipeline(
 
     @cached_property
     def signal_names(self) -> list[str]:
-        """The signals that its gates wait for, without duplicates."""
+        """The signals and approvals that its gates wait for, without duplicates."""
         found = (name for stage in self.stages for name in signal_names_of(stage.gate))
-        return list(dict.fromkeys(found))
+        return list(dict.fromkeys((*found, *self.approvals)))
+
+    @cached_property
+    def approvals(self) -> dict[str, str]:
+        """The name of each approval, with the stage that waits for it."""
+        return {name: stage.name for stage in self.stages for name in approval_names_of(stage.gate)}
 
 
 def reachable(first: Iterable[str], following: Callable[[str], Iterable[str]]) -> set[str]:

@@ -5,6 +5,7 @@ have enqueued is thus there, and a queue cannot seem drained because they have n
 """
 
 from collections.abc import Callable
+from functools import partial
 
 from attrs import evolve
 
@@ -19,16 +20,17 @@ from coord.workers.gates.conditions import (
     leaves,
     sufficient_leaves,
 )
+from coord.workers.gates.partition_cache import PartitionCache
 from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.plan import at_their_gates
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.run_gates import (
     RunGates,
-    StageObservation,
     needs_reading,
     stage_triggers,
 )
 from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.pipelines.stage_observation import StageObservation
 
 
 class StageGates:
@@ -39,6 +41,8 @@ class StageGates:
         self._gates = RunGates(client, places, is_steward=True)
         self._places = places
         self._watches = ConditionWatches(client, wake)
+        self.partitions = PartitionCache(client, places, wake)
+        """The partitions that stages wait for; run its `follow` as a task too."""
         self._since: dict[str, dict[str, int]] = {}
         """By pipeline and stage, the revision since which the stage waits only for its gate."""
 
@@ -66,7 +70,9 @@ class StageGates:
         self._watches.follow(pipeline, wanted)
         known = self._since.get(pipeline, {})
         since = self._since[pipeline] = {at.name: known.get(at.name, revision) for at in stages}
-        observed = await self._gates.read(run, stages, now_unix_ms)
+        self.partitions.keep_only(pipeline, since)
+        tallies = partial(self.partitions.tally, pipeline)
+        observed = await self._gates.read(run, stages, now_unix_ms, tallies)
         self._watches.follow(pipeline, self._narrowed(wanted, stages, observed[stages[0].name]))
         for stage in stages:
             found = observed[stage.name]
@@ -74,7 +80,7 @@ class StageGates:
             peaks: dict[Leaf, LeafState] = {
                 leaf: LeafState(leaf.at_least, leaf.at_least, by="for a moment")
                 for leaf in sufficient_leaves(stage.gate)
-                if isinstance(leaf, QueueSize) and leaf not in found.counted
+                if isinstance(leaf, QueueSize) and leaf not in found.counted | found.partitioned
                 if not found.states[leaf].holds
                 if self._watches.was_reached(triggers(self._places, leaf)[0], since[stage.name])
             }
@@ -103,3 +109,4 @@ class StageGates:
         """Stop following the gates of a pipeline."""
         if self._since.pop(pipeline, None) is not None:
             self._watches.follow(pipeline, ())
+            self.partitions.keep_only(pipeline, ())

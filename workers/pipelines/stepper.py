@@ -52,9 +52,10 @@ from coord.workers.pipelines.run import (
     reviving_stages,
     stages_in,
 )
-from coord.workers.pipelines.run_gates import StageObservation, trimming
+from coord.workers.pipelines.run_gates import trimming
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stage_jobs import JOBS_AT_ONCE, JobsGone, RetryChildren, StageJobs
+from coord.workers.pipelines.stage_observation import StageObservation
 from coord.workers.pipelines.stops import STOPPED, failed_stages, failure_cause
 from coord.workers.steward.chore import Tenure
 

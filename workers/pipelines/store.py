@@ -39,6 +39,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines import explanation, start
 from coord.workers.pipelines import results as reading
+from coord.workers.pipelines.approvals import approve
 from coord.workers.pipelines.cleanup import clear, removal, tombstone
 from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.job_repair import give_up
@@ -264,6 +265,8 @@ class PipelineStore:
     ) -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends.
 
+        This also gives an `Approval`, which remains only until its results are recomputed.
+
         Args:
             pipeline: the id of the pipeline.
             name: the name of the signal.
@@ -275,15 +278,20 @@ class PipelineStore:
             PipelineEnded: it has already ended.
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: the name is invalid, or no gate of the pipeline has it.
+            Refused: it is an approval, and the earlier stages have not ended; nothing was stored.
         """
         check_name("signal", name)
-        if not allow_unknown and name not in (names := (await self.spec(pipeline)).signal_names):
+        spec = await self.spec(pipeline)
+        if not allow_unknown and name not in (names := spec.signal_names):
             detail = (
                 f"no gate waits for the signal {name!r}; there are: {', '.join(names) or 'none'}"
             )
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         user = await user_of(self.site.client)
         given = SignalRecord(self.site.timer.now_unix_ms(), by, message, user)
+        if name in spec.approvals:
+            await approve(self.site, pipeline, name, given)
+            return
         key = self.places.signal(pipeline, name)
         await self._write_if_running(pipeline, ops.put(key, encode_given(given)))
 
@@ -375,12 +383,45 @@ class PipelineStore:
 
         Raises:
             Refused: the stage is running or has succeeded, a later one cannot do without its
-                result, or as for `retry`; nothing was done.
+                result or would get an empty list, or as for `retry`; nothing was done.
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: there is no such stage, or no reason.
         """
         said = await decision(self.site, "marked as done", reason, by)
         request = RetryRequest(stage, removed=stage_names(removed), scope="done", reason=said)
+        await self._repair(pipeline, request, None, overlap=True)
+
+    @recorded("pipeline", "open gate", is_rare=True)
+    async def open_gate(
+        self,
+        pipeline: str,
+        stage: str,
+        reason: str,
+        *,
+        by: str = "",
+        removed: Collection[str] | None = None,
+    ) -> None:
+        """Run a stage on the input that has arrived, without waiting for the rest of its gate.
+
+        The stage still waits for earlier stages and for its approvals. If the same due time runs
+        again, it does not wait for the missing partitions or signals.
+
+        Args:
+            pipeline: the id of the pipeline. If it has ended, it continues.
+            stage: a stage that is waiting at its gate, or whose gate has timed out.
+            reason: a text for people, which `Run.lacks` and the run's history show.
+            by: who decides it; by default, the user of the cluster.
+            removed: as for `retry`.
+
+        Raises:
+            Refused: the stage has started or has no gate to open, a worker older than 0.8.0 is
+                running, or as for `retry`. Nothing was changed.
+            UnknownPipeline: there is no such pipeline, or it was deleted.
+            Misuse: there is no such stage, or no reason.
+        """
+        said = await decision(self.site, "gate opened", reason, by)
+        await self.site.levels.require(4, "opening the gate of a stage")
+        request = RetryRequest(stage, removed=stage_names(removed), scope="open", reason=said)
         await self._repair(pipeline, request, None, overlap=True)
 
     @recorded("job", "give up", is_rare=True)
@@ -504,6 +545,19 @@ async def plan_mark_done(
     """Return what `mark_done` would do, or refuse as it would; nothing changes."""
     request = RetryRequest(stage, removed=stage_names(removed), scope="done")
     return await store._prepare_retry(pipeline, request, None)
+
+
+async def plan_open_gate(
+    store: PipelineStore, pipeline: str, stage: str, removed: Collection[str] | None = None
+) -> PreparedRetry:
+    """Return what `open_gate` would do, or refuse as it would; nothing changes."""
+    request = RetryRequest(stage, removed=stage_names(removed), scope="open")
+    return await store._prepare_retry(pipeline, request, None)
+
+
+async def repair(store: PipelineStore, pipeline: str, request: RetryRequest) -> None:
+    """Carry out a repair on behalf of a backfill; it raises the errors of `retry`."""
+    await store._repair(pipeline, request, None, overlap=True)
 
 
 def stage_names(given: Collection[str] | None) -> tuple[str, ...] | None:

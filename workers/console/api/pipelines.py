@@ -23,6 +23,7 @@ from coord.workers.console.operation import (
     operation,
 )
 from coord.workers.console.responses import catalog_of
+from coord.workers.gates.conditions import Approval, leaves
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.receipts import created_id
@@ -30,7 +31,7 @@ from coord.workers.jobs.run_info import local_time
 from coord.workers.pipelines.job_repair import plan_give_up
 from coord.workers.pipelines.repair import warnings_of
 from coord.workers.pipelines.run import RUN_ENDED, RunState, StageState
-from coord.workers.pipelines.store import PipelineStore, plan_mark_done
+from coord.workers.pipelines.store import PipelineStore, plan_mark_done, plan_open_gate
 from coord.workers.timetable.times import find_zone, parse_time
 from coord.workers.views.pipeline_text import explanation_json, run_json
 from coord.workers.views.redaction import redacted_pipeline
@@ -111,7 +112,7 @@ class RetryPipeline(Body, frozen=True):
 
 
 class Decision(Body, frozen=True):
-    """Why a job is given up, or a stage is marked as done; a `dry_run` only plans it."""
+    """The reason for an operator's decision. With `dry_run`, the decision is only planned."""
 
     reason: str
     dry_run: bool = False
@@ -180,6 +181,9 @@ async def show_pipeline(request: Request, id: Id, brief: bool = False) -> dict[s
     needs = {stage.name: list(stage.needs) for stage in spec.stages}
     for stage in shown["stages"]:
         stage["needs"] = needs[stage["name"]]
+        gate = leaves(spec.stage(stage["name"]).gate)
+        has_input = any(not isinstance(leaf, Approval) for leaf in gate)
+        stage["can_open_gate"] = has_input and not stage["opened_unix_ms"]
     return redacted_pipeline(shown)
 
 
@@ -286,6 +290,18 @@ async def mark_stage_done(request: Request, id: Id, stage: str, body: Decision) 
             id, (*repair.lines, *await warnings_of(console.pipelines.site, repair))
         )
     await console.pipelines.mark_done(id, stage, body.reason, by=console.user)
+    return RetriedPipeline(id)
+
+
+@operation("POST /pipelines/{id}/stages/{stage}/open-gate")
+async def open_stage_gate(request: Request, id: Id, stage: str, body: Decision) -> RetriedPipeline:
+    """Run a stage on the input that has arrived, without waiting for the rest of its gate."""
+    console = console_of(request)
+    if body.dry_run:
+        repair = await plan_open_gate(console.pipelines, id, stage)
+        warnings = await warnings_of(console.pipelines.site, repair)
+        return RetriedPipeline(id, (*repair.lines, *warnings))
+    await console.pipelines.open_gate(id, stage, body.reason, by=console.user)
     return RetriedPipeline(id)
 
 

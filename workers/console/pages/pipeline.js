@@ -128,6 +128,9 @@ export function view(data, _route, { refresh, draw }) {
     ),
     failure(data) ?? (data.cause ? h("p", { class: "bad" }, data.cause) : null),
     data.lacks.map((text) => h("p", { class: "bad" }, text)),
+    data.stages
+      .flatMap((stage) => stage.partitions.filter((report) => report.late))
+      .map(({ late }) => h("p", { class: "bad" }, `This run is outdated: ${late} succeeded after its gate opened.`)),
     stageGraph(
       data.stages.map((stage) => ({ ...stage, ...summary(data, stage), isSelected: stage === data.selected })),
       draw,
@@ -275,6 +278,7 @@ function details(data, stage, refresh) {
       stage.state !== "waiting" && stage.opened_by.length > 0 && h("p", null, stage.opened_by.join("; ")),
     ),
     detail("It opens when", stage.waits_for && conditions(stage.waits_for)),
+    stage.partitions.map(partitionReport),
     detail(
       "Failed jobs",
       failed.length > 0 && failed.map(([job, state]) => failedJob(data, stage, job, state, refresh)),
@@ -303,10 +307,36 @@ function details(data, stage, refresh) {
             "Their results are deleted, and successful jobs are repeated. Steps of durable functions get new keys.",
           ),
         ),
+      stage.can_open_gate && openGateButton(data, stage, refresh),
       (["failed", "cancelled"].includes(stage.state) || (stage.state === "waiting" && !stage.opened_unix_ms)) &&
         markDoneButton(data, stage, refresh),
     ),
   ];
+}
+
+const nameList = ({ count, names }) =>
+  names.join(", ") + (count > names.length ? ` and ${count - names.length} more` : "");
+
+const partitionReport = (report) =>
+  detail(`Partitions of queue ${report.queue}`, [
+    facts(
+      ["Succeeded", nameList(report.succeeded) || "none"],
+      ["Failed", nameList(report.failed)],
+      ["Running", nameList(report.running)],
+      ["Not arrived", report.not_arrived.count ? `${nameList(report.not_arrived)} (in the previous run)` : ""],
+    ),
+    report.has_expired && h("p", { class: "bad" }, "Old records have expired, so these lists may be incomplete."),
+  ]);
+
+function openGateButton(data, stage, refresh) {
+  const path = `/api/v1/pipelines/${data.id}/stages/${encodeURIComponent(stage.name)}/open-gate`;
+  const details = async () => [
+    stageChange([stage], "starts", "It runs on the input that has arrived. Approvals are still required."),
+    await repairPlan(path, { reason: "" }),
+    reasonField(),
+  ];
+  const question = `Open the gate of stage ${stage.name} in ${data.title}?`;
+  return actionButton("Open gate", path, {}, { question, details, subject: data.title, onDone: refresh });
 }
 
 const markDonePath = (data, stage) => `/api/v1/pipelines/${data.id}/stages/${encodeURIComponent(stage.name)}/mark-done`;

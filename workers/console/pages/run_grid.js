@@ -193,7 +193,7 @@ function backfillForm(path, revision, today, choose, refresh) {
     event.preventDefault();
     const form = event.currentTarget;
     const { first, last, only, max_running, steps } = formValues(form);
-    const kinds = { failed: only.includes("failed"), missing: only.includes("missing") };
+    const kinds = { failed: only.includes("failed"), missing: only.includes("missing"), outdated: only === "outdated" };
     const period = { first, last: last || null, ...kinds, again: steps === "repeat" };
     const body = { ...period, max_running: max_running ? Number(max_running) : null };
     try {
@@ -278,7 +278,7 @@ function backfillForm(path, revision, today, choose, refresh) {
     h("button", { type: "button", onclick: () => choose(addDays(monday, -7), addDays(monday, -1)) }, "Last week"),
     date("First day", "first"),
     date("Last day", "last"),
-    h("label", null, "Due times", select("only", "all", "failed", "missing", "failed or missing")),
+    h("label", null, "Due times", select("only", "all", "failed", "missing", "failed or missing", "outdated")),
     h(
       "label",
       null,

@@ -8,10 +8,12 @@ from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
+from coord.recipes.parts.paging import read_keys
 from coord.workers.gates.conditions import SignalRecord, encode_given
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.run_info import RunInfo, RunOutcome, local_time
 from coord.workers.jobs.site import TRIES_MAX
+from coord.workers.pipelines.approvals import approve
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.repair import decision
 from coord.workers.pipelines.run_gates import signal_prefixes
@@ -28,7 +30,7 @@ from coord.workers.schedules.starting.firing import ScheduleSnapshot, unchanged
 from coord.workers.schedules.starting.intervals import IntervalRecord
 from coord.workers.schedules.starting.misses import making_up
 from coord.workers.schedules.starting.stored_form import encode_state
-from coord.workers.timetable.intervals import KEPT_MS, NO_PIPELINE, Cause, Interval
+from coord.workers.timetable.intervals import KEPT_MS, NO_PIPELINE, Cause, Interval, read_fired
 from coord.workers.timetable.times import dues, iso, next_due, unpaused
 
 MARKED_AT_ONCE = 128  # each takes seven operations
@@ -56,6 +58,10 @@ async def signal(
         raise _invalid(f"schedule {name!r} is not due at {due}{hint}")
     of_day, of_time = signal_prefixes(space, RunInfo(first, first, rule.zone, schedule=name))
     record = SignalRecord(now_unix_ms, by, message, await user_of(context.client))
+    if schedule.pipeline and given in schedule.pipeline.approvals:
+        pipeline = await _run_to_approve(context, name, due, range(first, last + 1))
+        await approve(site_of(context), pipeline, given, record)
+        return
     oldest = local_time(max(min(now_unix_ms, first) - KEPT_MS, 0), "UTC").date()
     signals = space.day_signals(name)
     steps: list[TxnOp] = [
@@ -63,6 +69,23 @@ async def signal(
         ops.delete(signals, range_end=signals + str(oldest).encode()),
     ]
     await context.client.txn(success=steps)
+
+
+async def _run_to_approve(context: EditContext, name: str, due: Day, times_unix_ms: range) -> str:
+    """Return the one unfinished pipeline of a day. An approval is never stored for later runs."""
+    places = PipelinePlaces(context.places.space)
+    firings = await read_fired(context.client, places.space, name)
+    started = sorted({run.job_id for run in firings if run.firing.due_unix_ms in times_unix_ms})
+    kvs = await read_keys(context.client, [places.run(pipeline) for pipeline in started])
+    live = [pipeline for pipeline, kv in zip(started, kvs, strict=True) if kv]
+    if not live:
+        raise Refused(f"nothing was approved, because {name} has no unfinished run for {due}")
+    if len(live) > 1:
+        raise Refused(
+            f"nothing was approved, because {name} has {len(live)} unfinished runs for {due}. "
+            "Approve one of them with `coord pipeline signal ID NAME`"
+        )
+    return live[0]
 
 
 async def mark_done(

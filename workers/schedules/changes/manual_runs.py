@@ -43,7 +43,7 @@ from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.repair import carry_out, warnings_of
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
-from coord.workers.pipelines.store import PipelineStore, stage_names
+from coord.workers.pipelines.store import PipelineStore, repair, stage_names
 from coord.workers.schedules.changes.edits import EditContext, tell
 from coord.workers.schedules.changes.edits import site_of as site_of
 from coord.workers.schedules.changes.history import Version, read_history
@@ -73,7 +73,7 @@ from coord.workers.schedules.starting.intervals import (
     read_intervals,
 )
 from coord.workers.schedules.starting.misses import Missed, decode_missed
-from coord.workers.schedules.starting.outdated import with_outdated
+from coord.workers.schedules.starting.outdated import OutdatedSearch, with_outdated
 from coord.workers.schedules.starting.owed import requested
 from coord.workers.schedules.starting.repairs import (
     UNDER_WAY,
@@ -545,7 +545,11 @@ async def _holes(
         )
     if request.outdated:
         records = await with_outdated(site_of(context), known.schedule, records)
-    return [each for each in records if each.state in wanted or each.outdated_by]
+    return [
+        each
+        for each in records
+        if each.state in wanted or (each.outdated_by and each.state == "done")
+    ]
 
 
 async def start_backfill(
@@ -559,17 +563,24 @@ async def start_backfill(
     schedule = (await known_schedule(context, name, request.revision)).schedule
     # Found first, because the backfill may take a failed run up, and make it one of them.
     failing = await _failing_runs(context, schedule, request)
+    outdated = await _outdated_live_runs(context, schedule, request)
     times, site = set(await _store_backfill(context, name, request, warn)), site_of(context)
     pipelines = PipelineStore(site.client, site.places, site.timer)
-    for due, pipeline in failing.items():
+    stale = dict(outdated.values())
+    live = {due: pipeline for due, (pipeline, _) in outdated.items()} | failing
+    for due, pipeline in sorted(live.items()):
         if due in times:  # it has ended meanwhile
             continue
-        about = f"the run of {iso(due, schedule.rule.zone)} has failed in part, and has not ended"
+        problem = "has failed in part" if due in failing else "is outdated"
+        about = f"the run of {iso(due, schedule.rule.zone)} {problem}, and has not ended"
         if not request.only_repairs:
             warn(f"{about}, so it is left out; `coord pipeline retry {pipeline}` repairs it")
             continue
         try:
-            await pipelines.retry(pipeline, removed=request.removed)
+            asked = RetryRequest(
+                removed=stage_names(request.removed), outdated=stale.get(pipeline, ())
+            )
+            await repair(pipelines, pipeline, asked)
             times.add(due)
         except Refused as error:
             warn(f"{about}; {pipeline} is left out, because its repair is refused: {error}")
@@ -581,8 +592,11 @@ async def plan_backfill(
 ) -> tuple[list[int], list[str]]:
     """Return the due times that `start_backfill` would run or repair, and its warnings."""
     times, warnings = await select_dues(context, known, request)
-    failing = await _failing_runs(context, known.schedule, request) if request.only_repairs else {}
-    return sorted({*times, *failing}), warnings
+    if not request.only_repairs:
+        return sorted(times), warnings
+    failing = await _failing_runs(context, known.schedule, request)
+    outdated = await _outdated_live_runs(context, known.schedule, request)
+    return sorted({*times, *failing, *outdated}), warnings
 
 
 async def _store_backfill(
@@ -621,15 +635,36 @@ async def _failing_runs(
     context: EditContext, schedule: Schedule, request: BackfillRequest
 ) -> dict[int, str]:
     """Return the pipelines that `failed` selects although they have not ended, by due time."""
-    if not request.failed or schedule.pipeline is None:
-        return {}
+    live = await _live_runs(context, schedule, request) if request.failed else {}
     site = site_of(context)
+    return {due: pipeline for due, pipeline in live.items() if await _fails(site, pipeline)}
+
+
+async def _outdated_live_runs(
+    context: EditContext, schedule: Schedule, request: BackfillRequest
+) -> dict[int, tuple[str, list[str]]]:
+    """Return by due time the unfinished pipelines that are outdated, with their stale stages."""
+    live = await _live_runs(context, schedule, request) if request.outdated else {}
+    search = OutdatedSearch(site_of(context))
+    found = {}
+    for due, pipeline in live.items():
+        if stages := await search.stale_stages(schedule.name, due, "running", pipeline):
+            found[due] = pipeline, list(stages)
+    return found
+
+
+async def _live_runs(
+    context: EditContext, schedule: Schedule, request: BackfillRequest
+) -> dict[int, str]:
+    """Return the unfinished pipelines in the period of a request, by due time."""
+    if schedule.pipeline is None:
+        return {}
     last = last_runs(await read_firings(context.client, context.places, schedule.name))
-    own = [it for due, it in last.items() if request.after_unix_ms < due <= request.until_unix_ms]
+    own = [run for due, run in last.items() if request.after_unix_ms < due <= request.until_unix_ms]
     return {
-        each.due_unix_ms: each.id
-        for each in await read_runs(site, schedule, own)
-        if not each.has_ended and not isinstance(each.id, JobId) and await _fails(site, each.id)
+        run.due_unix_ms: run.id
+        for run in await read_runs(site_of(context), schedule, own)
+        if not run.has_ended and not isinstance(run.id, JobId)
     }
 
 

@@ -1,16 +1,21 @@
 """Running the due times of a past period."""
 
+import logging
 from collections.abc import Callable, Collection, Mapping
 from datetime import datetime
 
+from coord.workers.errors import StillFilling
 from coord.workers.jobs.activity import recorded
 from coord.workers.jobs.run_info import local_time
+from coord.workers.pipelines.dependents import DownstreamWarning, with_downstream
 from coord.workers.schedules.changes import manual_runs
 from coord.workers.schedules.changes.manual_runs import BackfillRequest, Day, known_schedule
 from coord.workers.schedules.operations.reads import ScheduleReads
 from coord.workers.schedules.schedule import (
     Backfill,
 )
+
+log = logging.getLogger("coord.workers")
 
 
 class Backfills(ScheduleReads):
@@ -122,6 +127,68 @@ class Backfills(ScheduleReads):
         )
         times = await manual_runs.start_backfill(self._context, name, request, warn)
         return tuple(local_time(due, zone) for due in times)
+
+    async def backfill_outdated(
+        self,
+        name: str,
+        first: Day,
+        *,
+        again: bool = False,
+        dry_run: bool = False,
+        by: str = "",
+        warn: Callable[[str], object] | None = None,
+    ) -> dict[str, tuple[datetime, ...]]:
+        """Rerun the outdated runs of a schedule and of all schedules that depend on it.
+
+        This starts one backfill for each schedule. Each run waits at its `RunDone` until its
+        upstream runs have been recomputed. All backfills are checked before the first one starts.
+        If the call is interrupted after that, the remaining runs are still listed as outdated.
+
+        Args:
+            name: the name of the schedule at the start of the chain.
+            first: the first day or time to consider, in that schedule's zone.
+            again: also repeat the recorded steps of durable functions.
+            dry_run: only return the due times.
+            by, warn: as for `start_backfill`.
+
+        Returns:
+            The due times by schedule, in dependency order.
+
+        Raises:
+            UnknownSchedule, StillFilling, Misuse, Refused: as for `start_backfill`.
+        """
+        zone = (await self.find(name)).schedule.rule.zone
+        start_unix_ms = manual_runs.span(first, zone)[0]
+        planned = {}
+        for schedule in await with_downstream(manual_runs.site_of(self._context), name):
+            # A daily run may wait for an upstream run that is due later on the same day.
+            since = first if schedule == name else local_time(start_unix_ms, zone).date()
+            records = await manual_runs.intervals(
+                self._context, await known_schedule(self._context, schedule), since, None
+            )
+            remembered = [record.due for record in records if record.id is not None]
+            planned[schedule] = (
+                await self.plan_backfill(schedule, remembered[0], outdated=True, again=again)
+                if remembered
+                else ()
+            )
+            if planned[schedule] and await self.get_backfill(schedule):
+                raise StillFilling(
+                    f"schedule {schedule!r} has an unfinished backfill. Nothing was started"
+                )
+        if dry_run:
+            return planned
+
+        def report(text: str) -> None:
+            if not isinstance(text, DownstreamWarning):  # this call repairs those runs too
+                (warn or log.warning)(text)
+
+        for schedule, dues in planned.items():
+            if dues:
+                planned[schedule] = await self.start_backfill(
+                    schedule, dues[0], outdated=True, again=again, by=by, warn=report
+                )
+        return planned
 
     @recorded("schedule", is_rare=True)
     async def backfill(

@@ -1,107 +1,304 @@
-"""Finds the runs that have gone on before something that they wait for came or changed."""
+"""Finds outdated runs.
 
-from collections.abc import Sequence
+The rule: a run is outdated if something that one of its stages waited for changed after that stage
+opened, or is itself outdated. Nothing is stored for this; it follows from the revisions of the
+openings and of the inputs.
+"""
 
-from attrs import evolve
-from msgspec.structs import replace
+from collections.abc import Mapping, Sequence
+from typing import TypeAlias
 
+from attrs import define, evolve, field, frozen
+
+from coord.client import ops
 from coord.protocol.model import KeyValue
-from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.paging import read_each
 from coord.workers.gates.conditions import Leaf, QueueSize, RunDone, Signal, leaves
-from coord.workers.gates.counts import successes_after
+from coord.workers.gates.partition_reads import partitioned_queues, succeeded_after
+from coord.workers.gates.partitions import Window, partition_leaves
 from coord.workers.gates.run_reads import AwaitedRun, RuleVersions, RunHistory
 from coord.workers.gates.run_states import due_of
-from coord.workers.gates.stragglers import find_stragglers
-from coord.workers.gates.windows import Mark, Opening, mark_key, opening_key
+from coord.workers.gates.windows import Opening, decode_opening, opening_key
 from coord.workers.jobs.fields.unknown_fields import decode_as
+from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
 from coord.workers.jobs.site import Site
+from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.legacy_counts import has_further_success
 from coord.workers.pipelines.retry_plan import takers
-from coord.workers.pipelines.run import STALE
+from coord.workers.pipelines.run import STAGE_ENDED_WELL, STALE, decode_run
 from coord.workers.pipelines.run_gates import signal_prefixes
+from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.schedules.checks import decode_schedule
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.starting.intervals import IntervalRecord
 from coord.workers.timetable.intervals import NO_PIPELINE, Fired, last_runs, read_fired
+from coord.workers.timetable.times import interval_start
+
+WHOLE_RUN = ""  # in place of a stage's name
+
+RunKey: TypeAlias = tuple[str, int]
+"""The name of a schedule, and a due time in Unix milliseconds."""
+
+
+@frozen
+class Staleness:
+    """Why a stage is outdated.
+
+    Attributes:
+        reason: a text for people.
+        origin: the run in which a repair has to start. It may be an upstream run.
+    """
+
+    reason: str
+    origin: RunInfo
+
+
+@frozen
+class _Dependency:
+    """An upstream run that a stage has waited for, and the revision at which the stage opened."""
+
+    stage: str
+    opened_revision: int
+    leaf: RunDone
+    awaited: AwaitedRun
+
+    @property
+    def key(self) -> RunKey:
+        return self.leaf.schedule, self.awaited.due_unix_ms
+
+
+@define
+class _CheckedRun:
+    """A due time with its openings and its outdated stages. `unchecked` may add more of those."""
+
+    info: RunInfo
+    pipeline: Pipeline
+    openings: Mapping[str, Opening]
+    stale: dict[str, Staleness] = field(factory=dict)
+    unchecked: list[_Dependency] = field(factory=list)
+
+    def note(self, stage: str, reason: str, origin: RunInfo | None = None) -> None:
+        if reason:
+            self.stale.setdefault(stage, Staleness(reason, origin or self.info))
+
+    def inherit(self, dependency: _Dependency, upstream: "_CheckedRun") -> None:
+        """Mark a stage as outdated if the upstream work that it used is, or is being replaced."""
+        used = {*upstream.pipeline.positions}
+        if dependency.leaf.stage in used:
+            used = upstream.pipeline.earlier_than(dependency.leaf.stage)
+        name = f"{upstream.info.schedule} of {due_of(self.info, upstream.info.due_unix_ms)}"
+        if upstream.info.schedule == self.info.schedule:
+            name = "the run before it"
+        for stage, staleness in upstream.stale.items():
+            if stage in used or stage == WHOLE_RUN:
+                self.note(dependency.stage, f"{name} is outdated", staleness.origin)
+        has_reopened = any(
+            stage in used and opening.opened_revision > dependency.opened_revision
+            for stage, opening in upstream.openings.items()
+        )
+        if has_reopened and not dependency.awaited.is_done:
+            self.note(dependency.stage, f"{name} has taken newer input")
 
 
 async def with_outdated(
     site: Site, schedule: Schedule, records: Sequence[IntervalRecord]
 ) -> list[IntervalRecord]:
-    """Return consecutive records, in which the successful ones say what has outdated them."""
-    if schedule.pipeline is None:
-        return list(records)
-    inputs = _Inputs(site, schedule, await read_fired(site.client, site.places, schedule.name))
-    is_chain = schedule.pipeline.waits_for_runs_of(schedule.name)
-    found: list[IntervalRecord] = []
+    """Return records in which the successful and unfinished runs say what has outdated them."""
+    search = OutdatedSearch(site)
+    found = []
     for record in records:
-        why = await inputs.change_since(record) if record.state == "done" else ""
-        if not why and record.state == "done" and is_chain and found and found[-1].outdated_by:
-            why = "the run before it is outdated"
-        found.append(evolve(record, outdated_by=why))
+        stale = await search.stale_stages(
+            schedule.name, record.due_unix_ms, record.state, record.id
+        )
+        reason = next((staleness.reason for staleness in stale.values()), "")
+        found.append(evolve(record, outdated_by=reason))
     return found
 
 
-class _Inputs:
-    """Compares each opening of a schedule's stages with all that their gates wait for."""
+class OutdatedSearch:
+    """Checks runs and their upstream runs, each only once. Use a new instance for each request."""
 
-    def __init__(self, site: Site, schedule: Schedule, firings: Sequence[Fired]) -> None:
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._rules = RuleVersions(site.client, site.places)
+        self._schedules: dict[str, _ScheduleInputs | None] = {}
+        self._runs: dict[RunKey, _CheckedRun | None] = {}
+
+    @property
+    def checked_count(self) -> int:
+        """The number of runs that it has looked at so far."""
+        return len(self._runs)
+
+    async def stale_stages(
+        self, schedule: str, due_unix_ms: int, state: str, pipeline: str | None
+    ) -> dict[str, Staleness]:
+        """Return the outdated stages of a run. A failed run has none: it needs a repair anyway."""
+        if pipeline is None or state not in ("done", "waiting", "running"):
+            return {}
+        checked = await self._with_upstream((schedule, due_unix_ms))
+        stale = checked.stale if checked else {}
+        if state == "done" or not stale:
+            return stale
+        kv = only(await self._site.client.get(PipelinePlaces(self._site.places).run(pipeline)))
+        run = decode_run(kv.value) if kv else None
+        if run is None:  # it has just ended
+            return stale
+        # The openings of the other stages are those of an earlier run for the same due time.
+        return {
+            name: stale[name]
+            for name, at in run.stages.items()
+            if name in stale and (at.opened_unix_ms or at.state in STAGE_ENDED_WELL)
+        }
+
+    async def _with_upstream(self, key: RunKey) -> _CheckedRun | None:
+        # Not recursive, because a schedule that waits for itself has a chain of thousands of runs.
+        stack = [] if key in self._runs else [await self._check(key)]
+        while stack:
+            run = stack[-1]
+            if run is None or not run.unchecked:
+                stack.pop()
+            elif run.unchecked[-1].key not in self._runs:
+                stack.append(await self._check(run.unchecked[-1].key))
+            else:
+                dependency = run.unchecked.pop()
+                upstream = self._runs[dependency.key]
+                if upstream is not None:
+                    run.inherit(dependency, upstream)
+        return self._runs[key]
+
+    async def _check(self, key: RunKey) -> _CheckedRun | None:
+        name, due_unix_ms = key
+        if name not in self._schedules:
+            self._schedules[name] = await self._read_schedule(name)
+        inputs = self._schedules[name]
+        self._runs[key] = await inputs.check(due_unix_ms) if inputs else None
+        return self._runs[key]
+
+    async def _read_schedule(self, name: str) -> "_ScheduleInputs | None":
+        site = self._site
+        kv = only(await site.client.get(SchedulePlaces(site.places).spec(name)))
+        schedule = decode_schedule(kv.value) if kv else None
+        if schedule is None or schedule.pipeline is None:
+            return None
+        gates = (stage.gate for stage in schedule.pipeline.stages)
+        queues = (leaf.queue for gate in gates for leaf in partition_leaves(gate))
+        partitioned = await partitioned_queues(site.client, site.places, queues)
+        firings = await read_fired(site.client, site.places, name)
+        return _ScheduleInputs(site, schedule, firings, partitioned, self._rules)
+
+
+class _ScheduleInputs:
+    """Compares the openings of one schedule's stages with their direct inputs."""
+
+    def __init__(
+        self,
+        site: Site,
+        schedule: Schedule,
+        firings: Sequence[Fired],
+        partitioned: set[str],
+        rules: RuleVersions,
+    ) -> None:
         assert schedule.pipeline is not None
         self._site = site
         self._schedule = schedule.name
+        self._rule = schedule.rule
         self._pipeline = schedule.pipeline
+        self._partitioned = partitioned
         self._decisive = last_runs(firings)
         self._last: dict[int, dict[str, Fired]] = {}
         """By due time, the last run of each stage alone, and under "" that of all."""
-        for each in (it for it in firings if not it.firing.is_for_now):
-            self._last.setdefault(each.firing.due_unix_ms, {})[each.firing.stage] = each
-        self._gates = {at.name: list(leaves(at.gate)) for at in schedule.pipeline.stages}
-        rules = RuleVersions(site.client, site.places)
+        for run in firings:
+            if not run.firing.is_for_now:
+                self._last.setdefault(run.firing.due_unix_ms, {})[run.firing.stage] = run
+        self._gated = {stage.name: stage for stage in schedule.pipeline.stages if stage.gate}
         self._histories = {
             leaf.schedule: RunHistory(site.client, site.places, leaf.schedule, rules)
             for leaf in schedule.pipeline.store_leaves
             if isinstance(leaf, RunDone)
         }
 
-    async def change_since(self, record: IntervalRecord) -> str:
-        """Return what has come after a stage of a due time had opened; "" for nothing."""
-        if stale := await self._stale_stage(record):
-            return f"stage {stale}: {STALE}"
-        if why := await self._left_by_lone_stages(record.due_unix_ms):
-            return why
-        if not any(self._gates.values()):
-            return ""
-        own = RunInfo(
-            record.due_unix_ms, record.start_unix_ms, record.zone, schedule=self._schedule
+    async def check(self, due_unix_ms: int) -> _CheckedRun | None:
+        """Return what has changed since a due time ran; None if it has no run."""
+        fired = self._decisive.get(due_unix_ms)
+        if fired is None:
+            return None
+        start_unix_ms = fired.firing.previous_unix_ms or interval_start(self._rule, due_unix_ms)
+        info = RunInfo(due_unix_ms, start_unix_ms, self._rule.zone, schedule=self._schedule)
+        places = self._site.places
+        end_key = places.run_outcome(self._schedule, fired.number)
+        prefixes = (
+            opening_key(places, self._schedule, due_unix_ms),
+            *signal_prefixes(places, info),
         )
-        prefix = opening_key(self._site.places, self._schedule, record.due_unix_ms)
-        kvs, _ = await read_all(self._site.client, prefix, prefix=True)
-        openings = {key.removeprefix(prefix).decode(): kv for key, kv in kvs.items()}
+        reads = [ops.get(end_key), *(ops.get(prefix, prefix=True) for prefix in prefixes)]
+        ended, opened, of_day, of_time = await read_each(self._site.client, reads)
+        openings = {_name(kv): opening for kv in opened.kvs if (opening := decode_opening(kv))}
+        signals = (*of_day.kvs, *of_time.kvs)
+        run = _CheckedRun(info, self._pipeline, openings)
+        end = only(ended)
+        outcome = decode_as(end.value, RunOutcome) if end else None
+        if outcome and outcome.stale_stage:
+            run.note(outcome.stale_stage, f"stage {outcome.stale_stage}: {STALE}")
+        run.note(WHOLE_RUN, await self._left_by_lone_stages(due_unix_ms))
         # A stage without an opening may have had one under its former name.
-        former = [kv for name, kv in openings.items() if name not in self._gates]
-        for stage, gate in self._gates.items():
-            for kv in [openings[stage]] if stage in openings else former:
-                for leaf in gate:
-                    if what := await self._change_of(leaf, own, kv):
-                        return f"{what} after stage {stage} began"
-        return await self._signal_after_mark(own) if record.id == NO_PIPELINE else ""
+        former = [name for name in openings if name not in self._pipeline.positions]
+        for stage in self._gated.values():
+            for name in [stage.name] if stage.name in openings else former:
+                if change := await self._change_since(run, stage, name, signals):
+                    run.note(stage.name, f"{change} after stage {stage.name} began")
+        if end and fired.job_id == NO_PIPELINE:
+            change = await self._change_since_mark(info, signals, end.mod_revision)
+            run.note(WHOLE_RUN, change and f"{change} after it was marked as done")
+        run.unchecked.reverse()  # the earliest one is checked first, and becomes the origin
+        return run
 
-    async def _stale_stage(self, record: IntervalRecord) -> str:
-        run = self._decisive.get(record.due_unix_ms)
-        kv = await self._end_of(run) if run and record.error else None  # else it lacks nothing
-        outcome = decode_as(kv.value, RunOutcome) if kv else None
-        return outcome.stale_stage if outcome else ""
+    async def _change_since(
+        self, run: _CheckedRun, stage: Stage, opened_as: str, signals: Sequence[KeyValue]
+    ) -> str:
+        """Return what has changed since a stage opened; "" for nothing."""
+        opening = run.openings[opened_as]
+        revision = opening.opened_revision
+        gate: tuple[Leaf, ...] = leaves(stage.gate)
+        for kv in signals:
+            if Signal(_name(kv)) in gate and opening.has_missed(_name(kv), kv, revision):
+                return f"the signal {_name(kv)} was given"
+        for leaf in gate:
+            match leaf:
+                case QueueSize(queue=queue, place="done") if queue not in self._partitioned:
+                    if await has_further_success(self._site, leaf, run.info, opened_as, opening):
+                        return f"a further job of queue {queue} has succeeded"
+                case RunDone():
+                    history = self._histories[leaf.schedule]
+                    upstream = await history.awaited(run.info, leaf.stage, same_day=leaf.same_day)
+                    for awaited in upstream or ():
+                        if await _is_newer(history, leaf, awaited, opening.unix_ms, revision):
+                            due = due_of(run.info, awaited.due_unix_ms)
+                            return f"{leaf.schedule} of {due} has succeeded"
+                        run.unchecked.append(_Dependency(stage.name, revision, leaf, awaited))
+        return await self._late_partition(run.info, stage, revision)
 
-    async def _signal_after_mark(self, own: RunInfo) -> str:
-        """Return which signal has come for a due time since it was marked as done, if any."""
-        run = self._last.get(own.due_unix_ms, {}).get("")
-        if run is None or (mark := await self._end_of(run)) is None:
-            return ""
-        for prefix in signal_prefixes(self._site.places, own):
-            for kv in (await self._site.client.get(prefix, prefix=True)).kvs:
-                if kv.mod_revision > mark.mod_revision:
-                    name = kv.key.removeprefix(prefix).decode()
-                    return f"the signal {name} was given after it was marked as done"
+    async def _late_partition(self, run: RunInfo, stage: Stage, revision: int) -> str:
+        queues = {leaf.queue for leaf in partition_leaves(stage.gate)}
+        for queue in sorted(queues & self._partitioned):
+            keys = PartitionKeys.of(self._site.places, queue)
+            window = Window.of(run, stage.partition_days_ago)
+            if partition := await succeeded_after(self._site.client, keys, window, revision):
+                return f"partition {partition} of queue {queue} succeeded"
+        return ""
+
+    async def _change_since_mark(
+        self, run: RunInfo, signals: Sequence[KeyValue], revision: int
+    ) -> str:
+        """Return what has arrived for a due time since it was marked as done; "" for nothing."""
+        for kv in signals:
+            if kv.mod_revision > revision:
+                return f"the signal {_name(kv)} was given"
+        for stage in self._gated.values():
+            if change := await self._late_partition(run, stage, revision):
+                return change
         return ""
 
     async def _left_by_lone_stages(self, due_unix_ms: int) -> str:
@@ -119,7 +316,7 @@ class _Inputs:
             if (outcome := decode_as(end.value, RunOutcome)) and outcome.state == "done":
                 if taking := takers(self._pipeline, {stage}):
                     return f"stage {taking[0]}: {STALE}"
-            elif self._gates.get(stage):
+            elif stage in self._gated:
                 return f"stage {stage} has run again alone, and has not succeeded"
         return ""
 
@@ -127,47 +324,9 @@ class _Inputs:
         key = self._site.places.run_outcome(self._schedule, run.number)
         return only(await self._site.client.get(key))
 
-    async def _change_of(self, leaf: Leaf, own: RunInfo, kv: KeyValue) -> str:
-        client, places = self._site.client, self._site.places
-        if not (opening := decode_as(kv.value, Opening)) or not opening.is_open:
-            return ""
-        revision = opening.opened_revision or kv.mod_revision
-        match leaf:
-            case Signal(name):
-                for prefix in signal_prefixes(places, own):
-                    given = (await client.get(prefix + name.encode())).kvs
-                    if given and opening.has_missed(name, given[0], revision):
-                        return f"the signal {name} was given"
-            case QueueSize(queue=queue, place="done"):
-                closes = opening.closes_unix_ms
-                later = await successes_after(client, places, queue, revision) if closes else ()
-                if (
-                    opening.is_overtaken
-                    or any(unix_ms <= closes for _, unix_ms in later)
-                    or await self._last_straggler(leaf, own, kv.key, opening) > revision
-                ):
-                    return f"a further job of queue {queue} has succeeded"
-            case RunDone():
-                history = self._histories[leaf.schedule]
-                for run in await history.awaited(own, leaf.stage, same_day=leaf.same_day) or ():
-                    if await _is_newer(history, leaf, run, opening.unix_ms, revision):
-                        return f"{leaf.schedule} of {due_of(own, run.due_unix_ms)} has succeeded"
-        return ""
 
-    async def _last_straggler(
-        self, leaf: QueueSize, own: RunInfo, key: bytes, opening: Opening
-    ) -> int:
-        """Return the revision of the last job that may be a run's, while that is undecided."""
-        if not opening.unsure_unix_ms:
-            return 0
-        client, places = self._site.client, self._site.places
-        stage = key.removeprefix(opening_key(places, own.schedule, own.due_unix_ms)).decode()
-        kv = only(await client.get(mark_key(places, own.schedule, stage)))
-        mark = decode_as(kv.value, Mark) if kv else None
-        if mark is None or mark.number != own.due_unix_ms or leaf.queue not in mark.done:
-            return 0
-        mark = replace(mark, done={leaf.queue: mark.done[leaf.queue]})
-        return (await find_stragglers(client, places, [leaf], mark, opening)).revision
+def _name(kv: KeyValue) -> str:
+    return kv.key.rpartition(b"/")[2].decode(errors="replace")
 
 
 async def _is_newer(

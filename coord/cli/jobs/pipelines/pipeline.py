@@ -23,7 +23,12 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.job_repair import plan_give_up
 from coord.workers.pipelines.run import RUN_ENDED, Run
-from coord.workers.pipelines.store import LIST_PIPELINES, PipelineStore, plan_mark_done
+from coord.workers.pipelines.store import (
+    LIST_PIPELINES,
+    PipelineStore,
+    plan_mark_done,
+    plan_open_gate,
+)
 from coord.workers.timetable.times import find_zone, parse_time
 from coord.workers.views.pipeline_text import (
     COLUMNS,
@@ -321,6 +326,34 @@ async def mark_done(
         print_json({"id": id_, "stage": stage})
     else:
         click.echo(f"stage {stage} of {id_} is marked as done")
+
+
+@pipeline.command(name="open-gate")
+@click.argument("id_", metavar="ID")
+@click.argument("stage")
+@REASON
+@removed_options
+@write_out()
+@with_job_store
+async def open_gate(
+    store: JobStore, form: Format, id_: str, stage: str, reason: str, **options: Any
+) -> None:
+    """Run a stage on the input that has arrived.
+
+    Use this when some input will never come. STAGE may be waiting at its gate, or may have timed
+    out there. It still waits for earlier stages and for its approvals. The run records the reason.
+
+    \b
+    Example:
+        coord pipeline open-gate ID scan --reason "the south shop was closed"
+    """
+    removed = removed_stages(options)
+    announce((await plan_open_gate(_pipelines(store), id_, stage, removed)).lines)
+    await _pipelines(store).open_gate(id_, stage, reason, by=this_person(), removed=removed)
+    if form is Format.JSON:
+        print_json({"id": id_, "stage": stage})
+    else:
+        click.echo(f"opened the gate of stage {stage} in pipeline {id_}")
 
 
 @pipeline.command(name="remove")

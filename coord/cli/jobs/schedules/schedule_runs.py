@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 import click
@@ -174,6 +175,9 @@ async def intervals(
 @click.option("--failed", is_flag=True, help="Only due times whose last run did not succeed.")
 @click.option("--missing", is_flag=True, help="Only due times that never had a run.")
 @_OUTDATED
+@click.option(
+    "--downstream", is_flag=True, help="With --outdated: also repair all dependent schedules."
+)
 @_AGAIN
 @_STAGE
 @removed_options
@@ -207,11 +211,13 @@ async def backfill(
     Example:
         coord schedule backfill nightly --from 2026-11-20 --to 2026-11-26 --dry-run
         coord schedule backfill nightly --from 2026-11-01 --failed --missing
+        coord schedule backfill nightly --from 2026-11-01 --outdated --downstream
         coord schedule backfill nightly --cancel
     """
     actions = [action for action in ("pause", "resume", "cancel") if options.pop(action)]
     if not actions and options["first"]:
-        await _start(store, form, name, yes, options)
+        start = _start_chain if options["downstream"] else _start
+        await start(store, form, name, yes, options)
     elif len(actions) == 1 and not any(options.values()) and options["max_running"] is None:
         await _control(store, form, name, actions[0])
     else:
@@ -294,6 +300,33 @@ async def _start(
     _print_dues(form, name, dues, is_dry=False)
 
 
+async def _start_chain(
+    store: ScheduleStore, form: Format, name: str, yes: bool, options: Mapping[str, Any]
+) -> None:
+    allowed = ("first", "outdated", "downstream", "again", "dry_run")
+    has_others = any(value for key, value in options.items() if key not in allowed)
+    if not options["outdated"] or has_others or options["max_running"] is not None:
+        raise click.UsageError(
+            "--downstream needs --outdated, and also allows only --from, --again and --dry-run"
+        )
+    repair = partial(store.backfill_outdated, name, options["first"], again=options["again"])
+    chain = await repair(dry_run=True)
+    if not options["dry_run"]:
+        count = sum(map(len, chain.values()))
+        if count > ASK_FROM:
+            confirm(f"start {count} runs of {', '.join(chain)}", yes)
+        chain = await repair(by=this_person(), warn=_unless(()))
+    if form is Format.JSON:
+        print_json([_dues_json(schedule, dues) for schedule, dues in chain.items()])
+        return
+    for schedule, dues in chain.items():
+        _print_dues(form, schedule, dues, is_dry=options["dry_run"])
+
+
+def _dues_json(name: str, dues: Sequence[datetime]) -> dict[str, object]:
+    return {"name": name, "jobs": len(dues), "dues": [due.isoformat() for due in dues]}
+
+
 def _unless(said: Sequence[str]) -> Callable[[str], None]:
     """Return a function that prints the warnings which are new."""
     return lambda text: None if text in said else click.echo(f"warning: {text}", err=True)
@@ -309,7 +342,7 @@ def _print_left_out(period: Sequence[IntervalRecord], dues: Sequence[datetime]) 
 
 def _print_dues(form: Format, name: str, dues: Sequence[datetime], *, is_dry: bool) -> None:
     if form is Format.JSON:
-        print_json({"name": name, "jobs": len(dues), "dues": [due.isoformat() for due in dues]})
+        print_json(_dues_json(name, dues))
     elif form is Format.TABLE:
         print_table(("name", "due"), [(name, due_text(due)) for due in dues])
     else:

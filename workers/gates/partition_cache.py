@@ -1,0 +1,109 @@
+"""The steward's copy of the partitions that stages are waiting for, updated by one watch.
+
+A window is read once, when a stage starts to wait. Reading it again for each finished job would
+make the cost of a day quadratic in its number of partitions.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Collection
+
+from attrs import define, field
+
+from coord.protocol.model import Event, EventKind
+from coord.recipes.parts.interfaces import KeyStore, next_batch
+from coord.recipes.parts.timer import Timer
+from coord.workers.gates.partition_reads import read_tally
+from coord.workers.gates.partition_retention import expire_oldest
+from coord.workers.gates.partitions import PartitionTally, Window
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
+from coord.workers.jobs.run_info import local_time
+from coord.workers.steward.chore import Tenure
+
+RECORDS_PER_RETENTION_CHECK = 1_000
+
+
+@define
+class _Followed:
+    """A tally, and the events that arrive while its first read is in progress."""
+
+    tally: PartitionTally
+    read_revision: int = 0
+    pending: list[Event] = field(factory=list)
+
+    def apply(self, event: Event) -> None:
+        if not self.read_revision:
+            self.pending.append(event)
+        elif event.kv.mod_revision > self.read_revision:
+            self.tally.revision = event.kv.mod_revision
+            if event.kind is EventKind.DELETE:
+                self.tally.update(deleted=[event.kv])
+            else:
+                self.tally.update([event.kv])
+
+
+class PartitionCache:
+    """The tallies of all waiting stages. Run `follow` as a task."""
+
+    def __init__(self, client: KeyStore, places: Places, wake: Callable[[str], None]) -> None:
+        """Prepare; `wake` is called with the id of each pipeline whose partitions change."""
+        self._client = client
+        self._places = places
+        self._wake = wake
+        self._pipelines: dict[str, dict[tuple[str, PartitionKeys, Window], _Followed]] = {}
+
+    async def tally(
+        self, pipeline: str, stage: str, keys: PartitionKeys, window: Window
+    ) -> PartitionTally:
+        """Return the partitions that a stage waits for. Only the first call reads them."""
+        own = self._pipelines.setdefault(pipeline, {})
+        followed = own.get((stage, keys, window))
+        if followed is None or not followed.read_revision:
+            # Registered before the read, so that no event in between is missed.
+            followed = _Followed(PartitionTally(keys, window))
+            own[stage, keys, window] = followed
+            followed.tally = await read_tally(self._client, keys, window)
+            followed.read_revision = followed.tally.revision
+            for event in followed.pending:
+                followed.apply(event)
+            followed.pending.clear()
+        return followed.tally
+
+    def keep_only(self, pipeline: str, stages: Collection[str]) -> None:
+        """Drop the tallies of a pipeline, except those of the stages that are still waiting."""
+        known = self._pipelines.pop(pipeline, {})
+        kept = {key: followed for key, followed in known.items() if key[0] in stages}
+        if kept:
+            self._pipelines[pipeline] = kept
+
+    async def follow(self, tenure: Tenure, timer: Timer, revision: int) -> None:
+        """Apply the changes after a revision and enforce the retention limit, until cancelled.
+
+        Raises:
+            Refused: COMPACTED; start again with a new cache.
+            NotLeader: this process is no longer the steward.
+        """
+        prefix = self._places.partitions
+        writes: Counter[bytes] = Counter()
+        async with self._client.watch(prefix, prefix=True, start_revision=revision + 1) as watch:
+            while True:
+                to_check = set()
+                for event in (await next_batch(watch)).events:
+                    self._apply(event)
+                    queue = event.kv.key.removeprefix(prefix).partition(b"/")[0]
+                    if event.kind is EventKind.PUT:
+                        if writes[queue] % RECORDS_PER_RETENTION_CHECK == 0:
+                            to_check.add(queue)
+                        writes[queue] += 1
+                for queue in sorted(to_check):
+                    today = local_time(timer.now_unix_ms(), "UTC").date()
+                    await expire_oldest(tenure, PartitionKeys(prefix + queue + b"/"), today)
+
+    def _apply(self, event: Event) -> None:
+        for pipeline, own in self._pipelines.items():
+            for (_, keys, _), followed in own.items():
+                if followed.tally.covers(event.kv.key):
+                    followed.apply(event)
+                    self._wake(pipeline)
+                elif event.kv.key == keys.expired:
+                    self._wake(pipeline)

@@ -1,0 +1,167 @@
+"""Decides which partitions belong to a run, and evaluates queue conditions on them. No I/O.
+
+The rule: a run's conditions see only the partitions in its own window, and each partition counts
+once. Nothing is consumed, so the order and the time in which jobs arrive do not matter.
+"""
+
+from collections.abc import Iterable
+from datetime import UTC, date, datetime, time, timedelta
+from typing import TypeAlias
+
+from attrs import frozen
+
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, CompareResult, CompareTarget
+from coord.workers.gates.conditions import (
+    Condition,
+    Drained,
+    LeafState,
+    NoneDead,
+    QueueSize,
+    store_leaves,
+)
+from coord.workers.jobs.fields.partition_names import time_name
+from coord.workers.jobs.lifecycle.partition_records import PartitionKeys, PartitionState
+from coord.workers.jobs.run_info import RunInfo
+from coord.workers.timetable.times import find_zone, first_shown
+
+DAYS_AGO_MAX = 366
+_ONE_DAY = timedelta(days=1)
+
+PartitionLeaf: TypeAlias = QueueSize | Drained | NoneDead
+
+
+def partition_leaves(condition: Condition | None) -> list[PartitionLeaf]:
+    """Return the conditions that are evaluated on partitions if their queue has any."""
+    return [
+        leaf
+        for leaf in store_leaves(condition)
+        if isinstance(leaf, Drained | NoneDead)
+        or (isinstance(leaf, QueueSize) and leaf.place in ("done", "dead"))
+    ]
+
+
+@frozen
+class Window:
+    """The dates and times whose partitions belong to one run.
+
+    Attributes:
+        first_day, last_day: the dates, including both.
+        start, end: the times in UTC, including `start` and excluding `end`.
+    """
+
+    first_day: date
+    last_day: date
+    start: datetime
+    end: datetime
+
+    @classmethod
+    def of(cls, run: RunInfo, days_ago: int = 0) -> "Window":
+        """Return the window of a run; `days_ago` is the stage's `partition_days_ago`."""
+        start, end = run.interval
+        first_day = min(start.date() + _ONE_DAY, run.day) - timedelta(days_ago)
+        last_day = run.day - timedelta(days_ago)
+        has_interval = run.previous_unix_ms < run.due_unix_ms
+        if days_ago or not has_interval:
+            start = _start_of_day(first_day, run.zone)
+            end = _start_of_day(last_day + _ONE_DAY, run.zone)
+        return cls(first_day, last_day, start.astimezone(UTC), end.astimezone(UTC))
+
+    def ranges(self, keys: PartitionKeys) -> list[tuple[bytes, bytes]]:
+        """Return the key ranges of the records in this window."""
+        bounds = (
+            (keys.dates, str(self.first_day), str(self.last_day + _ONE_DAY)),
+            (keys.times, time_name(self.start), time_name(self.end)),
+        )
+        return [
+            (prefix + low.encode(), prefix + high.encode())
+            for prefix, low, high in bounds
+            if low < high
+        ]
+
+    def reaches_back_to(self, day: date) -> bool:
+        """Tell whether the name of one of its partitions may have this date or an earlier one."""
+        return min(self.first_day, self.start.date()) <= day
+
+
+def _start_of_day(day: date, zone: str) -> datetime:
+    return datetime.fromtimestamp(first_shown(find_zone(zone), datetime.combine(day, time())), UTC)
+
+
+class PartitionTally:
+    """The partitions of one queue in one window. An update looks only at its own partition.
+
+    Attributes:
+        ranges: the key ranges of the records.
+        revision: the revision up to which the tally is complete.
+        by_state: for each state, its partitions with the revision of their last change.
+    """
+
+    def __init__(self, keys: PartitionKeys, window: Window) -> None:
+        self._keys = keys
+        self._records: dict[str, dict[bytes, KeyValue]] = {}
+        self.ranges = window.ranges(keys)
+        self.revision = 0
+        self.by_state: dict[PartitionState, dict[str, int]] = {
+            state: {} for state in PartitionState
+        }
+
+    def covers(self, key: bytes) -> bool:
+        """Tell whether a key is that of a record in the window."""
+        return any(low <= key < high for low, high in self.ranges)
+
+    def update(self, written: Iterable[KeyValue] = (), deleted: Iterable[KeyValue] = ()) -> None:
+        """Apply changes of records."""
+        changed: dict[str, None] = {}
+        for record in written:
+            name = self._keys.partition_of(record.key)
+            self._records.setdefault(name, {})[record.key] = record
+            changed[name] = None
+        for record in deleted:
+            name = self._keys.partition_of(record.key)
+            self._records.setdefault(name, {}).pop(record.key, None)
+            changed[name] = None
+        for name in changed:
+            self._decide(name)
+
+    def _decide(self, name: str) -> None:
+        for names in self.by_state.values():
+            names.pop(name, None)
+        records = self._records[name]
+        if not records:
+            del self._records[name]
+            return
+        # An older job that is still running may overwrite the data of the newest one.
+        running = PartitionState.RUNNING.value.encode()
+        deciding = max(records.values(), key=lambda record: (record.value == running, record.key))
+        self.by_state[PartitionState(deciding.value.decode())][name] = deciding.mod_revision
+
+    def state_of(self, leaf: PartitionLeaf, accepted_revision: int) -> LeafState:
+        """Return the state of a condition.
+
+        Args:
+            leaf: the condition.
+            accepted_revision: when the stage last opened for this due time; 0 if it never has.
+                What was missing, failed or unfinished then is not waited for again.
+        """
+        if isinstance(leaf, QueueSize):
+            state = PartitionState.SUCCEEDED if leaf.place == "done" else PartitionState.FAILED
+            count = len(self.by_state[state])
+            if accepted_revision and count < leaf.at_least:
+                return ACCEPTED
+            return LeafState(count, leaf.at_least, by="partitions of this run")
+        state = PartitionState.RUNNING if isinstance(leaf, Drained) else PartitionState.FAILED
+        for name, revision in reversed(self.by_state[state].items()):
+            if revision > accepted_revision:
+                return LeafState(0, 1, by=f"{state.value}: partition {name}")
+        return LeafState(1, 1)
+
+    def unchanged(self) -> list[Compare]:
+        """Return the conditions that no record in the window was written after `revision`."""
+        return [
+            Compare(low, CompareTarget.MOD, CompareResult.LESS, self.revision + 1, high)
+            for low, high in self.ranges
+        ]
+
+
+ACCEPTED = LeafState(1, 1, by="the input for this due time was accepted earlier")

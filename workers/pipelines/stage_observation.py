@@ -1,0 +1,33 @@
+"""What the gate of one stage is waiting for, and what to store when its wait ends."""
+
+from attrs import field, frozen
+
+from coord.workers.gates.condition_reads import Observation
+from coord.workers.gates.conditions import Leaf
+from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move
+from coord.workers.pipelines.run import StageRun
+
+
+@frozen
+class StageObservation(Observation):
+    """The state of the conditions in the gate of one stage.
+
+    Attributes:
+        opening: the step to store when the stage opens.
+        skipping: the step to store when the run continues without the stage.
+        closing: the step to store when its wait ends in any other way.
+        counted: the conditions that count since the last opening; see `legacy_counts`.
+        partitioned: the conditions that were evaluated on the run's partitions.
+    """
+
+    opening: Move = NO_MOVE
+    skipping: Move = NO_MOVE
+    closing: Move = NO_MOVE
+    counted: frozenset[Leaf] = field(factory=frozenset)
+    partitioned: frozenset[Leaf] = field(factory=frozenset)
+
+    def step_to(self, after: StageRun) -> Move:
+        """Return the step for the way in which the stage has stopped waiting."""
+        if after.opened_unix_ms:
+            return self.opening
+        return self.skipping if after.is_skipped_at_timeout else self.closing
