@@ -13,30 +13,30 @@ from collections.abc import Iterator
 from datetime import UTC, date, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
-from coord.workers import App, Context, Drained, Kit, PipelineBuilder, RunTime
+from coord.workers import App, Context, Kit, PipelineBuilder, RunTime, all_done
 
+ZONE = ZoneInfo("Europe/Berlin")
 app = App(strict=True)
 
 
-@app.job(queue="uploads")
-def upload(shop: str, text: str) -> None:
-    Path(f"{shop}.csv").write_text(text)
+@app.job(queue="uploads", partition="{day}/{shop}")
+def upload(day: date, shop: str, text: str) -> None:
+    Path(str(day)).mkdir(exist_ok=True)
+    Path(str(day), f"{shop}.csv").write_text(text)
 
 
 @app.job
 def find_files(ctx: Context) -> list[str]:
-    return sorted(path.name for path in Path().glob(ctx.run.params["pattern"]))
+    yesterday = ctx.run.day - timedelta(days=1)
+    return sorted(map(str, Path(str(yesterday)).glob(ctx.run.params["pattern"])))
 
 
 @app.job(no_retry_for=(ValueError,))
-def add_up(ctx: Context, file: str) -> int:
-    start, end = ctx.run.interval
+def add_up(file: str) -> int:
     with Path(file).open(newline="") as lines:
-        rows = csv.DictReader(lines)
-        return sum(
-            int(row["sold"]) for row in rows if start <= datetime.fromisoformat(row["at"]) < end
-        )
+        return sum(int(row["sold"]) for row in csv.DictReader(lines))
 
 
 @app.job
@@ -46,7 +46,7 @@ def publish(ctx: Context, sums: list[int]) -> None:
 
 
 night = PipelineBuilder("sales")
-files = night.stage(find_files, "extract", gate=Drained("uploads"))()
+files = night.stage(find_files, "extract", gate=all_done("uploads", 2), partition_days_ago=1)()
 sums = night.stage(add_up, "transform")(files.each())
 night.stage(publish, "load", gate=RunTime("06:00"))(sums.results())
 
@@ -54,7 +54,7 @@ app.periodic(
     "30 0 * * *",
     night.build(),
     name="nightly",
-    zone="Europe/Berlin",
+    zone=ZONE.key,
     params={"pattern": "*.csv"},
     finish_by="07:00",
 )
@@ -71,35 +71,41 @@ def main() -> None:
 
 
 def late_night(kit: Kit) -> None:
-    upload.enqueue("north", sales())
-    upload.options(delay=timedelta(hours=8)).enqueue("south", sales())
+    day = date(2026, 4, 1)
+    upload.enqueue(day, "north", sales(day))
+    upload.options(delay=timedelta(hours=8)).enqueue(day, "south", sales(day))
     kit.advance(hours=1)
     print(app.pipelines.explain(app.schedules.runs("nightly")[-1].id).waits_for)
     kit.advance(hours=23)
 
 
 def failed_night(kit: Kit) -> None:
-    upload.enqueue("south", sales() + "2026-04-02T12:30Z,many\n")
+    day = date(2026, 4, 2)
+    upload.enqueue(day, "north", sales(day))
+    upload.enqueue(day, "south", sales(day) + "2026-04-02T12:30Z,many\n")
     kit.advance(hours=1)
     run = app.schedules.runs("nightly")[-1]
     for failure in app.pipelines.failures(run.id, "transform"):
         print(run.due.date(), run.state, failure.args, failure.cause)
-    upload.enqueue("south", sales() + "2026-04-02T12:30Z,10\n").result()
+    upload.enqueue(day, "south", sales(day) + "2026-04-02T12:30Z,10\n").result()
     app.pipelines.retry(run.id)
     kit.advance(hours=7)  # fixed before the deadline, so nobody is paged
 
 
 def last_week(kit: Kit) -> None:
     app.schedules.start_backfill("nightly", date(2026, 3, 26), missing=True)
+    for day in (date(2026, 3, number) for number in range(25, 32)):  # each run waits for its day
+        app.enqueue_many(upload.call(day, shop, sales(day)) for shop in ("north", "south"))
     kit.run()
     for run in app.schedules.runs("nightly"):
         print(run.due, run.cause.value, run.state, Path(f"{run.due.date()}.report").read_text())
 
 
-def sales() -> str:
+def sales(day: date) -> str:
     """Return the file of a shop that sells one item in every hour. 29 March has only 23."""
     hours = (datetime(2026, 3, 24, tzinfo=UTC) + timedelta(hours=n) for n in range(240))
-    return "at,sold\n" + "".join(f"{at.isoformat()},1\n" for at in hours)
+    rows = (f"{at.isoformat()},1\n" for at in hours if at.astimezone(ZONE).date() == day)
+    return "at,sold\n" + "".join(rows)
 
 
 class _PagerHandler(BaseHTTPRequestHandler):

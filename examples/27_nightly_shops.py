@@ -22,7 +22,7 @@ from coord.workers import (
     PipelineBuilder,
     RunDone,
     RunTime,
-    Signal,
+    all_done,
 )
 
 SHOPS = ("north", "south", "west")
@@ -40,10 +40,9 @@ def read(name: str) -> int:
     return int(Path(name).read_text())
 
 
-@app.job(queue="uploads")
+@app.job(queue="uploads", partition="{night}/{shop}")
 def upload(shop: str, night: date, text: str) -> None:
     write(f"upload-{night}-{shop}", text)
-    app.schedules.signal("load", shop, due=night)  # also if that night has not begun
 
 
 @app.job(no_retry_for=(ValueError, FileNotFoundError))
@@ -95,7 +94,7 @@ def send(invoice: str) -> None:
 def schedules() -> list[tuple[str, str, Pipeline | Call[None]]]:
     """Return the name, the cron line and the work of each schedule."""
     load = PipelineBuilder("load")
-    uploaded = AnyOf((AllOf(tuple(map(Signal, SHOPS))), RunTime("06:00")))
+    uploaded = AnyOf((all_done("uploads", len(SHOPS)), RunTime("06:00")))
     sales = load.calls("parse", map(parse.call, SHOPS), gate=uploaded)
     load.stage(add_up)(sales.results())
 
@@ -140,7 +139,7 @@ def main() -> None:
         kit.advance(hours=1)
         print(app.pipelines.explain(app.schedules.runs("report")[-1].id).waits_for)
         upload.enqueue("south", night, "25").result()
-        app.schedules.run("load", due=night)  # parses only the file of that shop again
+        app.schedules.run("load", due=night)  # continues the failed run with the corrected file
         kit.run()
         print("balance:", read(f"balance-{night}"))
         print(Path("invoices").read_text(), end="")

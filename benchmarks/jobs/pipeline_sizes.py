@@ -6,10 +6,11 @@ processor time, without Raft, disk and sockets. Each load checks what it has com
 
 import time
 from collections.abc import Callable
+from datetime import UTC, date, datetime
 
 import click
 
-from coord.workers import App, Kit, PipelineBuilder, Signal
+from coord.workers import App, Kit, PipelineBuilder, Signal, all_done
 
 app = App()
 
@@ -30,6 +31,11 @@ def numbers(count: int) -> list[int]:
 def are_in_order(records: list[int]) -> int:
     """Return how many records there are; -1 if one is out of its place."""
     return len(records) if records == list(range(len(records))) else -1
+
+
+@app.job(queue="uploads", partition="{day}/{shop}")
+def upload(day: date, shop: int) -> None:
+    """Stand for the upload of one shop."""
 
 
 def run(kit: Kit, builder: PipelineBuilder, expected: int) -> float:
@@ -80,10 +86,28 @@ def beside_waiting(kit: Kit, size: int) -> float:
     return chain(kit, 50)
 
 
+def partitions(kit: Kit, size: int) -> float:
+    """Let the uploads of a day finish ten at a time while its run is waiting for all of them."""
+    began_s = time.process_time()
+    builder = PipelineBuilder("nightly")
+    builder.stage(step, "last", gate=all_done("uploads", size))(size)
+    app.schedule("nightly", "0 0 * * *", builder.build(), paused=True)
+    day = datetime.fromtimestamp(kit.now_unix_ms / 1000, UTC).date()
+    made = app.schedules.run("nightly", due=day)
+    app.enqueue_many(upload.options(delay=1 + shop // 10).call(day, shop) for shop in range(size))
+    kit.advance(seconds=1 + size // 10)
+    took_s = time.process_time() - began_s
+    stage = app.pipelines.explain(made).stage("last")
+    if not stage.done or stage.partitions[0].late:
+        raise click.ClickException("the gate did not open after the last upload")
+    return took_s
+
+
 LOADS: dict[str, tuple[Callable[[Kit, int], float], tuple[int, ...]]] = {
     "wide": (wide, (100, 1_000)),
     "chain": (chain, (100, 1_000)),
     "results": (results, (10_000, 100_000)),
+    "partitions": (partitions, (1_000, 10_000)),
     "beside-waiting": (beside_waiting, (0, 1_000)),
 }
 

@@ -145,6 +145,8 @@ def test_examples_run_on_a_pipeline(line, kit, shop, shell, monkeypatch):
     monkeypatch.setitem(sys.modules, "reports", shop)
     if re.search("retry|remove|give-up|mark-done", line):
         Path("nightly.yaml").write_text(NIGHTLY % "broken")
+    if "open-gate" in line:
+        Path("nightly.yaml").write_text(NIGHTLY.replace("release,", "scan,") % "publish")
     started = shell("pipeline start nightly.yaml")
     if "give-up" in line:
         kit.run()

@@ -190,10 +190,11 @@ words of the last page: 229
 dead /page/0 is empty
 """,
     "26_nightly_etl.py": """\
-extract opens when queue uploads is drained
+extract opens when at least 2 jobs done in queue uploads and queue uploads is drained
 paged: the run of 2026-04-02 00:30 CEST did not finish by 2026-04-02 07:00 CEST: \
 no job of it had begun
-2026-04-03 failed {'file': 'south.csv'} ValueError: invalid literal for int() with base 10: 'many'
+2026-04-03 failed {'file': '2026-04-02/south.csv'} \
+ValueError: invalid literal for int() with base 10: 'many'
 2026-04-02 00:30:00+02:00 due done 48 sold
 2026-04-03 00:30:00+02:00 due done 58 sold
 2026-03-26 00:30:00+01:00 backfill done 48 sold

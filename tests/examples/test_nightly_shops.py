@@ -107,10 +107,10 @@ def test_sixty_nights_give_what_a_plain_loop_gives(release) -> None:  # noqa: C9
 
 
 def repair(app, luck, dead, night, *, is_missing):
-    way = luck.choice(("job", "run", "backfill"))
+    way = luck.choice(("run", "backfill"))  # retrying one job would leave the night outdated
     if dead.job.name.endswith("parse") and is_missing:
         app.pipelines.give_up(dead.id, "the shop was closed")
-    elif not dead.job.name.endswith("parse") or way == "job":
+    elif not dead.job.name.endswith("parse"):
         app.jobs.replay(dead.id)
     elif way == "run":
         app.schedules.run("load", due=night)

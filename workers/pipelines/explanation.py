@@ -34,7 +34,14 @@ from coord.workers.pipelines.approvals import unfinished_stages
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.plan import Facts, verdict
 from coord.workers.pipelines.results import PAGE_FAILURES, Failure, endings, failure_of
-from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED_WELL, Run, StageRun, StageState
+from coord.workers.pipelines.run import (
+    RUN_ENDED,
+    STAGE_ENDED,
+    STAGE_ENDED_WELL,
+    Run,
+    StageRun,
+    StageState,
+)
 from coord.workers.pipelines.run_gates import RunGates, needs_reading
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.stage_partitions import PartitionReport, partition_reports
@@ -130,6 +137,7 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
         failures: number of jobs that did not succeed; a brief explanation may name fewer.
         errors: the first of them with function, arguments and error.
         partitions: for each partitioned queue in its gate, the partitions of this run.
+        is_at_gate: whether it is waiting although the stages before it have ended.
     """
 
     name: str
@@ -143,6 +151,7 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
     failures: int = 0
     errors: tuple[Failure, ...] = ()
     partitions: tuple[PartitionReport, ...] = ()
+    is_at_gate: bool = False
 
     def lines(self) -> Iterator[str]:
         """Yield the explanation as text."""
@@ -211,10 +220,9 @@ class PipelineExplanation(msgspec.Struct, frozen=True):
 
     @property
     def waits_for(self) -> str:
-        """What the stage with the fewest unmet conditions waits for, as text; "" if none waits."""
-        lacks = [
-            (stage.name, stage.waits_for) for stage in self.stages if stage.waits_for is not None
-        ]
+        """What the stage that is closest to opening waits for, as text; "" if none waits."""
+        stages = [stage for stage in self.stages if stage.is_at_gate] or self.stages
+        lacks = [(stage.name, stage.waits_for) for stage in stages if stage.waits_for is not None]
         if not lacks:
             return ""
         name, found = min(lacks, key=lambda each: len(each[1].missing()))
@@ -354,6 +362,7 @@ def _stage(
         waits_for=verdict(stage, run, facts) if waits else None,
         signals=tuple(name for name in missing if waits and name not in facts.signals),
         partitions=partitions,
+        is_at_gate=waits and all(run.stages[name].state in STAGE_ENDED for name in stage.awaits),
         unrun=unrun,
         failures=counts.failures,
         errors=errors,

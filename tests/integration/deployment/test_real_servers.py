@@ -365,7 +365,7 @@ def test_one_server_is_set_up_deployed_to_restored_and_moved(reader):
             coord job wait "$(coord job submit upload day=2026-03-02 shop=$shop sales=5 -A sales)"
         done
         RUN=$(coord schedule run nightly --due 2026-03-02)
-        coord pipeline signal "$RUN" release --by ann
+        for _ in $(seq 60); do coord pipeline signal "$RUN" release --by ann && break; sleep 1; done
         coord pipeline wait "$RUN"
     """
     laptop.run(night)

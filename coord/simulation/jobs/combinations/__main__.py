@@ -16,12 +16,19 @@ from coord.simulation.cluster.report import tell_campaign, tell_run
 from coord.simulation.jobs.combinations.coverage import PAIR, pair_name, table, uncovered
 from coord.simulation.jobs.combinations.features import REFUSED, check_refused
 from coord.simulation.jobs.combinations.operated_nights import run_operated
+from coord.simulation.jobs.combinations.partitioned_nights import run_partitioned
 from coord.simulation.jobs.combinations.plan import draw_plan
 from coord.simulation.jobs.combinations.repairs import run_gated, run_repairs
 from coord.simulation.jobs.combinations.run import run_seed
 
 _REPLAY = "python -m coord.simulation.jobs.combinations --seed {seed} --plan --trace"
 _SEEDS_FOR_ALL_PAIRS = 1_000  # with fewer, rare pairs may not meet
+_STORIES = {
+    "repairs": run_repairs,
+    "gated": run_gated,
+    "operated": run_operated,
+    "partitioned": run_partitioned,
+}
 
 
 @click.command()
@@ -34,11 +41,12 @@ _SEEDS_FOR_ALL_PAIRS = 1_000  # with fewer, rare pairs may not meet
 @click.option("--repairs", is_flag=True, help="Repair failed nights and schedules instead.")
 @click.option("--gated", is_flag=True, help="Run gated schedules over several nights instead.")
 @click.option("--operated", is_flag=True, help="Repair nights across releases and pauses instead.")
+@click.option("--partitioned", is_flag=True, help="Run nights with irregular partitions instead.")
 def main(
     seed: int | None, seeds: int, first: int, jobs: int, trace: bool, plan: bool, **stories: bool
 ) -> None:
     """Run jobs with a combination of features and faults chosen by a seed, and check them."""
-    for name, story in (("repairs", run_repairs), ("gated", run_gated), ("operated", run_operated)):
+    for name, story in _STORIES.items():
         if stories[name] and seed is not None:
             sys.exit(tell_run(story(seed, click.echo if trace else None)))
         if stories[name]:

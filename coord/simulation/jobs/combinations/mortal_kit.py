@@ -1,14 +1,60 @@
 """The test kit with a worker that can die between any two writes to the store."""
 
+import hashlib
+import logging
+import time
+import traceback
+from collections import Counter
 from collections.abc import Callable
+from typing import Protocol
+
+from structlog.testing import capture_logs
 
 from coord.client import ops
 from coord.protocol.requests import LeaseRevoke, RangeReply
+from coord.simulation.cluster.campaign import Outcome
+from coord.simulation.cluster.violation import Violation
 from coord.workers.facade.app import App
 from coord.workers.testing.kit import Kit
 from coord.workers.testing.kit_calls import Driver
 from coord.workers.testing.kit_world import KitWorld
 from coord.workers.worker.shutdown import Urgency
+
+
+class Story(Protocol):
+    """An application and its operator, to be played in a `MortalKit`."""
+
+    app: App
+    counts: Counter[str]
+    trace: list[str]
+    cut_off: list[bytes]
+
+    def dies(self, has_jobs: bool) -> bool:
+        """Decide whether the worker dies before its next write."""
+
+    def live(self, kit: Kit) -> None:
+        """Play the story, and raise Violation if a rule is broken."""
+
+
+def run_story(seed: int, story: Story, start: str) -> Outcome:
+    """Play the story of a seed from a start time, and return its outcome."""
+    started = time.monotonic()
+    failure = ""
+    logging.disable(logging.ERROR)  # jobs die on purpose
+    try:
+        with (
+            capture_logs(),
+            MortalKit(story.app, start, story.dies, story.cut_off) as kit,
+        ):
+            story.live(kit)
+    except Violation as violation:
+        failure = f"Violation: {violation}"
+    except Exception:  # noqa: BLE001 - a finding
+        failure = traceback.format_exc()
+    finally:
+        logging.disable(logging.NOTSET)
+    digest = hashlib.sha256(repr(story.trace).encode()).hexdigest()[:32]
+    return Outcome(seed, failure, dict(story.counts), digest, time.monotonic() - started)
 
 
 class MortalKit(Kit):

@@ -6,6 +6,7 @@ Each result is a hash of all that its job was given and has found, so any differ
 import asyncio
 import zlib
 from collections import Counter, defaultdict
+from collections.abc import Collection
 from contextlib import suppress
 from random import Random
 from typing import Any
@@ -23,7 +24,7 @@ from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import Backoff
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.run import LEFT_BEHIND, RunState
+from coord.workers.pipelines.run import LEFT_BEHIND, RunState, StageState, stages_in
 from coord.workers.pipelines.spec import ForEach, JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 
@@ -112,6 +113,9 @@ class Nights:
         made = await store.start(self._pipeline)
         await store.wait(made)
         good = await self._data(store, made)
+        skipped = stages_in(await store.status(made), StageState.SKIPPED)
+        if good != (expected := _predict(self._pipeline, skipped, ())):
+            raise Violation(f"the good night has {good}, and a plain loop gives {expected}")
         record.expectations.append(Expectation(is_at_rest=True))
         self._files.clear()
         self._charges.clear()
@@ -135,13 +139,13 @@ class Nights:
                 break
         repaired, run = await self._data(store, made), await store.status(made)
         # No repair can delete the files of a stage that is skipped only now; the run must say so.
-        for name in (it for it, at in run.stages.items() if LEFT_BEHIND in at.lacks):
-            readers = (it.name for it in self._pipeline.stages if name in it.awaits)
-            for reader in self._pipeline.later_than(*readers):
-                record.counts["nights: behind left files"] += repaired[reader] != good[reader]
-                good[reader] = repaired[reader]
-        if repaired != good:
-            raise Violation(f"the repaired night has {repaired}, and the good one {good}")
+        expected = _predict(self._pipeline, skipped, self._files)
+        if repaired != expected:
+            raise Violation(f"the repaired night has {repaired}, and a plain loop gives {expected}")
+        if expected != good:
+            record.counts["nights: behind left files"] += 1
+            if not any(LEFT_BEHIND in run.stages[name].lacks for name in skipped):
+                raise Violation(f"the run does not report the files left in {sorted(self._files)}")
         self._check_charges()
         await self._check_dead_children(store)
         record.expectations.append(Expectation(is_at_rest=True))
@@ -199,6 +203,32 @@ class Nights:
             self._record.counts["nights: charges"] += 1
             if len(set(keys) if self._record.plan.faults else keys) > 1:
                 raise Violation(f"{label} was charged {len(keys)} times")
+
+
+def _predict(
+    pipeline: Pipeline, skipped: Collection[str], existing_files: Collection[str]
+) -> dict[str, object]:
+    """Compute the data of a night in a plain loop, starting with some files that already exist."""
+    files = set(existing_files)
+    results: dict[str, list[int]] = {stage.name: [] for stage in pipeline.stages}
+    for stage in pipeline.stages:
+        if stage.name in skipped or stage.name == "tidy":
+            continue
+        given = sorted(result for source in stage.input_stages for result in results[source])
+        found = sorted(file for file in files if file.partition(".")[0] in stage.awaits)
+        for call in stage.calls:
+            label = str(call.args["label"])
+            for item in results[stage.for_each.stage] if stage.for_each else [0]:
+                result = _digest(label, given, item, found, _ROWS)
+                results[stage.name].append(_digest(result) if call.name == "bill" else result)
+                files.add(label)
+    return {
+        name: (
+            "skipped" if name in skipped else "done",
+            Counter([None] if name == "tidy" else values),
+        )
+        for name, values in results.items()
+    }
 
 
 def _draw_pipeline(luck: Random) -> Pipeline:

@@ -11,22 +11,16 @@ It runs in the test kit, where a month passes at once. Four rules hold:
 """
 
 import contextlib
-import hashlib
-import logging
-import time
-import traceback
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from datetime import date
 from functools import partial
 from random import Random
 
-from structlog.testing import capture_logs
-
 from coord.errors import Refused
 from coord.simulation.cluster.campaign import Outcome
 from coord.simulation.cluster.violation import Violation
-from coord.simulation.jobs.combinations.mortal_kit import MortalKit
+from coord.simulation.jobs.combinations.mortal_kit import run_story
 from coord.simulation.jobs.doctor_rules import Expectation
 from coord.workers.app.context import Context, NoRetry
 from coord.workers.errors import Repetition
@@ -60,22 +54,7 @@ _Work = tuple[str, int, str]  # what, day and shop
 
 def run_operated(seed: int, show: Callable[[str], None] | None = None) -> Outcome:
     """Run one seed, and pass each line of its trace to `show`."""
-    started, story, failure = time.monotonic(), _Story(seed, show), ""
-    logging.disable(logging.ERROR)  # jobs die on purpose
-    try:
-        with (
-            capture_logs(),
-            MortalKit(story.app, f"{_FIRST}T00:00:00", story.dies, story.cut_off) as kit,
-        ):
-            story.live(kit)
-    except Violation as violation:
-        failure = f"Violation: {violation}"
-    except Exception:  # noqa: BLE001 - a finding
-        failure = traceback.format_exc()
-    finally:
-        logging.disable(logging.NOTSET)
-    digest = hashlib.sha256(repr(story.trace).encode()).hexdigest()[:32]
-    return Outcome(seed, failure, dict(story.counts), digest, time.monotonic() - started)
+    return run_story(seed, _Story(seed, show), f"{_FIRST}T00:00:00")
 
 
 class _Story:

@@ -72,7 +72,7 @@ async def _no_change(*_: object) -> str:
     ("owner", "name", "mistake", "finding"),
     [
         (corrections, "former_names", lambda *_: {}, "has succeeded 2 times"),
-        (outdated._Inputs, "change_since", _no_change, "does not say so"),
+        (outdated._ScheduleInputs, "_change_since", _no_change, "does not say so"),
     ],
 )
 def test_a_repair_that_repeats_or_hides_work_is_found(
