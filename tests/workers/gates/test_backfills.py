@@ -78,10 +78,13 @@ def test_the_wait_outlasts_a_pause_and_ends_with_a_cancel(kit: Kit) -> None:
     assert ran[-1] == "report 3"
 
 
-def test_the_present_does_not_wait(kit: Kit) -> None:
+def test_a_regular_run_waits_too(kit: Kit) -> None:
     after_nights(kit, 49.75)
     hold_backfill()
     kit.advance(hours=1)
+    assert "report 3" not in ran
+    app.schedules.resume_backfill("etl")
+    kit.advance(hours=3)
     assert "report 3" in ran
 
 

@@ -307,7 +307,8 @@ def test_failures_in_two_stages_are_given_up_one_by_one(kit: Kit) -> None:
 def warned(kit: Kit) -> list[str]:
     """Return what the doctor says about the schedule."""
     health = app.wait(read_run_health(app.wait(app.store()).site))
-    return [it.text for it in run_findings(health, kit.now_unix_ms) if it.about == "schedule s"]
+    found = (it for it in run_findings(health, kit.now_unix_ms) if it.problem != "outdated")
+    return [it.text for it in found if it.about == "schedule s"]
 
 
 def begins_early(kit: Kit, before: int, after: int, hours: int = 1) -> bool:
@@ -349,7 +350,7 @@ def test_jobs_that_may_be_of_either_run_are_shown_until_a_timeout_decides(kit: K
     assert begins_early(kit, 2, 1)
     assert begins_early(kit, 1, 1)
     assert days(outdated=True) == [1, 2]
-    assert "Give it a gate_timeout" in warned(kit)[0]
+    assert "a gate_timeout" in warned(kit)[0]
     release(stage("load", gate=all_done("uploads", 2), gate_timeout="6h"))
     assert [begins_early(kit, 1, 1) for _ in range(2)] == [True, False]
     assert (days(outdated=True), warned(kit)) == ([1, 2, 3], [])
@@ -386,7 +387,7 @@ def test_only_a_timeout_keeps_an_early_job_from_the_next_run_for_good(
     assert ran == ["load 1"]
     kit.advance(hours=2)
     assert len(ran) == loads
-    assert any("Give it a gate_timeout" in it for it in warned(kit)) == (not timeout)
+    assert any("a gate_timeout" in it for it in warned(kit)) == (not timeout)
     upload.enqueue()
     kit.advance(hours=25)
     assert ran == ["load 1", "load 2"]  # no job is counted twice

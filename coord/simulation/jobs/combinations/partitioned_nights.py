@@ -189,8 +189,11 @@ class _Story:
             for _, day, shop, sold in (upload for upload in uploads if upload[0] == step):
                 moment = datetime.combine(day, time(0, 15), ZoneInfo(_ZONE))
                 label = moment.isoformat() if self._has_times else str(day)
-                self._note("uploads", day, shop, sold)
-                self.app.job_type("upload").enqueue(label, day, shop, sold)
+                hours = self._random.choice((0, 0, _STEP_HOURS - 0.5)) if step < _STEPS else 0
+                self._note("uploads", day, shop, sold, f"after {hours} h")
+                self.app.job_type("upload").options(delay=hours * 3600).enqueue(
+                    label, day, shop, sold
+                )
             kit.advance(hours=_STEP_HOURS if step < _STEPS else 0)
             self._check()
             self._operate(diligence=0.5)
