@@ -67,6 +67,7 @@ class RunJob(msgspec.Struct, frozen=True, array_like=True, tag=2):
     value: bytes
     position: str = ""
     members: "tuple[RunJob, ...]" = ()
+    claim_token: int = 0
 
     def includes(self, run: int) -> bool:
         """Tell whether a number is that of this run, or of one of its members."""

@@ -54,7 +54,7 @@ def enqueuer(
     """May enqueue and cancel jobs, start pipelines, and wait for results.
 
     With queues, only for jobs of those queues, and without pipelines. Without queues, the role also
-    has the permissions to pause a queue.
+    has the permissions to pause a queue, and to report which version of a build it serves.
 
     An isolated role can only use the unique keys, order keys and groups that belong to its queues.
     """
@@ -64,7 +64,8 @@ def enqueuer(
     if not queues:
         for_jobs = [at.due, at.uniques, at.groups, at.cancels, at.logs, at.outbox]
         for_jobs += [record_key(at, "limit")]
-        return reading + _granting("write", [*for_jobs, at.queues, at.limits, at.pipelines])
+        for_jobs += [at.queues, at.limits, at.pipelines]
+        return (*reading, *_granting("write", for_jobs), _matching(at.builds, b"*/servers/*"))
     writing = [_matching(at.activity, b"")]  # only sequenced puts: it appends, and changes nothing
     for name in queues:
         writing += [*_enqueuing(at, name), *_naming(at, name, isolated=isolated)]
@@ -121,7 +122,14 @@ def is_newer_than_0_4(given: Permission, space: bytes) -> bool:
     at = Places(space)
     keys = SchedulePlaces(at)
     records = (record_key(at, "limit"), record_key(at, "schedule"))
-    newer = (*records, at.partitions, at.acknowledgements, keys.all_of_actions, keys.all_misses)
+    newer = (
+        *records,
+        at.partitions,
+        at.acknowledgements,
+        keys.all_of_actions,
+        keys.all_misses,
+        at.builds,
+    )
     return given.range_end in (b"", prefix_end(given.key)) and given.key.startswith(newer)
 
 

@@ -46,7 +46,7 @@ def test_a_role_of_0_4_gets_the_recipe_that_made_it_and_loses_nothing(name: str)
     assert shlex.split(found.after.recipe.options) == words
     assert found.removed == []
     newer = (b"declared/", b"acknowledged/", b"schedule/action/", b"schedule/misses/")
-    newer += (b"group/@partition/",)
+    newer += (b"group/@partition/", b"build/")
     assert all(each.key.partition(b"/")[2].startswith(newer) for each in found.added)
     assert len(found.after.recipe.granted) == (name == "extended")
     assert renewal(found.after, SPACES).standing is Standing.CURRENT

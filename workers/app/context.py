@@ -289,7 +289,12 @@ class Running(Protocol):
 
 
 class Linked(Running, Protocol):
-    """What a runner provides beside, for durable functions."""
+    """What a runner also provides for durable functions and builds."""
+
+    @property
+    def claim_token(self) -> int:
+        """The token of the claim under which this attempt started."""
+        ...
 
     @property
     def link(self) -> Link:

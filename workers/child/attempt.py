@@ -212,7 +212,7 @@ class JobContext:
         stopping: true once the worker was told to stop.
         position: the last checkpoint as JSON; "" if there is none.
         pipe: set by runners that have no other thread to receive answers.
-        job, is_called_off: see Running.
+        job, claim_token, is_called_off: see Running.
         is_overdue: whether it was interrupted at its total limit.
         no_retry_for: exception types after which the job is not retried.
     """
@@ -229,6 +229,7 @@ class JobContext:
         self.name = job.name
         self.queue = run.id.partition(":")[0]
         self.attempt = run.attempt
+        self.claim_token = run.claim_token
         self.tags = job.tags
         self.deadline_unix_ms = 0
         if job.hard_limit_ms or job.total_limit_ms:

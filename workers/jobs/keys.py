@@ -90,6 +90,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     application/MODULE         the job functions of its last worker; see `functions`
     declared/KIND/NAME         a schedule, gate or limit as last declared; see `reconcile`
     acknowledged/KIND/NAME/PROBLEM  a problem that somebody has seen      value: Acknowledgement
+    build/NAME/                the versions and servers of a build; see `coord.recipes.builds`
     steward/                   the election of the steward
     waker/                     the election of the worker that wakes durable functions
     schedule/, pipeline/, gate/  see `schedules`, `pipelines`, `gates` in `coord.workers`
@@ -420,6 +421,15 @@ class Places:
     def events(self) -> bytes:
         """The prefix of the event log, oldest first."""
         return self.logs + b"event/"
+
+    @property
+    def builds(self) -> bytes:
+        """The prefix of the builds that jobs compute."""
+        return self.space + b"build/"
+
+    def build(self, name: str) -> bytes:
+        """Return the prefix of the build that the job function `name` computes."""
+        return self.builds + name.encode() + b"/"
 
     @property
     def acknowledgements(self) -> bytes:

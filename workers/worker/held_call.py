@@ -68,7 +68,9 @@ class HeldCall(HeldJob):
 
 def run_of(held: HeldJob) -> RunJob:
     """Return the message that starts a job."""
-    return RunJob(held.run, str(held.id), held.attempt, held.kv.value, held.position)
+    return RunJob(
+        held.run, str(held.id), held.attempt, held.kv.value, held.position, (), held.token
+    )
 
 
 def jobs_of(held: HeldJob) -> Sequence[HeldJob]:
