@@ -81,18 +81,18 @@ class Build:
         """Create a view of the newest version, for `async with`.
 
         Entering it waits for no version, and succeeds during an outage too. If the first version
-        cannot be had, it starts with what an earlier run has left in `into`, unless a follower of
-        that target has learned that it was withdrawn.
+        cannot be had, it starts with the last good local copy, unless a follower with the same
+        `into` has learned that it was withdrawn.
 
         Args:
             compute: as for `take_part`. With it, the view takes part whenever no version is
                 published, the data of the newest are lost, or `rebuild` was called. After an error,
                 the next in line tries, after a pause that grows for all. Once three builders have
                 died during it, no view tries until the next `rebuild`.
-            name: shown to others as the one who computes; by default, its host and process.
-            into: see `wait`.
-            load: see `wait`. If it fails, `current` stays; a view that has none yet takes the
-                previous version, unless that was withdrawn.
+            name: shown to others for this server or builder; by default, its host and process.
+            into: see `wait`. Each version also has a folder in `.NAME.versions` next to it.
+            load: a plain function that opens a version, and gets its path in that folder. If it
+                fails, crashes or hangs, the view uses the newest version that it can load.
 
         Raises:
             Misuse, OSError: `into` can never be replaced, or a function is of the wrong kind.
@@ -112,24 +112,28 @@ class Build:
         await self._versions.enlist()  # there may never have been a builder to do so
         await self._client.put(self._versions.wanted_key)
 
-    async def roll_back(self, *, version: int | None = None) -> int:
-        """Publish the previous version again, as the next one. Return its revision.
+    async def roll_back(self, *, version: int | None = None, to: int | None = None) -> int:
+        """Publish an earlier version again under the next number, and return its revision.
+
+        This cancels earlier rebuild requests and the running computation. With either argument,
+        repeating the call changes nothing. Without any, a second call undoes the first.
 
         Args:
-            version: the number of the version to withdraw. If the newest version is its roll-back
-                already, nothing changes. Without it, the newest is withdrawn whichever that is, so
-                a second call undoes the first.
+            version: the number of the newest version, which is withdrawn.
+            to: the number of the version to return to; all later ones are withdrawn. By default,
+                the latest one that is not withdrawn and has other content.
 
         Raises:
-            Refused: KEY_NOT_FOUND; no previous version was kept. With `version`, also if it was
-                itself withdrawn, or has the same content; without, the latter logs a warning.
-            Undecodable, StorageUnavailable: its data cannot be read; nothing was published.
+            Refused: KEY_NOT_FOUND; no such version is kept. Nothing was changed.
+            Undecodable, StorageUnavailable: its data cannot be read; nothing was changed.
             Contended: another version was published meanwhile, or `version` is not the newest.
-            MaybeDone: repeat it only with `version`.
+            MaybeDone: repeat it only with `version` or `to`.
         """
         if version is not None:
             ops.natural(version=version)
-        return (await self._versions.roll_back(version)).revision
+        if to is not None:
+            ops.natural(to=to)
+        return (await self._versions.roll_back(version, to)).revision
 
     async def revision(self) -> int:
         """Return the revision of the newest version without fetching it; 0 if there is none."""

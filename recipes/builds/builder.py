@@ -3,7 +3,6 @@
 import asyncio
 import inspect
 import logging
-import shlex
 import socket
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
@@ -23,9 +22,9 @@ from coord.client.ops import Text
 from coord.client.retrying import OnError, until_answered
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
 from coord.process import forks as process
-from coord.protocol.limits import VALUE_BYTES_MAX
-from coord.recipes.builds.status import PUBLISHED, Attempt
-from coord.recipes.builds.versions import Content, Newest, Publication, Versions
+from coord.recipes.builds.publications import Content, Publication
+from coord.recipes.builds.status import Attempt
+from coord.recipes.builds.versions import Newest, Versions
 from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader, SessionLost
 from coord.recipes.parts.hold import LEAVE_TIMEOUT_S, task_lock
@@ -38,10 +37,6 @@ _NAME_BYTES_MAX = 200
 _NOT_ENDED = (
     "the end of an attempt at the build %s was not stored, "
     "so it will count as the loss of its builder: %r"
-)
-_WITHDRAWN = (
-    "compute has returned a result that was withdrawn by a roll-back, so it is not published; "
-    "mend its input, or allow all withdrawn results again with coord del %s"
 )
 Result = Text | PathLike[str]
 Compute = Callable[[Leadership], Result | Awaitable[Result]]
@@ -70,10 +65,6 @@ class NotDue(Exception):
     def __init__(self, revision: int) -> None:
         super().__init__(revision)
         self.revision = revision
-
-
-class ResultWithdrawn(Misuse):
-    """A computation has returned what a roll-back has withdrawn. The doctor shows this name."""
 
 
 class Builder:
@@ -195,13 +186,15 @@ class Builder:
         content = await _while_leading(leadership, self._content(leadership, candidacy, newest))
         took_ms = max(1, round(1000 * (clock.time() - began_s)))
         publishing = partial(
-            versions.replace, newest.found, content, took_ms, leadership.guard(), newest.status.wish
+            versions.replace,
+            newest.found,
+            content,
+            took_ms,
+            [leadership.guard()],
+            newest.status.wish,
         )
         found = await _answered(session, publishing)
-        # A later version than the next may follow a publication of this one, as the previous.
-        next_version = 1 + (newest.found.version if newest.found else 0)
-        if found is None or (found.content != content and found.version <= next_version):
-            await versions.discard(content)
+        await versions.discard_unless_published(content, newest.found, found)
         if found is None or found.revision <= candidacy.after:
             raise NotLeader
         return found
@@ -216,22 +209,11 @@ class Builder:
             await self._versions.check_blobs(newest)
             made = await self._call(candidacy.compute, leadership)
             result = _checked_result(await made if inspect.isawaitable(made) else made)
-            if isinstance(result, bytes) and len(result) <= VALUE_BYTES_MAX:
-                content = Content(result, b"", is_folder=False)
-            else:
-                content = await self._versions.store(result, leadership.token)
-            await self._refuse_withdrawn(content, newest.found)
+            content = await self._versions.store(result, leadership.token, newest.found)
         except Exception as error:
             candidacy.failure = error
             raise
         return content
-
-    async def _refuse_withdrawn(self, content: Content, old: Publication | None) -> None:
-        # A program of 0.6.0 undoes a roll-back without updating the stamp.
-        if old and content.digest in old.stamp.withdrawn and not content.is_like(old.content):
-            await self._versions.discard(content)
-            key = shlex.quote((self._versions.prefix + PUBLISHED).decode(errors="backslashreplace"))
-            raise ResultWithdrawn(_WITHDRAWN % key, ErrorCode.INVALID_OPTION)
 
     async def _call(self, compute: Compute, leadership: Leadership) -> Result | Awaitable[Result]:
         if is_async(compute):

@@ -103,33 +103,21 @@ def _extract(archive: tarfile.TarFile, entry: tarfile.TarInfo, path: Path) -> No
 
 
 def replace(draft: Path, path: Path) -> None:
-    """Put a draft in the place of `path`. What was there has the draft's name afterwards.
-
-    A file that replaces a file is never missing; without hard links, the old one is lost for that.
-    """
-    if not os.path.lexists(path):
-        draft.rename(path)
-    elif draft.is_file() and path.is_file():
-        _replace_file(draft, path)
+    """Put a draft in the place of `path`. The caller then removes what is left under `draft`."""
+    if not os.path.lexists(path) or not (draft.is_dir() or path.is_dir()):
+        draft.replace(path)
     elif not _exchange(draft, path):
         log.warning("the file system cannot exchange folders, so %s is missing for a moment", path)
         aside = old_name(draft)
-        path.rename(aside)
+        try:
+            path.rename(aside)
+        except OSError as error:
+            if error.errno != errno.EXDEV:
+                raise
+            remove(path)  # overlayfs cannot rename a folder of the container's image
         draft.rename(path)
-        aside.rename(draft)
+        remove(aside)
     sync_folder(path.parent)
-
-
-def _replace_file(draft: Path, path: Path) -> None:
-    aside = old_name(draft)
-    try:
-        os.link(path, aside)
-    except OSError as error:
-        log.info("the old %s is not kept while the new one is loaded: %s", path, error)
-        draft.replace(path)
-    else:
-        draft.replace(path)
-        aside.rename(draft)
 
 
 def old_name(draft: Path) -> Path:
@@ -156,7 +144,7 @@ def _exchange(one: Path, other: Path) -> bool:
     else:
         return False
     code = ctypes.get_errno()
-    if failed and code not in (errno.EINVAL, errno.ENOSYS, errno.ENOTSUP):
+    if failed and code not in (errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EXDEV):
         raise OSError(code, os.strerror(code), str(other))
     return not failed
 

@@ -4,21 +4,24 @@ The name of a blob contains the fencing token of the leader that stored it. A le
 tell which blobs will never be published: those with a smaller token than its own.
 """
 
+import asyncio
 import hashlib
 import os
 import secrets
 import threading
 from collections.abc import Callable, Container, Iterable, Iterator
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import msgspec
 
+from coord.client.concurrency.greenlets import under_gevent
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.blobs import CHUNK_BYTES, Blob, BlobStore, replacing
 from coord.recipes.builds import folders
-from coord.recipes.builds.targets import has_content
+from coord.recipes.builds.targets import draft_of
+from coord.recipes.builds.transfers import read_on_greenlets
 from coord.recipes.builds.turns import Turn
 from coord.recipes.errors import Undecodable
 
@@ -76,62 +79,29 @@ class BuildResults:
         """Return a large result; see `BlobStore.read`."""
         return self._store.read(blob)
 
-    def save(
+    def download(
         self,
         result: bytes | Blob,
         is_folder: bool,
-        ours: Iterable[bytes | Blob],
-        turn: Turn,
-        keeps_old: bool,
+        mode: int | None,
+        loop: asyncio.AbstractEventLoop,
         given_up: threading.Event,
+        path: Path,
     ) -> None:
-        """Replace the file or folder of a turn by a result, after that has been checked.
+        """Write a result durably to a new path, and check it. Errors as for `BlobStore.read`."""
+        chunks = self._store.chunks(result) if isinstance(result, Blob) else iter((result,))
+        if isinstance(result, Blob) and self.needs_greenlets:
+            chunks = read_on_greenlets(chunks, loop)
+        if is_folder:
+            folders.unpack(_until(given_up, chunks), path, mode)
+        else:
+            with replacing(path, mode, folders.old_name(path)) as file:
+                file.writelines(_until(given_up, chunks))
 
-        Nothing is fetched if it has the result already. A file replaces a folder only if that is
-        one of the results in `ours`: any other may have been named as the place for the file.
-        With `keeps_old`, a replaced copy of the same kind stays beside it, for `conclude`.
-        """
-        path, draft = turn.path, _draft(turn.path)
-        with turn.kept(), ExitStack() as cleanup:
-            folders.remove(folders.old_name(draft))  # of a follower that was killed
-            turn.had_result = _has(path, result, is_folder)
-            if turn.had_result:
-                folders.remove(draft)
-                return
-            keeps_old = keeps_old and path.is_dir() == is_folder and has_content(path)
-            if keeps_old and _has(draft, result, is_folder):  # its last `load` has failed
-                _replace_on_trial(path)
-                return
-            folders.remove(draft)
-            if isinstance(result, Blob):
-                cleanup.callback(turn.recall, given_up)
-                found = self._lending(result, turn, given_up)
-            else:
-                found = iter((result,))
-            chunks = _until(given_up, found)
-            if not (
-                is_folder or keeps_old or any(_has(path, each, is_folder=True) for each in ours)
-            ):
-                with replacing(path, draft=draft) as file:
-                    file.writelines(chunks)
-                return
-            cleanup.callback(folders.remove, draft)
-            if is_folder:
-                folders.unpack(chunks, draft, path.stat().st_mode if path.is_dir() else None)
-            else:
-                mode = path.stat().st_mode & 0o777 if keeps_old else None
-                with replacing(draft, mode, folders.old_name(draft)) as file:
-                    file.writelines(chunks)
-            if keeps_old:
-                _replace_on_trial(path)
-            else:
-                folders.replace(draft, path)
-
-    def _lending(self, blob: Blob, turn: Turn, given_up: threading.Event) -> Iterator[bytes]:
-        """Yield a blob. That may hang, so starting views may load the old copy until its end."""
-        turn.lend()
-        yield from self._store.chunks(blob)
-        turn.recall(given_up)
+    @property
+    def needs_greenlets(self) -> bool:
+        """Whether the blob store uses sockets that gevent has patched."""
+        return self._blobs is not None and self._blobs._is_remote and under_gevent()
 
     def verify(self, blob: Blob, given_up: threading.Event) -> None:
         """Check a large result without keeping it; errors as for `BlobStore.read`."""
@@ -166,42 +136,20 @@ class BuildResults:
         return self._blobs
 
 
-def conclude(turn: Turn, goes_back: Callable[[Path], bool]) -> None:
-    """Delete the copy that `save` has kept, or put it back and keep the new one for another try."""
-    draft, earlier = _draft(turn.path), _earlier(turn.path)
+def save(
+    turn: Turn, result: bytes | Blob, is_folder: bool, download: Callable[[Path], None]
+) -> None:
+    """Replace the file or folder of a turn with a result, unless it has that result already."""
+    draft = draft_of(turn.path)
     with turn.kept():
-        if not is_on_trial(turn.path):
-            return
-        is_needed = earlier.exists() and goes_back(earlier)
-        folders.remove(draft)
-        earlier.rename(draft)  # first, so that a half-deleted copy is never put back
-        if is_needed:
-            folders.replace(draft, turn.path)
-        else:
-            folders.remove(draft)
-
-
-def is_on_trial(path: Path) -> bool:
-    """Tell whether `save` has kept a copy, and `conclude` has not followed."""
-    return os.path.lexists(_earlier(path))
-
-
-def _replace_on_trial(path: Path) -> None:
-    """Keep the replaced copy under a name that no unfinished or refused draft ever has."""
-    draft = _draft(path)
-    folders.replace(draft, path)
-    if os.path.lexists(draft):
-        folders.remove(_earlier(path))
-        draft.rename(_earlier(path))
-        folders.sync_folder(path.parent)
-
-
-def _earlier(path: Path) -> Path:
-    return path.with_name(f".{path.name}.earlier")
-
-
-def _draft(path: Path) -> Path:
-    return path.with_name(f".{path.name}.draft")
+        for leftover in (draft, folders.old_name(draft)):  # of a process that was killed
+            folders.remove(leftover)
+        if not has_result(turn.path, result, is_folder):
+            try:
+                download(draft)
+                folders.replace(draft, turn.path)
+            finally:
+                folders.remove(draft)
 
 
 def encode_blob(blob: Blob) -> bytes:
@@ -250,7 +198,7 @@ def _checkpoint(path: Path) -> None:
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
-def _has(path: Path, result: bytes | Blob, is_folder: bool) -> bool:
+def has_result(path: Path, result: bytes | Blob, is_folder: bool) -> bool:
     """Tell whether `path` has exactly the content of a result."""
     size_bytes = result.size_bytes if isinstance(result, Blob) else len(result)
     wanted = result.sha256 if isinstance(result, Blob) else hashlib.sha256(result).hexdigest()

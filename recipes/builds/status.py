@@ -8,6 +8,7 @@ keys that begin with `result`. So all views and the doctor agree on them, also a
     result/running    under the builder's lease, until its attempt ends  value: its token
     result/unended    the same without a lease, so a crash leaves it     value: empty
     result/published  written together with each version                 value: Stamp
+    result/rollback   the last rollback                                  value: Rollback
 
 An attempt is written before its computation, so one that neither runs nor has ended is a crash.
 Ending it takes only deletions, which a full cluster allows too.
@@ -30,9 +31,12 @@ LISTED = b"coord.builds/"
 RESULT, WANTED = b"result", b"result/wanted"
 ATTEMPT, RUNNING, PUBLISHED = b"result/attempt", b"result/running", b"result/published"
 UNENDED = b"result/unended"
+ROLLBACK = b"result/rollback"
 BESIDE_RESULT = (WANTED, ATTEMPT, RUNNING, UNENDED, PUBLISHED)
 BEHIND = b"behind/"
 """Begins a leased key for each view that fails to receive a version. It has its name and why."""
+SERVERS = b"servers/"
+"""Begins a leased key for each open view, with a Server. Its key under BEHIND ends the same."""
 
 CRASHES_MAX = 3  # for one wish
 PAUSE_S = 1.0  # after a failure; it doubles with each further one
@@ -94,10 +98,38 @@ class Stamp(msgspec.Struct, frozen=True, omit_defaults=True):
     @classmethod
     def of(cls, published: KeyValue | None, revision: int) -> Self:
         """Return that of the version of `revision`, which may have left an earlier one in place."""
-        stamp = _decoded(published, cls) or cls()
+        stamp = decoded(published, cls) or cls()
         if published and published.mod_revision != revision:
             return cls(0, stamp.took_ms, stamp.withdrawn)
         return stamp
+
+
+class Rollback(msgspec.Struct, frozen=True):
+    """A rollback. It cancels all rebuild requests from before the revision of its key.
+
+    Attributes:
+        version: the number of the version that it published.
+        to: the number of the version whose content that has.
+        withdrawn: the numbers of the versions that it withdrew.
+    """
+
+    version: int
+    to: int
+    withdrawn: tuple[int, ...]
+
+
+class Server(msgspec.Struct, frozen=True):
+    """What an open view reports about itself.
+
+    Attributes:
+        name: the name of the view; by default, its host and process.
+        version: the number of the version that it uses; 0 if it has none, or that is unknown.
+        problem: why it cannot use the newest version, such as the type of an error; "" for none.
+    """
+
+    name: str
+    version: int = 0
+    problem: str = ""
 
 
 @frozen
@@ -128,7 +160,7 @@ class Status:
         )
         version, revision = (result.version, result.mod_revision) if result else (0, 0)
         stamp = Stamp.of(published, revision)
-        attempt = _decoded(attempted, Attempt)
+        attempt = decoded(attempted, Attempt)
         if attempt and not (attempt.has_ended or running or unended):
             error = f"a cause for which the cluster had no room: see the log of {attempt.builder}"
             attempt = msgspec.structs.replace(attempt, error=error, has_ended=True)
@@ -227,7 +259,8 @@ def _error_text(failure: BaseException) -> str:
     return text.encode(errors="backslashreplace").decode()
 
 
-def _decoded(kv: KeyValue | None, kind: type[T]) -> T | None:
+def decoded(kv: KeyValue | None, kind: type[T]) -> T | None:
+    """Return the value of a key; None if it is missing or unreadable."""
     try:
         return None if kv is None else msgspec.json.decode(kv.value, type=kind)
     except UNREADABLE:

@@ -2,6 +2,7 @@
 
 import os
 import re
+import stat
 import tempfile
 from contextlib import suppress
 from os import PathLike
@@ -39,6 +40,20 @@ def checked_target(into: str | PathLike[str]) -> Path:
 def has_content(path: Path) -> bool:
     """Tell whether a target has something in it, as after an earlier run of the program."""
     return any(path.iterdir()) if path.is_dir() else path.is_file() and path.stat().st_size > 0
+
+
+def draft_of(path: Path) -> Path:
+    """Return where the next content of a target is prepared."""
+    return path.with_name(f".{path.name}.draft")
+
+
+def mode_of(path: Path, is_folder: bool) -> int | None:
+    """Return the permissions that a file or folder keeps when it replaces `path`, if any."""
+    with suppress(FileNotFoundError):
+        mode = path.stat().st_mode
+        if stat.S_ISDIR(mode) == is_folder:
+            return stat.S_IMODE(mode) | stat.S_IRWXU if is_folder else mode & 0o777
+    return None
 
 
 def _is_mount_point(path: Path) -> bool:

@@ -7,12 +7,12 @@ them the stamp of a version, which names the results that were withdrawn.
 """
 
 import asyncio
-import hashlib
+import errno
 import logging
 import shlex
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -22,32 +22,46 @@ from attrs import evolve, field, frozen
 
 from coord.client import ops
 from coord.client.concurrency.shield import outlasting
-from coord.client.concurrency.tasks import unless
-from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
+from coord.errors import ErrorCode, MaybeDone, Misuse, Refused, Unavailable
+from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, RangeReply, Reply, TxnOp
 from coord.recipes.blobs import Blob, BlobStore
 from coord.recipes.builds import withdrawals
+from coord.recipes.builds.history import History
+from coord.recipes.builds.publications import (
+    NAMES,
+    SLOT_STAMP,
+    Content,
+    Publication,
+    publication_in,
+)
 from coord.recipes.builds.results import (
     BuildResults,
-    conclude,
-    decode_blob,
     encode_blob,
-    is_on_trial,
+    has_result,
+    save,
 )
 from coord.recipes.builds.status import (
     ATTEMPT,
     BESIDE_RESULT,
     LISTED,
     PUBLISHED,
+    ROLLBACK,
     RUNNING,
+    SERVERS,
     UNENDED,
     WANTED,
     WITHDRAWN_MAX,
     Attempt,
+    Rollback,
+    Server,
     Stamp,
     Status,
+    decoded,
 )
+from coord.recipes.builds.targets import mode_of
+from coord.recipes.builds.transfers import giving_up, on_disk
 from coord.recipes.builds.turns import Turn
 from coord.recipes.election import Leadership
 from coord.recipes.errors import (
@@ -63,10 +77,13 @@ from coord.recipes.parts.timer import Timer, WallTimer
 
 T = TypeVar("T")
 Load = Callable[[Path], Any]
-_NAMES = (b"result", b"blob", b"folder")
-_READ = (*_NAMES, PUBLISHED)
+_READ = (*NAMES, PUBLISHED)
 _SHOWN_BYTES = 200
 _NOT_DELETED = "old results of a build were not deleted; its next leader tries again: %s"
+_WITHDRAWN = (
+    "the result has the same bytes as a version that a rollback withdrew, so it is not published; "
+    "fix its input, or allow all withdrawn results again with coord del %s"
+)
 _NOT_LISTED = (
     "coord doctor and the metrics may not find this build: %s; "
     "as root, run coord role grant ROLE readwrite %s"
@@ -100,51 +117,6 @@ class Built:
 
 
 @frozen
-class Content:
-    """A result as it is stored: itself, or its location and the reference to its blob."""
-
-    value: bytes
-    reference: bytes
-    is_folder: bool
-
-    @property
-    def blob(self) -> Blob | None:
-        """Its blob if it is large; Undecodable if the reference is damaged."""
-        return decode_blob(self.reference) if self.reference else None
-
-    @property
-    def digest(self) -> str:
-        """The SHA-256 of the result; of its location if the reference is damaged."""
-        with suppress(Undecodable):
-            if (blob := self.blob) is not None:
-                return blob.sha256
-        return hashlib.sha256(self.value).hexdigest()
-
-    def is_like(self, other: "Content") -> bool:
-        """Tell whether followers would get the same from both."""
-        return (self.digest, self.is_folder) == (other.digest, other.is_folder)
-
-    def writes(self, prefix: bytes) -> list[TxnOp]:
-        """Return the operations that store it under a prefix."""
-        result, blob, folder = (prefix + name for name in _NAMES)
-        used, unused = (folder, blob) if self.is_folder else (blob, folder)
-        is_plain = not (self.is_folder or self.reference)
-        described = ops.delete(used) if is_plain else ops.put(used, self.reference)
-        return [described, ops.delete(unused), ops.put(result, self.value)]
-
-
-@frozen
-class Publication:
-    """A version in the store. Only a previous one can be withdrawn."""
-
-    content: Content
-    revision: int
-    version: int
-    stamp: Stamp
-    is_withdrawn: bool = False
-
-
-@frozen
 class Newest:
     """One read: the newest version, how the next is going, and the revision of the read."""
 
@@ -162,6 +134,9 @@ Read = Callable[[], Awaitable[Newest]]
 
 class Versions:
     """The versions of the build with the key prefix `prefix`."""
+
+    is_listed = True
+    """Whether doctors, including those of 0.7.0, find it by its key under LISTED."""
 
     def __init__(self, client: KeyStore, prefix: bytes, blobs: BlobStore | None) -> None:
         self.client = client
@@ -181,7 +156,7 @@ class Versions:
         beside = (ops.get(self.prefix + name) for name in BESIDE_RESULT if name not in _READ)
         reply = await self.client.txn(success=[*self._reads(), *beside])
         kvs = _kvs(reply.replies)
-        return Newest(_publication(self.prefix, kvs), Status.of(self.prefix, kvs), reply.revision)
+        return Newest(publication_in(self.prefix, kvs), Status.of(self.prefix, kvs), reply.revision)
 
     async def published(self, after: int) -> Publication:
         """Wait for a version that was published after a revision."""
@@ -193,7 +168,7 @@ class Versions:
                 revision = await self._next_put(self.key, max(newest.revision, after) + 1)
                 # At that revision, because the keys may have been deleted since.
                 reply = await self.client.txn(success=self._reads(revision))
-                if (found := _publication(self.prefix, _kvs(reply.replies))) is not None:
+                if (found := publication_in(self.prefix, _kvs(reply.replies))) is not None:
                     return found
 
     async def wished(self, after: int) -> None:
@@ -211,24 +186,32 @@ class Versions:
     def _reads(self, revision: int = 0) -> list[TxnOp]:
         return [ops.get(self.prefix + name, revision=revision) for name in _READ]
 
-    async def _kept(self) -> tuple[Publication | None, Publication | None]:
-        """Read the newest version and the previous one, at one revision."""
-        reads = [*self._reads(), ops.get(self._previous, prefix=True)]
+    async def history(self) -> History:
+        """Read the kept versions, at one revision."""
+        rollback_key = self.prefix + ROLLBACK
+        reads = [*self._reads(), ops.get(rollback_key), ops.get(self._previous, prefix=True)]
         kvs = _kvs((await self.client.txn(success=reads)).replies)
-        if (found := _publication(self.prefix, kvs)) is None:
-            return None, None
-        version = found.version - 1
+        if (found := publication_in(self.prefix, kvs)) is None:
+            return History()
+        numbers = {found.version - 1}
         stamp = kvs.get(self.prefix + PUBLISHED)
         if stamp is not None and stamp.mod_revision == found.revision:  # else a slot may be stale
             slots = (
                 key.removeprefix(self._previous) for key in kvs if key.startswith(self._previous)
             )
             names = (slot.partition(b"/")[0] for slot in slots)
-            numbers = (int(name) for name in names if name.isdigit())
-            version = max((each for each in numbers if each < found.version), default=version)
-        previous = _publication(self._slot(version), kvs)
-        is_withdrawn = previous is not None and previous.content.digest in found.stamp.withdrawn
-        return found, previous and evolve(previous, version=version, is_withdrawn=is_withdrawn)
+            numbers = {int(name) for name in names if name.isdigit()}
+        earlier = []
+        for number in sorted(numbers, reverse=True):
+            kept = publication_in(self._slot(number), kvs, SLOT_STAMP)
+            if kept is not None and number < found.version:
+                is_withdrawn = kept.content.digest in found.stamp.withdrawn
+                earlier.append(evolve(kept, version=number, is_withdrawn=is_withdrawn))
+        return History(found, tuple(earlier), decoded(kvs.get(rollback_key), Rollback))
+
+    async def _versions_in_use(self) -> set[int]:
+        reply = await self.client.get(self.prefix + SERVERS, prefix=True)
+        return {server.version for kv in reply.kvs if (server := decoded(kv, Server))}
 
     def _slot(self, version: int) -> bytes:
         return b"%s%d/" % (self._previous, version)
@@ -287,110 +270,158 @@ class Versions:
 
     # --- publishing ---
 
-    async def store(self, result: bytes | Path, token: int) -> Content:
-        """Store a result of the leader with `token`; errors as for `BuildResults.store`."""
-        stored = await _transfer(partial(self._results.store, result, token))
-        is_folder = isinstance(result, Path) and await asyncio.to_thread(result.is_dir)
-        if isinstance(stored, Blob):
-            return Content(self._results.location(stored), encode_blob(stored), is_folder)
-        return Content(stored, b"", is_folder)
+    async def store(self, result: bytes | Path, token: int, old: Publication | None) -> Content:
+        """Store a result of the builder with `token`, which is to replace the version `old`.
+
+        Raises:
+            ResultWithdrawn: a rollback has withdrawn the same bytes.
+            Misuse, OSError, StorageUnavailable: see `BuildResults.store`.
+        """
+        if isinstance(result, bytes) and len(result) <= VALUE_BYTES_MAX:
+            content = Content(result, b"", is_folder=False)
+        else:
+            stored = await self._transfer(partial(self._results.store, result, token))
+            is_folder = isinstance(result, Path) and await on_disk(result.is_dir)
+            if isinstance(stored, Blob):
+                content = Content(self._results.location(stored), encode_blob(stored), is_folder)
+            else:
+                content = Content(stored, b"", is_folder)
+        # A program of 0.6.0 undoes a rollback without updating the stamp.
+        if old and content.digest in old.stamp.withdrawn and not content.is_like(old.content):
+            await self.discard(content)
+            key = shlex.quote((self.prefix + PUBLISHED).decode(errors="backslashreplace"))
+            raise ResultWithdrawn(_WITHDRAWN % key, ErrorCode.INVALID_OPTION)
+        return content
 
     async def replace(
         self,
         old: Publication | None,
         new: Content,
         took_ms: int,
-        guard: Compare | None = None,
+        guards: Sequence[Compare],
         wish: int = 0,
     ) -> Publication | None:
-        """Publish a version unless another has followed `old`. It is safe to repeat.
+        """Publish a computed version unless another has followed `old`. It is safe to repeat.
 
         Args:
-            old: the newest version, which is kept as the previous one. If `new` is the same,
-                the present previous one stays instead, unless it was withdrawn.
+            old: the newest version when the computation began.
             new: the next one.
-            took_ms: the duration of the last computation.
-            guard: that of the leader whose attempt ends with it; None for a roll-back.
-            wish: the revision of the wish that it fulfils. A later wish stays.
+            took_ms: the duration of the computation.
+            guards: the conditions under which its builder may publish.
+            wish: the revision of the rebuild request that it fulfils. A later request stays.
 
         Returns:
             The newest version afterwards.
         """
-        compare = [ops.modified(self.key, "<", (old.revision if old else 0) + 1)]
-        stamp = self._stamp(old, new, took_ms, is_roll_back=guard is None)
-        status: list[TxnOp] = [ops.put(self.prefix + PUBLISHED, msgspec.json.encode(stamp))]
-        slot = self._slot(old.version if old else 0)
-        if guard is not None:
-            compare.append(guard)
-            status += [ops.delete(self.prefix + name) for name in (ATTEMPT, RUNNING, UNENDED)]
-        previous = None
-        if old is not None and guard is not None and new.is_like(old.content):
-            _, previous = await self._kept()
-        if previous is not None and not previous.is_withdrawn:
-            slot = self._slot(previous.version)
-        elif old is not None:
-            await self.client.txn(compare, old.content.writes(slot))
+        stamp = self._stamp(new, took_ms, old.stamp.withdrawn if old else ())
+        kept = []
+        if old is not None:
+            history = await self.history()
+            kept = history.kept_after(new, stamp.withdrawn, await self._versions_in_use())
+        is_fulfilled = ops.modified(self.wanted_key, "==", wish)
+        fulfil = ops.txn([is_fulfilled], [ops.delete(self.wanted_key)])
+        return await self._publish(old, new, stamp, kept, guards, [fulfil])
+
+    async def _publish(
+        self,
+        old: Publication | None,
+        new: Content,
+        stamp: Stamp,
+        kept: Sequence[int],
+        guards: Sequence[Compare],
+        also: Sequence[TxnOp],
+    ) -> Publication | None:
+        """Replace `old`, end the running attempt, and delete all earlier versions but `kept`."""
+        compare = [ops.modified(self.key, "<", (old.revision if old else 0) + 1), *guards]
+        if old is not None and old.version in kept:
+            slot = self._slot(old.version)
+            times = msgspec.json.encode(Stamp(old.stamp.unix_ms, old.stamp.took_ms))
+            await self.client.txn(
+                compare, [*old.content.writes(slot), ops.put(slot + SLOT_STAMP, times)]
+            )
         writes = [
             *new.writes(self.prefix),
-            *status,
-            ops.delete(self._previous, range_end=slot),
-            ops.delete(ops.prefix_end(slot), range_end=ops.prefix_end(self._previous)),
-            ops.txn([ops.modified(self.wanted_key, "==", wish)], [ops.delete(self.wanted_key)]),
+            ops.put(self.prefix + PUBLISHED, msgspec.json.encode(stamp)),
+            *(ops.delete(self.prefix + name) for name in (ATTEMPT, RUNNING, UNENDED)),
+            *also,
         ]
+        start = self._previous
+        for slot in sorted(map(self._slot, kept)):
+            writes.append(ops.delete(start, range_end=slot))
+            start = ops.prefix_end(slot)
+        writes.append(ops.delete(start, range_end=ops.prefix_end(self._previous)))
         reply = await self.client.txn(compare, [*writes, *self._reads()], self._reads())
-        return _publication(self.prefix, _kvs(reply.replies[-len(_READ) :]))
+        return publication_in(self.prefix, _kvs(reply.replies[-len(_READ) :]))
 
-    def _stamp(
-        self, old: Publication | None, new: Content, took_ms: int, *, is_roll_back: bool
-    ) -> Stamp:
-        withdrawn = old.stamp.withdrawn if old else ()
-        if old and is_roll_back:
-            withdrawn += (old.content.digest,)
+    def _stamp(self, new: Content, took_ms: int, withdrawn: Iterable[str]) -> Stamp:
         published = new.digest
-        withdrawn = tuple(each for each in withdrawn if each != published)[-WITHDRAWN_MAX:]
-        return Stamp(self.timer.now_unix_ms(), took_ms, withdrawn)
+        others = tuple(digest for digest in dict.fromkeys(withdrawn) if digest != published)
+        return Stamp(self.timer.now_unix_ms(), took_ms, others[-WITHDRAWN_MAX:])
 
-    async def roll_back(self, version: int | None) -> Publication:
-        """See `Build.roll_back`."""
-        found, previous = await self._kept()
-        if found is None or previous is None:
-            raise Refused("this build has kept no previous version", ErrorCode.KEY_NOT_FOUND)
-        if version is not None:
-            if previous.is_withdrawn and version == found.version - 1:
-                return found
-            if version != found.version:
-                raise Contended(f"the newest version is {found.version}, not {version}, and stays")
-            if previous.is_withdrawn:
-                detail = f"version {version - 1} was withdrawn, and no earlier one is kept"
-                raise Refused(detail, ErrorCode.KEY_NOT_FOUND)
-        if found.content.is_like(previous.content):
-            detail = f"version {previous.version} has the same content as {found.version}"
-            if version is not None:
-                raise Refused(f"{detail}, and no earlier one is kept", ErrorCode.KEY_NOT_FOUND)
-            log.warning("the roll-back of a build changes nothing: %s", detail)
-        if (blob := previous.content.blob) is not None:
-            await _transfer(partial(self._results.verify, blob))
-        took_ms = found.stamp.took_ms
+    async def roll_back(
+        self, version: int | None, to: int | None, *, verifies: bool = True
+    ) -> Publication:
+        """See `Build.roll_back`. Without `verifies`, it needs no access to the blob store."""
+        history = await self.history()
+        target = history.rollback_target(version, to)
+        found = history.newest
+        assert found is not None
+        if target is None:
+            return found
+        content = target.content
+        if verifies and (blob := content.blob) is not None:
+            await self._transfer(partial(self._results.verify, blob))
+        later = [kept for kept in reversed(history.versions) if kept.version > target.version]
+        digests = (*found.stamp.withdrawn, *(kept.content.digest for kept in later))
+        stamp = self._stamp(content, found.stamp.took_ms, digests)
+        record = Rollback(found.version + 1, target.version, tuple(kept.version for kept in later))
+        cancel_requests = [
+            ops.put(self.prefix + ROLLBACK, msgspec.json.encode(record)),
+            ops.delete(self.wanted_key),
+        ]
+        # The replaced version stays, because a rollback without arguments can be undone.
+        staying = history.kept_after(content, stamp.withdrawn, range(found.version))
+        numbers = list({found.version, *staying})
+        publish = partial(self._publish, found, content, stamp, numbers, (), cancel_requests)
         try:
-            newest = await self.replace(found, previous.content, took_ms)
+            newest = await publish()
         except MaybeDone as doubt:
             try:
-                newest = await self.replace(found, previous.content, took_ms)
+                newest = await publish()
             except Unavailable:
                 raise doubt from None
         # A builder may have published the same content, which withdraws nothing.
         if (
             newest is None
-            or newest.content != previous.content
+            or newest.content != content
             or found.content.digest not in (newest.content.digest, *newest.stamp.withdrawn)
         ):
             raise Contended("another version was published meanwhile, and stays")
         return newest
 
     async def report_lost(self, revision: int) -> None:
-        """Ask for a new version, if the newest is still that of `revision`."""
-        unchanged = [ops.modified(self.key, "==", revision), ops.missing(self.wanted_key)]
-        await self.client.txn(unchanged, [ops.put(self.wanted_key)])
+        """Ask for a new version in place of that of `revision`, whose data are lost."""
+        conditions = [*self.may_rebuild(revision), ops.missing(self.wanted_key)]
+        await self.client.txn(conditions, [ops.put(self.wanted_key)])
+
+    def may_rebuild(self, revision: int) -> list[Compare]:
+        """Return the conditions that a version is the newest, and is not a rollback.
+
+        After a rollback the input may still be bad, so only a person or a program may rebuild.
+        """
+        return [
+            ops.modified(self.key, "==", revision),
+            ops.modified(self.prefix + ROLLBACK, "<", revision),
+        ]
+
+    async def discard_unless_published(
+        self, content: Content, old: Publication | None, found: Publication | None
+    ) -> None:
+        """Delete the blob of a result if `replace` has returned another version, `found`."""
+        # A later version than the next may follow a publication of this result.
+        next_version = 1 + (old.version if old else 0)
+        if found is None or (found.content != content and found.version <= next_version):
+            await self.discard(content)
 
     async def discard(self, content: Content) -> None:
         """Delete the blob of a result that will never be published."""
@@ -401,74 +432,66 @@ class Versions:
         """Delete the superseded and unpublished blobs of the leaders before one that has led."""
         if self._has_blobs:
             try:
-                kept = await self._kept()  # none of those can publish after this read
+                history = await self.history()  # none of those can publish after this read
             except Unavailable as error:
                 log.warning(_NOT_DELETED, error)
                 return
-            references = [each.content.reference for each in kept if each is not None]
+            references = [kept.content.reference for kept in history.versions]
             await _deleting(partial(self._results.delete_before, token, references))
 
     # --- receiving ---
 
     async def receive(
-        self,
-        found: Publication,
-        path: Path | None,
-        load: Load | None,
-        read: Read,
-        *,
-        keeps_old: bool = False,
-        rolled_back: asyncio.Event | None = None,
-        on_failure: Callable[[Turn], Awaitable[None]] | None = None,
+        self, found: Publication, path: Path | None, load: Load | None, read: Read
     ) -> Built:
-        """Return a version or a later one, which `read` finds; see `Build.wait`.
-
-        With `keeps_old`, `path` gets its earlier content back if `load` fails. `on_failure` is
-        awaited after an error of `load` or of the disk, before another follower has its turn.
-
-        Raises:
-            RolledBack: `rolled_back` was set first. That ends a transfer, but waits for `load`.
-        """
+        """Return a version or a later one, which `read` finds; see `Build.wait`."""
         if path is None:
-            return await _unless(rolled_back, self._fetch(found, None, read))
+            return await self._fetch(found, None, read)
         withdrawals.note(path, found.stamp.withdrawn)  # its turn may never come
         async with Turn(path) as turn:
             # Another follower may have put a later version there, which must not be undone.
-            found = (await read()).found or found
-            try:
-                built = await _unless(rolled_back, self._fetch(found, turn, read, keeps_old))
-                if keeps_old:
-                    return await _loaded_or_undone(built, path, load, turn, rolled_back)
-                return await loaded(built, path, load)
-            except Exception as error:
-                if on_failure is not None and not isinstance(error, CoordError | RolledBack):
-                    await on_failure(turn)
-                raise
+            built = await self._fetch((await read()).found or found, turn, read)
+            loaded = None if load is None else await outlasting(in_thread(partial(load, path)))
+            return evolve(built, path=path, loaded=loaded)
 
-    async def receive_previous(self, path: Path, load: Load, turn: Turn) -> Built | None:
-        """Put the previous version into `path` and load it; None if it is gone or withdrawn.
+    async def value(self, content: Content) -> bytes:
+        """Return a result as bytes. Errors as for `BlobStore.read`."""
+        blob = content.blob
+        if blob is None:
+            return content.value
+        return await self._transfer(lambda _: self._results.read(blob))
 
-        If the turn has found the newest version there, that returns afterwards: the followers that
-        use it would not notice its loss.
+    @contextmanager
+    def downloading(self, content: Content, mode: int | None) -> Iterator[Callable[[Path], None]]:
+        """Yield a blocking function that writes a result to a path, until the block ends."""
+        result = content.blob or content.value
+        loop = asyncio.get_running_loop()
+        with giving_up() as given_up:
+            yield partial(self._results.download, result, content.is_folder, mode, loop, given_up)
+
+    async def check_file_may_replace(self, path: Path) -> None:
+        """Raise IsADirectoryError for a folder that is not a kept version.
+
+        A user may have named that folder as the place for the file, and it would be deleted.
         """
-        stays = not turn.had_result
-        _, previous = await self._kept()
-        if previous is None or previous.is_withdrawn:
-            return None
-        await self._value(previous.content, turn, keeps_old=True)
-        built = Built(b"", previous.revision, previous.version)
-        return await _loaded_or_undone(built, path, load, turn, stays=stays)
+        if not await on_disk(lambda: path.is_dir() and not path.is_symlink()):
+            return
+        for kept in (await self.history()).versions:
+            result = kept.content.blob or kept.content.value
+            if kept.content.is_folder and await on_disk(partial(has_result, path, result, True)):
+                return
+        raise IsADirectoryError(
+            errno.EISDIR, "the result is a file, but into is a folder", str(path)
+        )
 
-    async def _fetch(
-        self, found: Publication, turn: Turn | None, read: Read, keeps_old: bool = False
-    ) -> Built:
+    async def _fetch(self, found: Publication, turn: Turn | None, read: Read) -> Built:
         """Return a version, or a newer one if its blob is deleted because of that one."""
         while True:
-            if turn is not None:
-                withdrawals.note(turn.path, found.stamp.withdrawn, found.content.digest)
             try:
-                value = await self._value(found.content, turn, keeps_old)
-                return Built(value, found.revision, found.version)
+                if turn is None:
+                    return Built(await self.value(found.content), found.revision, found.version)
+                await self._save(found, turn)
+                return Built(b"", found.revision, found.version)
             except (Undecodable, StorageUnavailable) as error:
                 newer = (await read()).found
                 if newer is not None and newer.revision != found.revision:
@@ -478,20 +501,24 @@ class Versions:
                 else:
                     raise
 
-    async def _value(self, content: Content, turn: Turn | None, keeps_old: bool) -> bytes:
-        blob = content.blob
-        if turn is not None:
-            await undo_killed_load(turn)
-            result = blob or content.value
-            ours: list[bytes | Blob] = []
-            if not content.is_folder and turn.path.is_dir():
-                kept = (each.content for each in await self._kept() if each is not None)
-                ours = [each.blob or each.value for each in kept if each.is_folder]
-            await _transfer(
-                partial(self._results.save, result, content.is_folder, ours, turn, keeps_old)
-            )
-            return b""
-        return content.value if blob is None else await asyncio.to_thread(self._results.read, blob)
+    async def _save(self, found: Publication, turn: Turn) -> None:
+        content = found.content
+        withdrawals.note(turn.path, found.stamp.withdrawn, content.digest)
+        if not content.is_folder:
+            await self.check_file_may_replace(turn.path)
+        with self.downloading(content, mode_of(turn.path, content.is_folder)) as download:
+            result = content.blob or content.value
+            await on_disk(partial(save, turn, result, content.is_folder, download))
+
+    async def _transfer(self, copy: Callable[[threading.Event], T]) -> T:
+        """Run `copy` on a thread; its argument is set when nobody waits for it any more."""
+        with giving_up() as given_up:
+            is_real = not self._results.needs_greenlets
+            return await outlasting(in_thread(partial(copy, given_up), is_real=is_real))
+
+
+class ResultWithdrawn(Misuse):
+    """A computation has returned what a rollback has withdrawn. The doctor shows this name."""
 
 
 class VersionLost(Undecodable):
@@ -500,72 +527,6 @@ class VersionLost(Undecodable):
     def __init__(self, error: Undecodable, lost: Publication) -> None:
         super().__init__(f"version {lost.version} of the build is lost: {error}")
         self.revision = lost.revision
-
-
-class RolledBack(Exception):
-    """The version on its way to a view may have been withdrawn meanwhile."""
-
-
-async def _unless(rolled_back: asyncio.Event | None, fetch: Coroutine[Any, Any, Built]) -> Built:
-    built = await (fetch if rolled_back is None else unless(rolled_back.wait(), fetch, None))
-    if built is None:
-        raise RolledBack
-    return built
-
-
-async def loaded(built: Built, path: Path, load: Load | None) -> Built:
-    """Return a version with its path, and with what `load` makes of that on a thread."""
-    made = None if load is None else await outlasting(in_thread(partial(load, path)))
-    return evolve(built, path=path, loaded=made)
-
-
-async def _loaded_or_undone(
-    built: Built,
-    path: Path,
-    load: Load | None,
-    turn: Turn,
-    rolled_back: asyncio.Event | None = None,
-    *,
-    stays: bool = True,
-) -> Built:
-    """Like `loaded`. A failure puts the earlier copy back, because a restart may have no other."""
-    end = partial(_end_load, turn)
-    try:
-        built = await loaded(built, path, load)
-    except asyncio.CancelledError:
-        end(is_loaded=False)  # a program that exits can start no thread
-        raise
-    except Exception:
-        await asyncio.to_thread(end, is_loaded=False)
-        raise
-    is_wanted = rolled_back is None or not rolled_back.is_set()
-    await asyncio.to_thread(end, is_loaded=is_wanted and stays)
-    if not is_wanted:
-        raise RolledBack
-    return built
-
-
-async def undo_killed_load(turn: Turn) -> None:
-    """Put the earlier copy back if a follower has died during `load`, as if that had failed."""
-    if is_on_trial(turn.path) and not turn.is_borrowed:
-        await asyncio.to_thread(_end_load, turn, is_loaded=False)
-
-
-def _end_load(turn: Turn, is_loaded: bool) -> None:
-    path = turn.path
-    try:
-        conclude(turn, lambda copy: not (is_loaded or withdrawals.is_withdrawn(path, (), copy)))
-    except (OSError, Misuse) as error:  # the caller needs the outcome of `load`
-        log.warning("the earlier copy of %s is left beside it: %s", path, error)
-
-
-async def _transfer(copy: Callable[[threading.Event], T]) -> T:
-    """Run `copy` on a thread; its argument is set when nobody waits for it any more."""
-    given_up = threading.Event()
-    try:
-        return await asyncio.to_thread(copy, given_up)
-    finally:
-        given_up.set()
 
 
 async def _deleting(delete: Callable[[], None]) -> None:
@@ -577,15 +538,3 @@ async def _deleting(delete: Callable[[], None]) -> None:
 
 def _kvs(replies: Iterable[Reply]) -> dict[bytes, KeyValue]:
     return {kv.key: kv for each in replies if isinstance(each, RangeReply) for kv in each.kvs}
-
-
-def _publication(prefix: bytes, kvs: dict[bytes, KeyValue]) -> Publication | None:
-    result, *others = (kvs.get(prefix + name) for name in _NAMES)
-    if result is None:
-        return None
-    # A key from another transaction belongs to a result that was replaced by other means.
-    blob, folder = (kv if kv and kv.mod_revision == result.mod_revision else None for kv in others)
-    described = folder or blob
-    content = Content(result.value, described.value if described else b"", folder is not None)
-    stamp = Stamp.of(kvs.get(prefix + PUBLISHED), result.mod_revision)
-    return Publication(content, result.mod_revision, result.version, stamp)

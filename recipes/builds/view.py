@@ -7,81 +7,61 @@ Once set, it is only ever replaced by a version that was received and loaded.
 
 What breaks it: without a view that has `compute`, nobody builds.
 
-Cost: one read and one watch, and for each version what `Build.take_part` or `Build.wait` costs.
+Cost: one read, two watches and a lease. Each version adds one write to the cost of `Build.wait`.
 """
 
 import asyncio
 import itertools
 import logging
 import math
-import secrets
 import shlex
-import traceback
+from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
-from typing import Any, cast
 from weakref import WeakValueDictionary
 
+from coord.client.concurrency.tasks import first_of, unless
 from coord.client.ops import Text
 from coord.durations import span_text
 from coord.errors import CoordError, MaybeDone, Misuse, NotDone, Refused, Unavailable
 from coord.protocol.model import Event
 from coord.recipes.builds import withdrawals
 from coord.recipes.builds.builder import Builder, Candidacy, Compute, NotDue, shown
-from coord.recipes.builds.status import BEHIND, SLOW_FACTOR, SLOW_MS_MIN, Status, pause_after
-from coord.recipes.builds.targets import has_content
-from coord.recipes.builds.turns import Turn
+from coord.recipes.builds.file_locks import FileLock
+from coord.recipes.builds.loader import LoadCrashed, Loaded, Loader, LoadFailed
+from coord.recipes.builds.publications import Publication
+from coord.recipes.builds.server_reports import report_server
+from coord.recipes.builds.status import (
+    SLOW_FACTOR,
+    SLOW_MS_MIN,
+    Server,
+    Status,
+    pause_after,
+)
 from coord.recipes.builds.versions import (
     Built,
     Load,
-    Publication,
-    RolledBack,
     VersionLost,
     Versions,
-    loaded,
-    undo_killed_load,
 )
 from coord.recipes.errors import StorageUnavailable, Undecodable
-from coord.recipes.parts.interfaces import SessionStore
-from coord.recipes.presence import Presence
 from coord.recipes.view import View
 
 # Followers with different blob stores find each other's versions lost, and would never rest.
 REPORT_LOST_S = 300.0
+START_S = 5.0  # how long a starting view waits for the newest version before it uses a local copy
+OVERTAKE_S = 10.0  # how long a version may take, at least, before a later one replaces it
+CLEANUP_S = 30.0
+CRASHED_PAUSE_S = 60.0
 _FETCH_HANGS = (
     "receiving the newest version seems to hang: it has waited %s for the blob store, for load, "
     "or for another follower with the same into"
 )
 _NOT_ASKED = "%s; this view may not ask for another (%s), so run coord put %s ''"
-_NOT_TOLD = (
-    "%s cannot tell coord doctor that it is behind: %s; "
-    "as root, run coord role grant ROLE readwrite --prefix %s"
-)
 
 log = logging.getLogger("coord")
 # By the id of a client, its last view that has waited in vain for the first read.
 _unanswered: "WeakValueDictionary[int, BuildView]" = WeakValueDictionary()
-
-
-class _LoadFailed(Exception):
-    """Has the error of `load` as its cause, so that it is not taken for one of the cluster."""
-
-
-def _loading(load: Load, path: Path) -> Any:
-    try:
-        return load(path)
-    except Exception as error:
-        _clear_locals(error)  # or each try keeps a half-loaded version until a full collection
-        raise _LoadFailed from error
-
-
-def _clear_locals(error: BaseException | None) -> None:
-    seen = set[int]()
-    while error is not None and id(error) not in seen:
-        seen.add(id(error))
-        traceback.clear_frames(error.__traceback__)
-        error = error.__cause__ or error.__context__
 
 
 class BuildView(View):
@@ -101,21 +81,27 @@ class BuildView(View):
         self._is_patient = True
         self._versions, self._builder = versions, builder
         self._compute, self._name, self._path = compute, name, path
-        self._load = load and partial(_loading, load)
-        self._current: Built | None = None
+        self._loader = None if path is None else Loader(versions, path, load)
+        self._in_use: Loaded | None = None
+        self._replaced: FileLock | None = None  # keeps files for requests that are still running
+        self._is_trying_earlier = False
         self._reported: Built | None = None
         self._received = 0  # the revision of the version that this process has loaded
         self._lost = (0, -math.inf)  # the revision last reported as lost, and when
         self._fetching_since_ms: int | None = None
         self._fetch_took_ms = 0
-        self._on_its_way: tuple[Publication, asyncio.Event] | None = None
+        self._fetching_digest = ""
+        self._overtaken = 0  # how many versions in a row were abandoned for a later one
+        self._unusable: set[int] = set()  # the revisions of earlier versions that failed to load
+        self._retry_crashed = 0  # the revision of a version to try although it has crashed
         self._failure = ""  # the kind of the last error in receiving; its text may be data of users
         self._receiving = self._add_duty(self._receive)
-        self._telling = self._add_duty(self._tell)
+        self._add_duty(self._report_to_operators)
         if compute is not None:
             self._building = self._add_duty(self._build)
         if path is not None:
             self._add_duty(self._fall_back)
+            self._add_duty(self._remove_unused)
 
     @property
     def current(self) -> Built | None:
@@ -142,6 +128,10 @@ class BuildView(View):
         assert self._current is not None
         self._reported = self._current
         return self._current
+
+    @property
+    def _current(self) -> Built | None:
+        return None if self._in_use is None else self._in_use.built
 
     @property
     def _published(self) -> int:
@@ -171,6 +161,8 @@ class BuildView(View):
             return Unavailable(_FETCH_HANGS % span_text(hung_ms))
         if self._current and not self._published:
             return Unavailable("the store has no version any more")
+        if self._current and not self._current.revision:
+            return Unavailable("it uses a local copy until the newest version has loaded")
         return None
 
     def _hung_ms(self) -> int:
@@ -188,22 +180,15 @@ class BuildView(View):
     def _take(self, events: tuple[Event, ...]) -> None:
         if self._path is not None:  # at once: receiving may hang, or the cluster go away
             withdrawals.note(self._path, self._status.stamp.withdrawn)
-        self._notice_roll_back()
         if self._following.error is None:
             self._report()
-
-    def _notice_roll_back(self) -> None:
-        """Stop receiving after any new withdrawal: it may have gone on to a later version."""
-        if self._on_its_way is not None:
-            found, rolled_back = self._on_its_way
-            withdrawn = set(self._status.stamp.withdrawn).difference(found.stamp.withdrawn)
-            if withdrawn and self._published > found.revision:
-                rolled_back.set()
 
     def _forked(self) -> None:
         self._failure = ""
         self._received = 0  # connections and threads of `loaded` do not work in a child
-        self._fetching_since_ms = self._on_its_way = None
+        self._is_trying_earlier = False
+        self._fetching_since_ms = None
+        self._fetching_digest = ""
 
     # --- duties ---
 
@@ -245,91 +230,134 @@ class BuildView(View):
             self._receiving.works()
             await self.until(is_behind)
         tried = self._published
+        found = (await self._versions.newest()).found
+        if found is None:
+            raise Unavailable("its version was deleted")
         try:
-            revision = await self._fetch()
-        except RolledBack:
-            log.info("%s drops the version that it was receiving, after a roll-back", self._label)
+            loaded = await unless(self._until_obsolete(found), self._fetch(found), None)
         except Exception as error:
             if isinstance(error, NotDone | MaybeDone) and not isinstance(error, StorageUnavailable):
                 raise  # of the cluster, and repeated soon
-            await self._rest_after(error, tried)
-        else:
-            self._failure = ""
-            self._receiving.works()
-            self._wake()
-            await self.until(lambda: self._mirror.revision >= revision)
+            await first_of(
+                self._recover(error, found), self.until(lambda: self._published != tried)
+            )
+            return
+        if loaded is None or self._is_withdrawn(found):
+            log.info("%s abandons version %d for a later one", self._label, found.version)
+            return
+        self._received = found.revision
+        self._failure = ""
+        self._overtaken = 0
+        self._unusable.clear()
+        self._use(loaded)
+        self._receiving.works()
+        await self.until(lambda: self._mirror.revision >= found.revision)
 
-    async def _rest_after(self, error: Exception, tried: int) -> None:
-        """Note a failure to receive, and wait for some time or for another version than `tried`."""
-        cause = error.__cause__ if isinstance(error, _LoadFailed) else error
+    def _use(self, loaded: Loaded) -> None:
+        self._replaced = self._in_use.lock if self._in_use else None
+        self._in_use = loaded
+        self._changed()
+
+    def _is_withdrawn(self, found: Publication) -> bool:
+        status = self._status
+        return status.revision > found.revision and found.content.digest in status.stamp.withdrawn
+
+    async def _until_obsolete(self, found: Publication) -> None:
+        """Return when a version is withdrawn, or takes too long while a later one is waiting."""
+        # The time doubles, so a view finishes even if versions come faster than it loads them.
+        usual_s = max(OVERTAKE_S, SLOW_FACTOR * self._fetch_took_ms / 1000)
+        await self._until_or_after(lambda: self._is_withdrawn(found), usual_s * 2**self._overtaken)
+        await self.until(lambda: self._published not in (0, found.revision))
+        self._overtaken += not self._is_withdrawn(found)
+
+    async def _until_or_after(self, holds: Callable[[], bool], timeout_s: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self.until(holds)
+
+    async def _fetch(self, found: Publication) -> Loaded:
+        began_ms = self._fetching_since_ms = self._versions.timer.now_unix_ms()
+        self._fetching_digest = found.content.digest
+        try:
+            loaded = await self._load(found)
+        except Undecodable as error:
+            lost = VersionLost(error, found)
+            await self._report_lost(lost)
+            raise lost from error
+        finally:
+            self._fetching_since_ms = None
+            self._fetching_digest = ""
+        self._fetch_took_ms = self._versions.timer.now_unix_ms() - began_ms
+        return loaded
+
+    async def _load(self, found: Publication) -> Loaded:
+        if self._loader is None:
+            built = Built(await self._versions.value(found.content), found.revision, found.version)
+            return Loaded(built, found.version, found.content.digest)
+        is_serving = self._in_use is not None
+        return await self._loader.load(
+            found,
+            lambda: self._status.version,
+            is_serving=is_serving,
+            despite_crashes=not is_serving and self._retry_crashed == found.revision,
+        )
+
+    async def _recover(self, error: Exception, failed: Publication) -> None:
+        """Report why the newest version failed, use an earlier one, and wait for the next try."""
+        cause = error.__cause__ if isinstance(error, LoadFailed) else error
         self._failure = type(cause).__name__
+        self._wake()
         if not isinstance(error, CoordError):
-            text = "%s failed loading the newest version, and tries again"
-            log.error(text, self._label, exc_info=cause)
+            text = "%s failed loading version %d, and tries again"
+            log.error(text, self._label, failed.version, exc_info=cause)
             error = Unavailable(f"loading the newest version has failed with {cause!r}")
             error.__cause__ = cause
         pause_s = pause_after(self._receiving.failures)
         self._receiving.fails(error)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(pause_s):
-                await self.until(lambda: self._published != tried)
+        await self._use_earlier()
+        await asyncio.sleep(CRASHED_PAUSE_S if isinstance(cause, LoadCrashed) else pause_s)
+        if isinstance(cause, LoadCrashed):  # a process without any version has nothing to lose
+            self._retry_crashed = failed.revision
 
-    async def _tell(self) -> None:
-        """Keep a key for the doctor while receiving fails or hangs. A sound view writes nothing."""
-
-        def trouble() -> str:
-            return self._failure or ("seems to hang" if self._hung_ms() else "")
-
-        self._telling.works()
-        await self.until(lambda: bool(trouble()))
-        told, prefix = trouble(), self._versions.prefix + BEHIND
-        key, value = prefix + secrets.token_hex(8).encode(), f"{shown(self._name)} ({told})"
+    async def _use_earlier(self) -> None:
+        """Load the newest earlier version that works, if it is better than the one in use."""
+        if self._loader is None:
+            return
+        self._is_trying_earlier = True
         try:
-            await self._versions.enlist()
-            async with Presence(cast("SessionStore", self._store), key, value):
-                await self.until(lambda: trouble() != told)
-        except Refused as error:
-            place = shlex.quote(prefix.decode(errors="backslashreplace"))
-            log.warning(_NOT_TOLD, self._label, error, place)
-            await self.until(lambda: not trouble())
-
-    async def _fetch(self) -> int:
-        versions = self._versions
-        newest = await versions.newest()
-        if newest.found is None:
-            raise Unavailable("its version was deleted")
-        began_ms = self._fetching_since_ms = versions.timer.now_unix_ms()
-        rolled_back = asyncio.Event()
-        self._on_its_way = (newest.found, rolled_back)
-        self._notice_roll_back()
-        try:
-            built = await versions.receive(
-                newest.found,
-                self._path,
-                self._load,
-                versions.newest,
-                keeps_old=self._load is not None,
-                rolled_back=rolled_back,
-                on_failure=self._begin_with_previous,
-            )
-        except VersionLost as lost:
-            await self._report_lost(lost)
-            raise
+            for earlier in (await self._versions.history()).alternatives:
+                if not self._is_improvement(earlier):
+                    continue
+                try:
+                    loaded = await self._load(earlier)
+                except Exception:
+                    log.exception("%s cannot use version %d either", self._label, earlier.version)
+                    self._unusable.add(earlier.revision)
+                    continue
+                if self._is_improvement(earlier):
+                    self._use(loaded)
         finally:
-            self._fetching_since_ms = self._on_its_way = None
-        self._fetch_took_ms = versions.timer.now_unix_ms() - began_ms
-        self._current, self._received = built, built.revision
-        return built.revision
+            self._is_trying_earlier = False
+            self._wake()
 
-    async def _begin_with_previous(self, turn: Turn) -> None:
-        """Use what the running views have kept, or a restart would end the service."""
-        if self._current is None and self._path is not None and self._load is not None:
-            try:
-                built = await self._versions.receive_previous(self._path, self._load, turn)
-            except Exception:
-                log.exception("%s cannot use the previous version", self._label)
-            else:
-                self._current = built or self._current
+    def _is_improvement(self, earlier: Publication) -> bool:
+        in_use = self._in_use
+        if self._is_withdrawn(earlier):
+            return False
+        if in_use is None:
+            return True
+        is_better = (
+            in_use.version < earlier.version or in_use.digest in self._status.stamp.withdrawn
+        )
+        return is_better and earlier.revision not in self._unusable
+
+    async def _report_to_operators(self) -> None:
+        def describe() -> Server:
+            problem = self._failure or ("seems to hang" if self._hung_ms() else "")
+            return Server(name, self._in_use.version if self._in_use else 0, problem)
+
+        name = shown(self._name)
+        await report_server(self._versions, describe, self.until)
 
     async def _report_lost(self, lost: VersionLost) -> None:
         revision = lost.revision
@@ -343,32 +371,42 @@ class BuildView(View):
             self._lost = (max(revision, last), now_s)
 
     async def _fall_back(self) -> None:
-        """Use the copy that an earlier run has left, if the first version cannot be had."""
+        """Start with the last good local copy if no published version can be had soon."""
 
         def is_out_of_reach() -> bool:
             # Trouble with the next version does not keep the published one from arriving.
             why = View._why_stale(self) if self._published else self._why_stale()
-            return self._current is None and (why is not None or self._hung_ms() > 0)
+            return why is not None and not self._is_trying_earlier
 
-        assert self._path is not None
         await super()._first_read()  # in full, since it delays no other view
         for failures in itertools.count():
-            await self.until(is_out_of_reach)
-            try:
-                # A version is received in a turn too, so it is later.
-                async with Turn(self._path, borrows=True) as turn:
-                    await undo_killed_load(turn)
-                    if self._current is None and has_content(self._path):
-                        await self._begin_with_copy(self._path)
+            await self.until(lambda: bool(self._published) or is_out_of_reach())
+            await self._until_or_after(is_out_of_reach, START_S)
+            if self._in_use is not None:
                 break
-            except Exception:
-                log.exception("%s cannot use the copy in %s", self._label, self._path)
+            await first_of(self._start_with_older(), self.until(lambda: self._in_use is not None))
             await asyncio.sleep(pause_after(failures))
         await asyncio.Event().wait()
 
-    async def _begin_with_copy(self, path: Path) -> None:
-        if await asyncio.to_thread(withdrawals.is_withdrawn, path, self._status.stamp.withdrawn):
-            log.error("%s does not use the copy in %s, which was withdrawn", self._label, path)
-        else:
-            self._current = await loaded(Built(b"", 0, 0), path, self._load)
-            self._wake()
+    async def _start_with_older(self) -> None:
+        assert self._loader is not None
+        # Loading the same content a second time would only double the memory.
+        being_loaded = "" if self._hung_ms() else self._fetching_digest
+        try:
+            loaded = await self._loader.load_last_good(unless_digest=being_loaded)
+            if loaded is None or loaded.digest in self._status.stamp.withdrawn:
+                if self._hung_ms():
+                    await self._use_earlier()
+            elif self._in_use is None:
+                self._use(loaded)
+        except Exception:
+            log.exception("%s cannot use the local copy of %s", self._label, self._path)
+
+    async def _remove_unused(self) -> None:
+        assert self._loader is not None
+        received = self._received
+        await asyncio.sleep(CLEANUP_S)
+        if self._received == received:
+            self._replaced = None
+        if self._published:
+            await self._loader.remove_unused(self._status.version)

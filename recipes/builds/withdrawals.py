@@ -9,7 +9,6 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from coord.recipes.builds.folders import sync_folder
-from coord.recipes.builds.results import digest_of
 
 log = logging.getLogger("coord")
 
@@ -30,10 +29,9 @@ def note(path: Path, withdrawn: Iterable[str], published: str = "") -> None:
         log.warning("the withdrawn versions of %s were not noted: %s", path, error)
 
 
-def is_withdrawn(path: Path, known: Iterable[str], copy: Path | None = None) -> bool:
-    """Tell whether the content of a target, or of its earlier `copy`, is marked or in `known`."""
-    digests = {*known, *_marked(path)}
-    return bool(digests) and digest_of(copy or path) in digests
+def is_withdrawn(path: Path, digest: str) -> bool:
+    """Tell whether the content with this SHA-256 is marked for a target."""
+    return digest in _marked(path)
 
 
 def _marks(path: Path) -> Path:

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 from coord.client.concurrency.greenlets import under_gevent
 from coord.client.concurrency.loop_caller import LoopCaller
+from coord.transport.unpatched import start_daemon
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -37,11 +38,12 @@ def thread_safe(method: F) -> F:
     return method
 
 
-def in_thread(function: Callable[[], T]) -> asyncio.Future[T]:
+def in_thread(function: Callable[[], T], *, is_real: bool = False) -> asyncio.Future[T]:
     """Call a function on a new thread, for which the program does not wait when it ends.
 
     A thread cannot be cancelled, so await the future with `outlasting`. Whatever the function
-    raises ends only that call: `sys.exit`, for example, becomes a RuntimeError.
+    raises ends only that call: `sys.exit`, for example, becomes a RuntimeError. Under gevent, it
+    runs on a greenlet unless `is_real` is set.
     """
 
     def call() -> T:
@@ -50,7 +52,7 @@ def in_thread(function: Callable[[], T]) -> asyncio.Future[T]:
         except _NOT_FOR_FUTURES as error:
             raise RuntimeError(f"the function raised {error!r}") from error
 
-    if under_gevent():  # the executor of a blocking client runs it among the program's greenlets
+    if under_gevent() and not is_real:  # the executor of a blocking client uses greenlets
         return asyncio.ensure_future(asyncio.to_thread(call))
     loop = asyncio.get_running_loop()
     outcome: asyncio.Future[T] = loop.create_future()
@@ -65,5 +67,5 @@ def in_thread(function: Callable[[], T]) -> asyncio.Future[T]:
             caller.call_soon(outcome.set_result, result)
 
     context = contextvars.copy_context()
-    threading.Thread(target=context.run, args=(run,), name="coord-compute", daemon=True).start()
+    start_daemon(lambda: context.run(run), "coord-compute")
     return outcome

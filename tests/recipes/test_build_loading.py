@@ -13,10 +13,9 @@ import pytest
 from coord.errors import Refused
 from coord.recipes import BlobStore, Build, Undecodable
 from coord.recipes.builds import folders, status
-from coord.recipes.builds.turns import Turn
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
-from coord.workers.testing.hand_timer import HandTimer
 from tests.recipes.test_build_withdrawals import Away, Machine
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -69,7 +68,7 @@ async def test_a_stop_during_load_leaves_the_earlier_copy(tmp_path):
     await machine.publish(b"untried")
     machine.into.write_bytes(b"good")
     async with machine.build.follow(into=machine.into, load=slowly):
-        await asyncio.to_thread(begun.wait)
+        await asyncio.to_thread(begun.wait, TIMEOUT_S)
     let.set()
     assert content(machine.into) == b"good"
 
@@ -123,11 +122,11 @@ async def test_a_file_is_replaced_without_hard_links_too(tmp_path, monkeypatch):
 async def test_an_unchanged_result_does_not_displace_the_previous_version(tmp_path, kind):
     machine = Machine(tmp_path, kind)
     await machine.publish(b"old", b"good", b"bad", b"bad", b"bad")
-    assert len(list(tmp_path.glob("build-*"))) == 2 * (kind == "large")
+    assert len(list(tmp_path.glob("build-*"))) == 3 * (kind == "large")
     async with machine.build.follow(into=machine.into, load=load) as view:
         await view.until(lambda: "LookupError" in str(view.error))
-        assert view.current is not None
-        assert (view.current.version, view.current.loaded) == (2, b"good")
+        built = await view.wait()
+        assert (built.version, built.loaded) == (2, b"good")
     revision = await machine.build.roll_back(version=5)
     assert await machine.build.roll_back(version=5) == revision
     built = await machine.build.wait(into=tmp_path / "other", load=load)
@@ -192,11 +191,10 @@ async def test_a_version_that_is_withdrawn_on_its_way_is_never_used(tmp_path, mo
     await machine.publish(b"good")
     async with machine.build.follow(into=machine.into, load=slowly) as view:
         await view.change()
-        async with Turn(machine.into):
-            await machine.publish(b"wrong")
-            monkeypatch.setattr(BlobStore, "chunks", chunks)
+        monkeypatch.setattr(BlobStore, "chunks", chunks)
+        await machine.publish(b"wrong")
         try:
-            await asyncio.to_thread(begun.wait)
+            await asyncio.to_thread(begun.wait, TIMEOUT_S)
             revision = await machine.build.roll_back(version=2)
             await view.until(lambda: view.revision >= revision)
             fetched.clear()
@@ -218,7 +216,6 @@ async def test_a_kill_during_load_leaves_the_earlier_copy(tmp_path, kind, then):
     dying = machine.build.follow(into=live / "index", load=lambda _: shutil.copytree(live, killed))
     async with dying:
         await dying.wait()
-    assert os.listdir(live) == ["index"]
     if then == "next version":
         await machine.publish(b"bad 3")
     build = Build(Away(machine.cluster), "b/") if then == "outage" else machine.build
@@ -234,46 +231,23 @@ async def test_views_start_with_their_copy_while_a_transfer_hangs(tmp_path, monk
         yield from original(store, blob)
 
     machine, begun, let = Machine(tmp_path, "large"), threading.Event(), threading.Event()
-    original, timer = BlobStore.chunks, HandTimer()
-    machine.build._versions.timer = timer
+    original = BlobStore.chunks
+    monkeypatch.setattr("coord.recipes.builds.view.START_S", 0.0)
     await machine.publish(b"new")
     machine.into.write_bytes(b"good")
     monkeypatch.setattr(BlobStore, "chunks", chunks)
     one, two = views = [machine.build.follow(into=machine.into, load=load) for _ in range(2)]
     async with one, two:
         try:
-            await asyncio.to_thread(begun.wait)
-            await settle(300)
-            assert [view.current for view in views] == [None, None]
-            timer.advance(61_000)
+            await asyncio.to_thread(begun.wait, TIMEOUT_S)
             for view in views:
-                assert "seems to hang" in str(view.error)
-                view._watch_clock()
                 copy = await view.change()
                 assert (copy.version, copy.loaded, view.error is None) == (0, b"good", False)
         finally:
             let.set()
         for view in views:
             assert ((await view.change()).loaded, view.error) == (b"new", None)
-    assert not list(tmp_path.glob(".index.*"))
-
-
-@in_loop
-async def test_nobody_gets_a_target_back_while_it_is_borrowed(tmp_path):
-    path, given_up = tmp_path / "index", threading.Event()
-    given_up.set()
-    borrower = Turn(path, borrows=True)
-    async with Turn(path) as lender:
-        assert not borrower._take()
-        lender.lend()
-        await borrower.__aenter__()
-        with pytest.raises(InterruptedError):
-            lender.recall(given_up)
-    assert not Turn(path)._take()
-    await borrower.__aexit__()
-    async with Turn(path):
-        assert not borrower._take()
-    assert not os.listdir(tmp_path)
+    assert [path.name for path in tmp_path.glob(".index.*")] == [".index.versions"]
 
 
 @pytest.mark.parametrize("is_shared", [True, False])
@@ -286,7 +260,8 @@ async def test_a_start_with_the_previous_version_leaves_others_the_newest(
     machine = Machine(tmp_path, kind)
     await machine.publish(b"good", b"bad for one")
     if is_shared:
-        await machine.build.wait(into=machine.into)
+        async with machine.build.follow(into=machine.into, load=content) as other:
+            await other.wait()
     async with machine.build.follow(into=machine.into, load=load) as view:
         built = await view.wait()
         assert (built.version, built.loaded) == (1, b"good")

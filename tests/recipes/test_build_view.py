@@ -316,6 +316,7 @@ async def test_a_view_that_cannot_load_the_newest_version_starts_with_the_previo
     await site.publish()
     async with site.build.follow(into=tmp_path / "index", load=load) as view:
         await view.until(lambda: "no such table" in str(view.error))
+        await view.wait()
         assert view.current is not None
         assert (view.current.version, view.current.loaded) == (2, b"2")
         await site.publish()

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from coord.errors import Misuse, Refused
-from coord.recipes import BlobStore, Build, Built, Contended, StorageUnavailable
+from coord.recipes import BlobStore, Build, BuildView, Built, Contended, StorageUnavailable
 from coord.recipes.builds.turns import Turn
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 
@@ -37,14 +37,14 @@ class Machine:
     async def start_alone(self) -> Built | None:
         """Return what a view has when it has looked at the copy, without the cluster."""
 
-        class Told(Turn):
-            async def __aexit__(self, *_: object) -> None:
-                await super().__aexit__()
-                looked.set()
+        async def look(view) -> None:
+            await original(view)
+            looked.set()
 
+        original = BuildView._start_with_older
         looked = asyncio.Event()
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("coord.recipes.builds.view.Turn", Told)
+            patch.setattr(BuildView, "_start_with_older", look)
             async with Build(Away(self.cluster), "b/").follow(into=self.into) as view:
                 await looked.wait()
                 assert view.error is not None
@@ -140,10 +140,10 @@ async def test_a_roll_back_that_a_reverted_input_overtakes_says_so(tmp_path, mon
     async def overtaken(*arguments):
         monkeypatch.undo()
         await machine.publish(b"good")
-        return await machine.build._versions.replace(*arguments)
+        return await machine.build._versions._publish(*arguments)
 
     machine = Machine(tmp_path)
     await machine.publish(b"good", b"bad")
-    monkeypatch.setattr(machine.build._versions, "replace", overtaken)
+    monkeypatch.setattr(machine.build._versions, "_publish", overtaken)
     with pytest.raises(Contended):
         await machine.build.roll_back(version=2)

@@ -27,8 +27,9 @@ from coord.client import ops
 from coord.errors import HistoryCompacted, MaybeDone
 from coord.protocol.requests import Compare
 from coord.recipes.balancer import Balancer
+from coord.recipes.builds.publications import Content
 from coord.recipes.builds.status import Status
-from coord.recipes.builds.versions import Content, Versions
+from coord.recipes.builds.versions import Versions
 from coord.recipes.monitor import ChangeKind, Monitor
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore

@@ -1,0 +1,99 @@
+"""The versions that a build keeps, and the one to which a rollback returns. No I/O."""
+
+import logging
+from collections.abc import Container
+
+from attrs import frozen
+
+from coord.errors import ErrorCode, Refused
+from coord.recipes.builds.publications import Content, Publication
+from coord.recipes.builds.status import Rollback
+from coord.recipes.errors import Contended
+
+EARLIER_MAX = 4
+"""How many earlier versions are kept. As many more are kept while servers use them."""
+
+log = logging.getLogger("coord")
+
+
+@frozen
+class History:
+    """The kept versions of a build at one revision.
+
+    Attributes:
+        newest: the published version; None if there is none.
+        earlier: the versions before it, newest first.
+        rollback: the last rollback, if any.
+    """
+
+    newest: Publication | None = None
+    earlier: tuple[Publication, ...] = ()
+    rollback: Rollback | None = None
+
+    @property
+    def versions(self) -> tuple[Publication, ...]:
+        """All of them, newest first."""
+        return (self.newest, *self.earlier) if self.newest else ()
+
+    @property
+    def alternatives(self) -> list[Publication]:
+        """The earlier versions that are not withdrawn and differ from the newest, newest first."""
+        return [
+            version
+            for version in self.earlier
+            if self.newest
+            and not (version.is_withdrawn or version.content.is_like(self.newest.content))
+        ]
+
+    def kept_after(
+        self, new: Content, withdrawn: Container[str], in_use: Container[int]
+    ) -> list[int]:
+        """Return the numbers of the versions that stay when `new` is published.
+
+        Withdrawn versions and repeated content do not displace a version that a rollback may need.
+        """
+        versions = self.versions
+        if self.alternatives and versions[0].content.is_like(new):
+            versions = versions[1:]
+        distinct: dict[tuple[str, bool], int] = {}
+        for version in versions:
+            content = version.content
+            if content.digest not in withdrawn:
+                distinct.setdefault((content.digest, content.is_folder), version.version)
+        numbers = list(distinct.values())
+        used = [number for number in numbers[EARLIER_MAX:] if number in in_use]
+        return numbers[:EARLIER_MAX] + used[:EARLIER_MAX]
+
+    def rollback_target(self, version: int | None, to: int | None) -> Publication | None:
+        """Return the version to publish again, or None if that is done. See `Build.roll_back`."""
+        newest = self.newest
+        if newest is None or not self.earlier:
+            raise Refused("this build has kept no previous version", ErrorCode.KEY_NOT_FOUND)
+        previous = self.earlier[0]
+        same = f"version {previous.version} has the same content as {newest.version}"
+        if version is None and to is None:
+            if newest.content.is_like(previous.content):
+                log.warning("the rollback of a build changes nothing: %s", same)
+            return previous
+        if to is None:
+            if previous.is_withdrawn and version == newest.version - 1:
+                return None
+        elif self.rollback and (self.rollback.version, self.rollback.to) == (newest.version, to):
+            return None
+        if version not in (None, newest.version):
+            raise Contended(f"the newest version is {newest.version}, not {version}, and stays")
+        for alternative in self.alternatives:
+            if to in (None, alternative.version):
+                return alternative
+        if to is None:
+            cause = f"version {previous.version} was withdrawn" if previous.is_withdrawn else same
+            raise Refused(f"{cause}, and no earlier one is kept", ErrorCode.KEY_NOT_FOUND)
+        possible = ", ".join(str(kept.version) for kept in self.alternatives) or "none"
+        detail = f"cannot roll back to version {to}: {self._why_not(to)}; possible versions: "
+        raise Refused(detail + possible, ErrorCode.KEY_NOT_FOUND)
+
+    def _why_not(self, number: int) -> str:
+        for version in self.versions:
+            if version.version == number:
+                return "it was withdrawn" if version.is_withdrawn else "its content is current"
+        return "it is not kept"

@@ -1,0 +1,48 @@
+"""Runs the file work of builds on real threads, so that it stops no event loop and no greenlet."""
+
+import asyncio
+import threading
+from _queue import SimpleQueue  # gevent replaces the one in `queue`
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import TypeVar
+
+from coord.client.concurrency.loop_caller import LoopCaller
+from coord.client.concurrency.shield import outlasting
+from coord.recipes.parts.threads import in_thread
+
+T = TypeVar("T")
+
+
+async def on_disk(work: Callable[[], T]) -> T:
+    """Run `work` on a thread of its own. If it hangs, it delays no other work and no exit."""
+    return await outlasting(in_thread(work, is_real=True))
+
+
+@contextmanager
+def giving_up() -> Iterator[threading.Event]:
+    """Yield an event that tells a thread, at the end of the block, that nobody waits for it."""
+    given_up = threading.Event()
+    try:
+        yield given_up
+    finally:
+        given_up.set()
+
+
+def read_on_greenlets(chunks: Iterator[bytes], loop: asyncio.AbstractEventLoop) -> Iterator[bytes]:
+    """Yield to a real thread what the executor of `loop` reads.
+
+    Under gevent, the connections of an object store work only among the program's greenlets.
+    """
+    caller = LoopCaller(loop)
+    reads = SimpleQueue[asyncio.Future[bytes]]()
+
+    def read_next() -> None:
+        loop.run_in_executor(None, lambda: next(chunks, b"")).add_done_callback(reads.put)
+
+    while caller.call_soon(read_next):
+        chunk = reads.get().result()
+        if not chunk:
+            return
+        yield chunk
+    raise InterruptedError("the client was closed")
