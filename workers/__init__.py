@@ -16,6 +16,7 @@ __all__, __getattr__ = lazy_names(
     __name__,
     {
         "coord.workers.facade.app": "App",
+        "coord.workers.facade.builds": "BuildJob",
         "coord.workers.app.batch_function": "BadOutcomes",
         "coord.workers.app.builder": "Output PipelineBuilder",
         "coord.workers.command_jobs": "command_job",

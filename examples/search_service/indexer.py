@@ -1,48 +1,44 @@
-"""The builder of the search service's index; see search.py. Of several, one is elected.
-
-It is a program of its own, so that a computation that runs out of memory kills no server. Run it
-under a supervisor that restarts it.
-"""
+"""The index of the search service, and the job that builds it; see search.py."""
 
 import os
-import signal
 import sqlite3
-import sys
 from contextlib import closing
+from datetime import timedelta
 from pathlib import Path
 
-import coord
-from coord.recipes import BlobStore, blocking
+from coord.workers import App, Context
 
-DOCUMENTS, DRAFT = Path(os.environ["DOCUMENTS"]), Path(os.environ["DRAFT"])
-PREFIX = "search/index/"
+app = App()
 
 
-def compute(leadership: blocking.Leadership) -> Path:
-    """Index all documents with SQLite's FTS5, and report how far that is."""
-    DRAFT.unlink(missing_ok=True)
-    paths = sorted(DOCUMENTS.rglob("*.md"))
-    with (
-        blocking.Reporter(client, None, f"{PREFIX}progress/", by=DRAFT.stem) as reporter,
-        closing(sqlite3.connect(DRAFT)) as database,
-    ):
-        database.execute("PRAGMA journal_mode=OFF")  # a half-built file is never used
+@app.build(blobs=os.environ["BLOBS"], queue="index", hard_limit=timedelta(minutes=30))
+def search_index(ctx: Context, folder: Path) -> Path:
+    """Index all documents with SQLite's FTS5."""
+    documents = Path(os.environ["DOCUMENTS"])
+    paths = sorted(documents.rglob("*.md"))
+    if not paths:
+        raise FileNotFoundError(f"{documents} has no documents")  # servers keep their version
+    with closing(sqlite3.connect(folder / "index.db")) as database:
         database.execute("CREATE VIRTUAL TABLE documents USING fts5(name, text)")
         for done, path in enumerate(paths):
-            if leadership.has_ended():
-                break  # another builder computes now, and this result is dropped
-            name = str(path.relative_to(DOCUMENTS))
-            reporter.report("index", done, len(paths), name)
+            name = str(path.relative_to(documents))
+            ctx.progress(done, len(paths), name)
             text = path.read_text(encoding="utf-8", errors="replace")
             database.execute("INSERT INTO documents VALUES (?, ?)", (name, text))
         database.commit()
-    return DRAFT
+    return folder / "index.db"
 
 
-# Leaving the block hands a running build over at once, and does not count as a crash.
-signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-with coord.connect() as client:
-    build = blocking.Build(client, PREFIX, blobs=BlobStore(os.environ["BLOBS"]))
-    # With `into`, its own copy is a file, and takes no memory.
-    with build.follow(compute, DRAFT.stem, into=DRAFT.with_suffix(".copy")) as view:
-        view.until(lambda: False)
+class Searcher:
+    """One version of the index. Its file never changes, so each search can open it again."""
+
+    def __init__(self, path: Path) -> None:
+        self._uri = f"{path.as_uri()}?immutable=1"
+        self.find("test")  # a file that cannot be searched must not become current
+
+    def find(self, words: str) -> list[str]:
+        """Return the names of the ten best documents that have all words."""
+        quoted = " ".join('"' + word.replace('"', '""') + '"' for word in words.split() or [""])
+        query = "SELECT name FROM documents WHERE documents MATCH ? ORDER BY rank LIMIT 10"
+        with closing(sqlite3.connect(self._uri, uri=True)) as database:
+            return [name for (name,) in database.execute(query, (quoted.replace("\0", " "),))]

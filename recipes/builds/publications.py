@@ -46,6 +46,14 @@ class Content:
                 return blob.sha256
         return hashlib.sha256(self.value).hexdigest()
 
+    @property
+    def size_bytes(self) -> int:
+        """The size of the result; of its location if the reference is damaged."""
+        with suppress(Undecodable):
+            if (blob := self.blob) is not None:
+                return blob.size_bytes
+        return len(self.value)
+
     def is_like(self, other: "Content") -> bool:
         """Tell whether followers would get the same from both."""
         return (self.digest, self.is_folder) == (other.digest, other.is_folder)

@@ -262,7 +262,7 @@ class Versions:
         is_large = newest.status.needs_storage or bool(found and found.content.reference)
         if self._has_blobs and (is_large or found is None):
             try:
-                await asyncio.to_thread(self._results.check)
+                await self._transfer(lambda _: self._results.check())
             except StorageUnavailable as error:
                 if is_large:
                     raise
@@ -426,7 +426,7 @@ class Versions:
     async def discard(self, content: Content) -> None:
         """Delete the blob of a result that will never be published."""
         if (blob := content.blob) is not None:
-            await _deleting(partial(self._results.delete, blob))
+            await self._deleting(partial(self._results.delete, blob))
 
     async def tidy(self, token: int) -> None:
         """Delete the superseded and unpublished blobs of the leaders before one that has led."""
@@ -437,7 +437,13 @@ class Versions:
                 log.warning(_NOT_DELETED, error)
                 return
             references = [kept.content.reference for kept in history.versions]
-            await _deleting(partial(self._results.delete_before, token, references))
+            await self._deleting(partial(self._results.delete_before, token, references))
+
+    async def _deleting(self, delete: Callable[[], None]) -> None:
+        try:
+            await self._transfer(lambda _: delete())
+        except StorageUnavailable as error:
+            log.warning(_NOT_DELETED, error)
 
     # --- receiving ---
 
@@ -527,13 +533,6 @@ class VersionLost(Undecodable):
     def __init__(self, error: Undecodable, lost: Publication) -> None:
         super().__init__(f"version {lost.version} of the build is lost: {error}")
         self.revision = lost.revision
-
-
-async def _deleting(delete: Callable[[], None]) -> None:
-    try:
-        await asyncio.to_thread(delete)
-    except StorageUnavailable as error:
-        log.warning(_NOT_DELETED, error)
 
 
 def _kvs(replies: Iterable[Reply]) -> dict[bytes, KeyValue]:

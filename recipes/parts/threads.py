@@ -5,6 +5,7 @@ import contextvars
 import threading
 from collections.abc import Callable
 from typing import Any, TypeVar
+from weakref import WeakValueDictionary
 
 from coord.client.concurrency.greenlets import under_gevent
 from coord.client.concurrency.loop_caller import LoopCaller
@@ -21,6 +22,15 @@ calling_thread = contextvars.ContextVar[threading.Thread | None]("calling_thread
 
 is_computing = contextvars.ContextVar("is_computing", default=False)
 """Whether the caller is the computation of a build, or a process that one has forked."""
+
+_outcomes: WeakValueDictionary[int, asyncio.Future[Any]] = WeakValueDictionary()
+
+
+def running_threads() -> list[asyncio.Future[Any]]:
+    """Return the unfinished calls of `in_thread` on this event loop, for the test kit."""
+    loop = asyncio.get_running_loop()
+    outcomes = filter(None, (reference() for reference in _outcomes.valuerefs()))
+    return [outcome for outcome in outcomes if outcome.get_loop() is loop and not outcome.done()]
 
 
 def calls_in_thread(method: F) -> F:
@@ -57,6 +67,7 @@ def in_thread(function: Callable[[], T], *, is_real: bool = False) -> asyncio.Fu
     loop = asyncio.get_running_loop()
     outcome: asyncio.Future[T] = loop.create_future()
     caller = LoopCaller(loop)
+    _outcomes[id(outcome)] = outcome
 
     def run() -> None:
         try:

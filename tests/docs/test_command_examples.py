@@ -89,6 +89,17 @@ def member(cluster, monkeypatch):
     Path("worker.password").write_text("password")
 
 
+@examples("build ")
+def test_examples_run_on_a_build(line, kit, shop, shell, tmp_path):
+    @shop.app.build(blobs=tmp_path)
+    def search_index(ctx, folder):
+        (folder / "file").write_text(ctx.id)
+        return folder
+
+    assert [search_index.enqueue().result() for _ in range(2)] == [1, 2]
+    assert shell(line)
+
+
 @examples("job (answer|find|history|redo|resolve|signal|state|stream)")
 def test_examples_run_on_a_durable_function(line, kit, shop, shell):
     carrier = ["DHL"]

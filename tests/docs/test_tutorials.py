@@ -5,6 +5,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from coord.testing.local_cluster import free_base_port
 from tests.docs.pages import CHAPTERS, GUIDE, ROOT, TUTORIALS
 from tests.docs.terminal import terminal
 
@@ -19,6 +20,8 @@ def test_a_tutorial_prints_what_it_shows(page: Path, tmp_path: Path) -> None:
             shell.follow((GUIDE / "README.md").read_text())
         if page.stem == "schedules":
             shell.run(f"cp '{ROOT}'/examples/push_service/pushes.* .")
+        if page.stem == "builds":
+            steps = steps.replace(":8001", f":{free_base_port(1) + 11}")
         if page.stem == "testing":
             for chapter in CHAPTERS:
                 shell.save_files(chapter.read_text())

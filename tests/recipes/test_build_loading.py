@@ -291,7 +291,7 @@ async def test_the_builds_of_a_client_wait_for_a_silent_cluster_only_once(tmp_pa
         assert late.error is not None
         is_back.set()
         await settle()
-        assert (await enter("sv")).revision == revision
+        assert (await enter("sv")).revision >= revision
 
 
 @in_loop

@@ -98,9 +98,10 @@ async def test_followers_wait_for_the_next_version_which_is_computed_once() -> N
 
 @pytest.mark.parametrize("place", ["folder", "codec", "url"])
 @in_loop
-async def test_a_large_result_reaches_followers_and_is_deleted_when_superseded_twice(
-    tmp_path, place
+async def test_a_large_result_reaches_followers_and_is_deleted_when_no_longer_kept(
+    tmp_path, place, monkeypatch
 ) -> None:
+    monkeypatch.setattr("coord.recipes.builds.history.EARLIER_MAX", 1)
     kind = LargeValues if place == "codec" else BlobStore
     cluster, blobs = LocalCluster(), kind(f"file://{tmp_path}" if place == "url" else tmp_path)
     blobs.set_up()
@@ -225,7 +226,10 @@ async def test_a_lost_answer_does_not_cost_the_published_blob(tmp_path) -> None:
 
 
 @in_loop
-async def test_a_slow_follower_gets_the_version_that_superseded_its_own(tmp_path) -> None:
+async def test_a_slow_follower_gets_the_version_that_superseded_its_own(
+    tmp_path, monkeypatch
+) -> None:
+    monkeypatch.setattr("coord.recipes.builds.history.EARLIER_MAX", 1)
     cluster, reading, let = LocalCluster(), threading.Event(), threading.Event()
 
     class Slow(BlobStore):

@@ -112,14 +112,13 @@ async def test_after_three_crashes_only_a_new_wish_starts_another_computation() 
         views = [await stack.enter_async_context(site.follow(name)) for name in "abcde"]
         for view in views:
             await view.until(lambda view=view: "was given up" in str(view.error))
-        await site.build().roll_back()
         restarted = await stack.enter_async_context(site.follow("f"))
         await settle(300)
         assert (len(site.starts), "given up" in str(restarted.error)) == (3, True)
         assert not (await site.client.get("b/line/", prefix=True)).count
         site.how = "work"
         await site.build().rebuild()
-        await restarted.until(lambda: restarted.error is None and restarted.current.version == 4)
+        await restarted.until(lambda: restarted.error is None and restarted.current.version == 3)
 
 
 @pytest.mark.parametrize("raised", [SystemExit, KeyboardInterrupt, asyncio.CancelledError])

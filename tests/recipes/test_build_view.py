@@ -158,8 +158,8 @@ async def test_one_can_go_back_and_forth(tmp_path, padding) -> None:
         await site.build.roll_back()
         assert await reaches(view, 5) == b"3"
     kept = {kv.key for kv in (await site.client.get("b/previous/", prefix=True)).kvs}
-    names = [b"result", *[b"blob"] * (padding == PADDING)]
-    assert kept == {b"b/previous/4/" + name for name in names}
+    names = [b"result", b"stamp", *[b"blob"] * (padding == PADDING)]
+    assert kept == {b"b/previous/%d/%s" % (slot, name) for slot in (1, 3, 4) for name in names}
     for write in site.client.cluster.applied:
         ops.size_bytes(write)  # refuses what is too large for a request
 
@@ -205,7 +205,7 @@ async def test_the_stored_form_of_a_previous_version_stays(tmp_path, file) -> No
     stamp = json.loads(found.pop("b/result/published"))  # see test_build_status.py
     if "withdrawn" in file:
         found["b/result/published"] = json.dumps(stamp | {"unix_ms": 1, "took_ms": 1})
-    assert found == stored
+    assert found.items() >= stored.items()  # tests/workers/builds has the keys added since
 
 
 @in_loop

@@ -1,275 +1,250 @@
-"""The example of a search service: no instance that has reported itself ready fails a search.
+"""The search service example answers every search, whatever happens to builders and servers.
 
-With INDEX_MB=300, the index has that size, and the test takes no short cuts through its waits.
+With INDEX_MB=300, the index has that size.
 """
 
 import contextlib
+import itertools
 import json
-import logging
 import os
-import random
 import signal
 import subprocess
 import sys
 import threading
 from collections import Counter
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 import coord
-from coord.testing.local_cluster import free_base_port, wait_for
+from coord.testing.local_cluster import free_base_port
 from tests.recipes.lone_member import LoneMember
+from tests.violations import guaranteed
+from tests.waiting import TIMEOUT_S, until
 
 httpx = pytest.importorskip("httpx")
-pytest.importorskip("uvicorn")
+psutil = pytest.importorskip("psutil")
+pytest.importorskip("flask")
+pytest.importorskip("gevent")
 pytest.importorskip("gunicorn")
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(1500)]
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "search_service"
-INDEX_MB = int(os.environ.get("INDEX_MB", "0"))
-ATTEMPT = "search/index/result/attempt"
-WAIT_S = 300.0
+INDEX_MB = int(os.environ.get("INDEX_MB", "2"))
+PREFIX = "coord/build/search_index/"
+SERVERS = {"sync": "-w 2", "gevent": "-k gevent", "threads": "--threads 2"}
+PROCESSES = 4
+# The example, with an index library that fails on certain words.
+FRAGILE = """
+import os, signal, indexer
 
-log = logging.getLogger(__name__)
+class Searcher(indexer.Searcher):
+    def __init__(self, path):
+        super().__init__(path)
+        if self.find("raises"):
+            raise LookupError
+        if self.find("crashes"):
+            os.kill(os.getpid(), signal.SIGKILL)
 
-
-class Program:
-    """A process of the example, with its children."""
-
-    def __init__(self, name: str, root: Path, endpoints: str, *command: str) -> None:
-        self.name, self._root, self._command = name, root, command
-        self._variables = {"DOCUMENTS": str(root / "documents"), "BLOBS": str(root / "blobs")}
-        self._variables |= dict.fromkeys(("INDEX", "DRAFT"), str(root / f"{name}.db"))
-        self._variables |= {"COORD_ENDPOINTS": endpoints, "HOME": str(root)}
-
-    def start(self) -> None:
-        with (self._root / "log").open("ab") as output:
-            self._process = subprocess.Popen(
-                [sys.executable, *self._command],
-                cwd=EXAMPLE,
-                env=os.environ | self._variables,
-                stdout=output,
-                stderr=output,
-                start_new_session=True,
-            )
-
-    def kill(self, number: int = signal.SIGKILL) -> None:
-        if self._process.returncode is None:
-            os.killpg(self._process.pid, number)
-            self._process.wait(WAIT_S)
-
-
-class Instance(Program):
-    """A server, and a user who searches it from the moment at which it is ready until it dies."""
-
-    def __init__(self, name: str, root: Path, endpoints: str, http: Any, pool: Any) -> None:
-        self._http, self._pool, self._port = http, pool, free_base_port(1) + 11
-        self.workers, options = {
-            "gunicorn": (2, f"--preload -k asgi -w 2 -t 120 -b 127.0.0.1:{self._port}"),
-            "uvicorn": (1, f"--port {self._port} --no-access-log"),
-        }[name]
-        super().__init__(name, root, endpoints, "-m", name, *options.split(), "search:app")
-        self.searches, self.failures = Counter[int](), list[object]()
-        self.withdrawn = set[int]()
-        self.quiet = threading.Lock()
-        self._is_dying = threading.Event()
-
-    def start(self) -> None:
-        super().start()
-        self._is_dying.clear()
-        self._load = self._pool.submit(self._search)
-
-    def kill(self, number: int = signal.SIGKILL) -> None:
-        self._is_dying.set()
-        try:
-            self._load.result()
-        finally:
-            super().kill(number)
-
-    def ask(self, path: str, method: str = "GET") -> Any:
-        return self._http.request(method, f"http://127.0.0.1:{self._port}{path}")
-
-    def state(self) -> Any:
-        with contextlib.suppress(httpx.ConnectError):
-            return self.ask("/ready").json()
-        return {"version": None, "error": "it does not listen", "process": 0}
-
-    def found(self, words: str) -> Any:
-        return self.ask(f"/search?words={words}").json()["found"]
-
-    def _search(self) -> None:
-        is_ready = False
-        while not self._is_dying.wait(0.1):
-            if not is_ready:
-                is_ready = self.state()["version"] is not None
-                continue
-            with self.quiet:
-                withdrawn, answer = {*self.withdrawn}, self.ask("/search?words=needle").json()
-            if answer.get("found") == ["0.md"] and answer["version"] not in withdrawn:
-                self.searches[answer["version"]] += 1
-            else:
-                self.failures.append(answer)
-
-
-def is_alive(process: int) -> bool:
-    try:
-        os.kill(process, 0)
-    except ProcessLookupError:
-        return False
-    return True
-
-
-def write_documents(root: Path) -> Path:
-    documents, words = root / "documents", random.Random(1)
-    for folder in (documents, root / "blobs"):
-        folder.mkdir()
-    (root / "blobs" / "coord-values").touch()
-    for number in range(40):  # the index is larger than a key
-        text = " ".join(f"w{words.randrange(10**5)}" for _ in range(5000))
-        text += " needle" * (number == 0) + " " * (INDEX_MB * 25_000)
-        (documents / f"{number}.md").write_text(text)
-    return documents
+indexer.Searcher = Searcher
+from search import web
+"""
 
 
 class Site:
-    """A member, two builders, and an instance under each server."""
+    """A member, workers, three gunicorn servers, and a user who keeps searching."""
 
-    def __init__(self, root: Path, stack: contextlib.ExitStack) -> None:
-        self._log, self.documents = root / "log", write_documents(root)
-        options = {"timeout": WAIT_S, "trust_env": False, "headers": {"connection": "close"}}
-        http = stack.enter_context(httpx.Client(**options))
+    def __init__(self, root, stack):
+        self.root = root
+        self.stack = stack
+        self.documents = root / "documents"
+        for name in ("documents", "blobs", "tmp"):
+            (root / name).mkdir()
+        (root / "blobs/coord-values").touch()
+        (root / "fragile.py").write_text(FRAGILE)
+        for number in range(40):
+            text = "needle" * (number == 0) + " " * (INDEX_MB * 25_000)
+            (self.documents / f"{number}.md").write_text(text)
         self.member = stack.enter_context(LoneMember(root))
-        self.client = stack.enter_context(coord.connect(self.member.endpoints, timeout=WAIT_S))
-        self._pool = stack.enter_context(ThreadPoolExecutor(4))
-        place = (root, self.member.endpoints)
-        self._builders = [Program(name, *place, "indexer.py") for name in ("b1", "b2")]
-        self.servers = [Instance(it, *place, http, self._pool) for it in ("uvicorn", "gunicorn")]
-        self.uvicorn, self.gunicorn = self.servers
-        for program in (*self._builders, *self.servers):
-            program.start()
-            stack.callback(program.kill)
+        self.client = stack.enter_context(coord.connect(self.member.endpoints, timeout=TIMEOUT_S))
+        options = {"timeout": TIMEOUT_S, "trust_env": False, "headers": {"connection": "close"}}
+        self.http = stack.enter_context(httpx.Client(**options))
+        self.addresses = {name: f"127.0.0.1:{free_base_port(1) + 11}" for name in SERVERS}
+        self.searches = Counter()
+        self.variables = os.environ | {
+            "DOCUMENTS": str(self.documents),
+            "BLOBS": str(root / "blobs"),
+            "TMPDIR": str(root / "tmp"),
+            "HOME": str(root),
+            "COORD_ENDPOINTS": self.member.endpoints,
+        }
 
-    def until(self, holds: Callable[[], object]) -> None:
-        wait_for(lambda: bool(holds()), WAIT_S, lambda: self._log.read_text()[-5000:])
+    def start(self, command, **variables):
+        with (self.root / "log").open("ab") as log:
+            process = psutil.Popen(
+                [sys.executable, "-m", *command.split()],
+                cwd=EXAMPLE,
+                env=self.variables | variables,
+                stdout=log,
+                stderr=log,
+            )
+        self.stack.callback(kill, process)
+        return process
 
-    def all_workers(self, server: Instance, holds: Callable[[Any], object]) -> set[int]:
-        """Wait until each worker has answered with such a state, and return their processes."""
+    def start_worker(self):
+        return self.start("coord.cli worker start -A indexer -c 1")
 
-        def have_said_so() -> bool:
-            states = self._pool.map(lambda _: server.state(), range(server.workers))
-            seen.update(state["process"] for state in states if holds(state))
-            return len(seen) >= server.workers
+    def start_server(self, name, options=""):
+        address = self.addresses[name]
+        options += f" {SERVERS[name]} -t 0 -b {address} --pythonpath {self.root}"
+        index = str(self.root / f"{name}.db")
+        return self.start(f"gunicorn {options} fragile:web", ADDRESS=address, INDEX=index)
 
-        seen = set[int]()
-        self.until(have_said_so)
-        return seen
+    def coord(self, line):
+        command = [sys.executable, "-m", "coord.cli", *line.split()]
+        return subprocess.run(
+            command, cwd=EXAMPLE, env=self.variables, stdout=subprocess.PIPE, text=True, check=False
+        ).stdout
 
-    def all_serve(self, version: int) -> None:
-        for each in self.servers:
-            self.all_workers(each, lambda it: (it["version"], it["error"]) == (version, None))
-        before = {each: each.searches[version] for each in self.servers}
-        self.until(lambda: all(each.searches[version] > before[each] + 3 for each in before))
+    def until(self, holds):
+        return until(holds, lambda: f"{(self.root / 'log').read_text()[-5000:]} {self.reports()}")
 
-    def all_tell(self, error: str, problem: str) -> None:
-        for each in self.servers:
-            self.all_workers(each, lambda state: error in str(state["error"]))
-        doctor = [sys.executable, "-m", "coord.cli", "doctor", "-w", "json"]
-        said = subprocess.run(
-            [*doctor, "--endpoints", self.member.endpoints], capture_output=True, check=False
+    def keys(self, prefix):
+        return self.client.get(prefix, prefix=True).kvs
+
+    def reports(self):
+        reports = (json.loads(kv.value) for kv in self.keys(PREFIX + "servers/"))
+        return Counter((report["version"], report["problem"]) for report in reports)
+
+    def all_serve(self, version, problem="", processes=PROCESSES):
+        self.until(lambda: self.reports() == {(version, problem): processes})
+
+    def rebuild(self, word):
+        (self.documents / "new.md").write_text(word)
+        assert self.coord("build rebuild search_index")
+
+    def published(self, version):
+        self.until(
+            lambda: [kv.version for kv in self.client.get(PREFIX + "result").kvs] == [version]
         )
-        findings = json.loads(said.stdout)["findings"]
-        (found,) = (each for each in findings if each["about"] == "build search/index/")
-        log.info("the doctor says: %s", found)
-        assert found["problem"] == problem
 
-    def attempt(self) -> Any:
-        return next((json.loads(kv.value) for kv in self.client.get(ATTEMPT).kvs), {})
+    def find(self, name, words):
+        """Return what a server finds, or None if the connection fails."""
+        with contextlib.suppress(httpx.NetworkError, httpx.RemoteProtocolError):
+            response = self.http.get(f"http://{self.addresses[name]}/search?words={words}")
+            return response.raise_for_status().json()["found"]
+        return None
 
-    def stuck_builder(self, number: int) -> Program:
-        def is_stuck() -> bool:
-            attempt, report = self.attempt(), self.uvicorn.ask("/progress").json().get("index", {})
-            now = (attempt.get("number"), attempt.get("builder"), report.get("message"))
-            return now == (number, report.get("by"), "slow.md")
+    def keep_searching(self, stop):
+        """Like a load balancer, ask the next server if a connection fails."""
+        names = itertools.cycle(SERVERS)
+        while not stop.wait(0.05):
+            for name in itertools.islice(names, len(SERVERS)):
+                if (found := self.find(name, "needle")) is not None:
+                    break
+                self.searches["failed over"] += 1
+            self.searches["answered" if found == ["0.md"] else "wrong"] += 1
 
-        self.until(is_stuck)
-        return next(each for each in self._builders if each.name == self.attempt()["builder"])
+    def block_builder(self):
+        """Start a rebuild, and return the pipe from which its builder reads a document."""
 
+        def open_pipe():
+            with contextlib.suppress(OSError):
+                return os.open(pipe, os.O_WRONLY | os.O_NONBLOCK)
+            return None
 
-def crash_hang_and_fail(site: Site) -> None:
-    client, slow = site.client, site.documents / "slow.md"
-    os.mkfifo(slow)  # a builder waits here
-    site.uvicorn.ask("/rebuild", "POST")
-    for number in (1, 2, 3):
-        builder = site.stuck_builder(number)
-        leases = {kv.lease for kv in client.get("search/index/result/running").kvs}
-        builder.kill()  # as the kernel does when memory runs out
-        if not INDEX_MB:
-            client.delete("search/index/progress/", prefix=True)
-            client.revoke(*leases)
-        builder.start()
-    site.all_tell("was given up", "given_up")
+        pipe = self.documents / "slow.md"
+        os.mkfifo(pipe)
+        self.rebuild("stale")
+        descriptor = self.until(open_pipe)
+        pipe.unlink()
+        (self.documents / "new.md").write_text("fresh")
+        return os.fdopen(descriptor, "w")
 
-    site.gunicorn.ask("/rebuild", "POST")
-    builder = site.stuck_builder(1)
-    if not INDEX_MB:
-        client.put(ATTEMPT, json.dumps(site.attempt() | {"started_unix_ms": 1}))
-    site.all_tell("seems to hang", "stalled")
-
-    slow.unlink()
-    slow.mkdir()
-    builder.kill(signal.SIGTERM)
-    builder.start()
-    site.all_tell("IsADirectoryError", "failing")
-    assert "crashes" not in site.attempt()
-    (site.documents / "new.md").write_text("novelty")
-    slow.rmdir()
+    def expire_builder(self):
+        (claim,) = self.keys("coord/queue/index/held/")
+        self.client.revoke(claim.lease)
 
 
-def replace_workers_in_an_outage(site: Site) -> None:
-    uvicorn, gunicorn = site.servers
-    site.member.stop()
-    old = site.all_workers(gunicorn, lambda state: state["error"])
-    with gunicorn.quiet:  # a request that a worker has accepted would die with it
-        for worker in old:
-            os.kill(worker, signal.SIGKILL)
-        site.until(lambda: not any(map(is_alive, old)))
-    site.all_workers(gunicorn, lambda state: state["version"] and state["process"] not in old)
-    uvicorn.kill()
-    uvicorn.start()
-    site.until(lambda: uvicorn.searches[0] > 3)  # from its copy on disk
-    assert [each.found("novelty") for each in site.servers] == [[], []]
-    assert [each.ask("/ready").status_code for each in site.servers] == [200, 200]
-    site.member.start()
+def kill(process):
+    if process.poll() is None:
+        process.suspend()  # or it replaces its children
+        for member in (*process.children(recursive=True), process):
+            with contextlib.suppress(psutil.NoSuchProcess):
+                member.kill()
+        process.communicate()
 
 
-def test_through_a_killed_builder_an_outage_a_restart_in_it_and_a_restore(tmp_path: Path) -> None:
+def publish_two_bad_versions_and_roll_back(site):
+    site.rebuild("raises")
+    site.published(3)
+    site.all_serve(2, "LookupError")
+    site.rebuild("crashes")
+    site.published(4)
+    site.all_serve(2, "LoadCrashed")
+    assert site.coord("doctor -w json").count("on version 2 (LoadCrashed)") == PROCESSES
+    assert "version 5" in site.coord("build rollback search_index --to 2")
+    site.all_serve(5)
+
+
+def kill_one_builder_and_freeze_the_next(site, worker):
+    with site.block_builder():
+        kill(worker)
+        site.expire_builder()
+    worker = site.start_worker()
+    site.published(6)
+    site.all_serve(6)
+    site.until(lambda: not site.keys("coord/queue/index/held/"))
+    with site.block_builder():
+        worker.suspend()  # its child continues, and nobody tells it of the lost lease
+        site.expire_builder()
+    site.until(lambda: not list(site.root.glob("tmp/coord-build-*")))
+    with guaranteed():
+        assert site.client.get(PREFIX + "result").kvs[0].version == 6
+    worker.resume()
+    site.published(7)
+    site.all_serve(7)
+    with guaranteed():
+        assert [site.find(name, "fresh") for name in SERVERS] == [["new.md"]] * 3
+
+
+def test_through_bad_versions_lost_builders_restarts_and_an_outage(tmp_path):
+    def restart(name, options=""):
+        servers[name].send_signal(signal.SIGTERM)
+        servers[name].communicate(timeout=TIMEOUT_S)
+        servers[name] = site.start_server(name, options)
+        site.until(lambda: site.find(name, "fresh"))
+
     with contextlib.ExitStack() as stack:
         site = Site(tmp_path, stack)
-        site.all_serve(1)
-        site.member.save()
-        crash_hang_and_fail(site)
-        site.all_serve(2)
-        assert site.gunicorn.found("novelty") == ["new.md"]
+        servers = {name: site.start_server(name) for name in SERVERS}
+        worker = site.start_worker()
+        site.all_serve(0)
+        assert not site.keys("services/")
+        assert site.coord("job submit search_index -A indexer")
+        site.published(1)
+        site.until(lambda: len(site.keys("services/")) == len(SERVERS))
+        stop = threading.Event()
+        user = stack.enter_context(ThreadPoolExecutor(1)).submit(site.keep_searching, stop)
+        stack.callback(stop.set)
 
-        for each in site.servers:  # two people, who have seen the same fault
-            assert each.ask("/roll-back?version=2", "POST").status_code == 202
-        site.all_serve(3)
-        for each in site.servers:
-            each.withdrawn.add(2)
-        replace_workers_in_an_outage(site)
-        site.all_serve(3)
-
-        for version in (4, 5):  # these delete the blob of the version in the backup
-            (site.documents / "new.md").write_text(f"novelty {version}")
-            site.uvicorn.ask("/rebuild", "POST")
-            site.all_serve(version)
-        for each in site.servers:
-            each.withdrawn.clear()  # the numbers are used again
-        site.member.restore()
+        site.rebuild("good")
+        site.published(2)
         site.all_serve(2)
-    log.info("searches: %s", {each.name: each.searches.total() for each in site.servers})
-    assert [each.failures for each in site.servers] == [[], []]
+        assert not site.searches["failed over"]
+        publish_two_bad_versions_and_roll_back(site)
+        kill_one_builder_and_freeze_the_next(site, worker)
+        restart("sync", "--preload")
+        restart("gevent")
+        site.member.stop()
+        restart("threads")
+        site.member.start()
+        site.rebuild("after the outage")
+        site.published(8)
+        site.all_serve(8, processes=PROCESSES + 1)  # the master that preloads follows too
+    user.result()
+    print(site.searches)
+    with guaranteed():
+        assert site.searches["answered"] > 0
+        assert not site.searches["wrong"]

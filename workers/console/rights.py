@@ -31,6 +31,8 @@ _ACTIONS: dict[str, Callable[[Places], Iterable[bytes]]] = {
     "schedules/run": lambda at: (SchedulePlaces(at).states, at.queues, at.uniques),
     "schedules/cancel": lambda at: (SchedulePlaces(at).backfills, at.queues, at.pipelines),
     "gates": lambda at: (at.gates, at.queues),
+    "builds/rebuild": lambda at: (at.queues, at.uniques, at.limits),
+    "builds/rollback": lambda at: (at.builds,),
     "problems": lambda at: (at.acknowledgements,),
     "jobs/signal": lambda at: (at.signals,),
     "jobs/wake": lambda at: (at.space,),  # a running job is written under its worker's lease

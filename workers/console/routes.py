@@ -10,6 +10,7 @@ from starlette.routing import Match, Route
 
 from coord.workers.console.api import (
     activity,
+    builds,
     calendar,
     celery,
     coordination,
@@ -41,7 +42,7 @@ from coord.workers.console.responses import error_response, get, post
 _RESOURCES = (
     enqueue, job_results, jobs, flows, errors, pipelines, stages, schedules, schedule_actions, runs,
     calendar, gates, queues, celery, workers, statistics, overview, activity, live, coordination,
-    session, sheets, problems,
+    session, sheets, problems, builds,
 )  # fmt: skip
 
 

@@ -7,6 +7,7 @@
     stores        `app.jobs`, `app.flows` and the other blocking stores
     schedules     `app.schedule`, which stores one at once
     declarations  `@app.periodic`, and the gates and limits that workers store
+    builds        `@app.build`
     limit_names   finds misspelt names of limits
     project       warns projects that share the embedded store
     connections   one client for each event loop

@@ -1,10 +1,11 @@
 """The application object, put together from its parts."""
 
+from coord.workers.facade.builds import Builds
 from coord.workers.facade.declarations import Declarations
 from coord.workers.facade.event_handlers import EventHandlers
 
 
-class App(EventHandlers, Declarations):
+class App(Builds, EventHandlers, Declarations):
     """The job functions of one application, and its connections to a cluster.
 
         app = App()

@@ -11,6 +11,7 @@ causes                        groups effects under their cause
 findings, *_findings          the judgement; `coord.diagnostics` has that of members
 acknowledgements, problems    what people say of problems, and the store for that
 relays                        what the relays of outboxes report, and the findings about that
+build_actions                 finds, describes, rebuilds and rolls back a build, for operators
 builds                        the elected builds of the cluster, and the findings about them
 report                        the findings as text, as JSON and as an archive
 """

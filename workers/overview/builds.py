@@ -1,29 +1,44 @@
 """The elected builds of a cluster, for `coord doctor`, the console and the metrics.
 
-Builds belong to no job space. Their builders list them under one prefix, and each user sees those
-that it may read, and is told of the others.
+A build that a job computes is found by its keys in the job space. Other builds are listed under one
+prefix. Each user sees the builds that it may read, and is told of the others.
 """
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from coord.client import ops
 from coord.diagnostics.finding import Finding, error, note, warning
 from coord.durations import span_text
+from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply
-from coord.recipes.builds.status import BEHIND, BESIDE_RESULT, LISTED, RESULT, WANTED, Status
+from coord.recipes.builds.status import (
+    BEHIND,
+    BESIDE_RESULT,
+    LISTED,
+    RESULT,
+    SERVERS,
+    Server,
+    Status,
+    decoded,
+)
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.progress import Progress, rolled_up
+from coord.workers.builds.job_versions import BUILDER, ElectedAttempt
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.states import ENDED, State
+from coord.workers.jobs.store import JobStore
 
 TASKS_MAX = 100  # reports of progress that are read of each build
-VIEWS_MAX = 3  # that are named as behind
+STUCK_MS = 600_000  # a server with an old version is reported after that, even without a problem
+BEHIND_ONLY = "behind"  # the problem of a view that has written only its key under BEHIND
 
 
 @frozen
@@ -35,21 +50,23 @@ class BuildReport:
         status: its version, and the attempts at the next.
         candidates: how many compute or wait in line, also those that record no attempt.
         progress: the first reports under `progress/` of its prefix, by task.
-        behind: how many views fail to receive or load the newest version.
-        first_behind: the names of some of them, each with its cause.
+        servers: the open views, by name. Those of 0.7.0 appear only while they have a problem.
+        function: the job function that computes it; "" if it is not computed by a job.
+        job: the job that was its builder last, if that is still known.
     """
 
     prefix: bytes
     status: Status
     candidates: int = 0
     progress: Mapping[str, Progress] = field(factory=dict)
-    behind: int = 0
-    first_behind: tuple[str, ...] = ()
+    servers: tuple[Server, ...] = ()
+    function: str = ""
+    job: JobStatus | None = None
 
     @property
     def name(self) -> str:
-        """The prefix as text."""
-        return self.prefix.decode(errors="backslashreplace")
+        """The name of its job function, or else its prefix as text."""
+        return self.function or self.prefix.decode(errors="backslashreplace")
 
     @property
     def share_done(self) -> float | None:
@@ -57,9 +74,22 @@ class BuildReport:
         progress = rolled_up(self.progress.values())
         return min(1.0, progress.done / progress.total) if progress.total else None
 
+    def stuck_servers(self, now_unix_ms: int) -> list[Server]:
+        """Return the servers that fail to load the newest version, or are long overdue."""
+        is_overdue = 0 < self.status.stamp.unix_ms < now_unix_ms - STUCK_MS
+        return [
+            server
+            for server in self.servers
+            if server.problem or (is_overdue and server.version not in (0, self.status.version))
+        ]
+
     def state(self, now_unix_ms: int) -> str:
         """Return "current" or "building", or else its problem."""
         status = self.status
+        if self.job is not None and self.job.state is State.DEAD:
+            return "failing"
+        if self.job is not None and self.job.state not in ENDED:
+            return "building"
         if status.is_given_up:
             return "given_up"
         if status.is_slow(now_unix_ms):
@@ -84,45 +114,70 @@ class Builds:
     denied: tuple[bytes, ...] = ()
 
 
-async def read_builds(client: KeyStore) -> Builds:
-    """Return the listed builds."""
-    reports, denied = list[BuildReport](), {LISTED}
+async def read_builds(jobs: JobStore) -> Builds:
+    """Return the builds of a job space, and the listed ones."""
+    of_jobs = jobs.places.builds
+    reports = list[BuildReport]()
+    denied = {LISTED, of_jobs}
+    prefixes = set[bytes]()
 
     async def look(prefix: bytes) -> None:
         with if_permitted():
-            reports.extend(filter(None, [await _read_build(client, prefix)]))
+            reports.extend(filter(None, [await read_report(jobs, prefix)]))
             return
         denied.add(prefix)
 
     with if_permitted():
-        listed, _ = await read_all(client, LISTED, prefix=True)
-        denied.clear()
-        await with_each([key.removeprefix(LISTED) for key in listed], look)
-    return Builds(tuple(sorted(reports, key=lambda it: it.prefix)), tuple(sorted(denied)))
+        listed, _ = await read_all(jobs.client, LISTED, prefix=True)
+        denied.remove(LISTED)
+        prefixes.update(key.removeprefix(LISTED) for key in listed)
+    with if_permitted():
+        start = of_jobs
+        end = ops.prefix_end(of_jobs)
+        while first := only(await jobs.client.get(start, range_end=end, limit=1, keys_only=True)):
+            prefix = of_jobs + first.key.removeprefix(of_jobs).partition(b"/")[0] + b"/"
+            prefixes.add(prefix)
+            start = ops.prefix_end(prefix)
+        denied.remove(of_jobs)
+    await with_each(sorted(prefixes), look)
+    return Builds(tuple(sorted(reports, key=lambda report: report.name)), tuple(sorted(denied)))
+
+
+async def read_report(jobs: JobStore, prefix: bytes) -> BuildReport | None:
+    """Return a build, with its job if it has one; None if it does not exist."""
+    report = await _read_keys(jobs.client, prefix)
+    if not prefix.startswith(jobs.places.builds):
+        return report if report.status != Status() else None
+    builder = decoded(only(await jobs.client.get(prefix + BUILDER)), ElectedAttempt)
+    if builder is None and report == BuildReport(prefix, Status()):
+        return None
+    function = prefix.removeprefix(jobs.places.builds).removesuffix(b"/").decode(errors="replace")
+    return evolve(report, function=function, job=await jobs.find(builder.job) if builder else None)
 
 
 async def read_build(client: KeyStore, prefix: bytes) -> BuildReport | None:
     """Return a build; None if it was deleted, or may not be read. One request."""
     with if_permitted():
-        return await _read_build(client, prefix)
+        report = await _read_keys(client, prefix)
+        return report if report.status != Status() else None
     return None
 
 
-async def _read_build(client: KeyStore, prefix: bytes) -> BuildReport | None:
+async def _read_keys(client: KeyStore, prefix: bytes) -> BuildReport:
     tasks = prefix + b"progress/"
     reads = [
         ops.get(prefix + b"line/", prefix=True, count_only=True),
         ops.get(tasks, prefix=True, limit=TASKS_MAX),
-        ops.get(prefix + BEHIND, prefix=True, count_only=True),
-        ops.get(prefix + BEHIND, prefix=True, limit=VIEWS_MAX),
+        ops.get(prefix + BEHIND, prefix=True),
+        ops.get(prefix + SERVERS, prefix=True),
         ops.get(prefix + RESULT, keys_only=True),
         *(ops.get(prefix + name) for name in BESIDE_RESULT),
     ]
     replies = (await client.txn(success=reads)).replies
-    line, reports, behind, views, *keys = (each for each in replies if isinstance(each, RangeReply))
+    line, reports, behind, servers, *keys = (
+        each for each in replies if isinstance(each, RangeReply)
+    )
     status = Status.of(prefix, {kv.key: kv for each in keys for kv in each.kvs})
-    if status == Status():
-        return None
     progress = {}
     for kv in reports.kvs:
         try:
@@ -130,8 +185,18 @@ async def _read_build(client: KeyStore, prefix: bytes) -> BuildReport | None:
         except UNREADABLE:
             continue  # not a report
         progress[kv.key.removeprefix(tasks).decode(errors="replace")] = report
-    named = sorted(kv.value.decode(errors="replace") for kv in views.kvs)
-    return BuildReport(prefix, status, line.count, progress, behind.count, tuple(named))
+    return BuildReport(prefix, status, line.count, progress, _servers(servers.kvs, behind.kvs))
+
+
+def _servers(reports: Iterable[KeyValue], behind: Iterable[KeyValue]) -> tuple[Server, ...]:
+    by_id = {
+        kv.key.rpartition(b"/")[2]: Server(kv.value.decode(errors="replace"), 0, BEHIND_ONLY)
+        for kv in behind
+    }
+    for kv in reports:
+        if server := decoded(kv, Server):
+            by_id[kv.key.rpartition(b"/")[2]] = server
+    return tuple(sorted(by_id.values(), key=lambda server: server.name))
 
 
 def build_findings(builds: Builds, now_unix_ms: int) -> Iterator[Finding]:
@@ -143,8 +208,8 @@ def build_findings(builds: Builds, now_unix_ms: int) -> Iterator[Finding]:
         yield note(about, f"{was} not checked: this user may not read {name}; as root, run {grant}")
     for build in builds.reports:
         status, problem = build.status, build.state(now_unix_ms)
-        if build.behind:
-            text = f"{_behind(build)}; {_in_use(status, now_unix_ms)}"
+        if stuck := build.stuck_servers(now_unix_ms):
+            text = f"{_behind(stuck)}; {_in_use(status, now_unix_ms)}"
             yield warning(f"build {build.name}", text).named("behind", status.revision)
         if problem in ("current", "building"):
             continue
@@ -153,18 +218,26 @@ def build_findings(builds: Builds, now_unix_ms: int) -> Iterator[Finding]:
         yield say(f"build {build.name}", text, status.error).named(problem, status.revision)
 
 
-def _behind(build: BuildReport) -> str:
-    views = "1 view" if build.behind == 1 else f"{build.behind} views"
-    more = " and others" if build.behind > len(build.first_behind) else ""
-    return f"{views} cannot use the newest version: {', '.join(build.first_behind)}{more}"
+def _behind(stuck: list[Server]) -> str:
+    def describe(server: Server) -> str:
+        version = f" on version {server.version}" if server.version else ""
+        problem = "" if server.problem == BEHIND_ONLY else f" ({server.problem or 'still loading'})"
+        return server.name + version + problem
+
+    count = "1 server" if len(stuck) == 1 else f"{len(stuck)} servers"
+    return f"{count} cannot use the newest version: {', '.join(map(describe, stuck))}"
 
 
 def _trouble(build: BuildReport, problem: str, now_unix_ms: int) -> str:
     status, attempt = build.status, build.status.attempt
+    if build.job is not None and problem == "failing":
+        return f"its last job failed (see coord job show {build.job.id})"
+    if build.function:
+        return f"no job is computing a version (run coord build rebuild {build.name})"
     if attempt is None or problem == "unbuilt":
         return "a version is wanted, and no builder runs"
     if problem == "given_up":
-        again = shlex.join(("coord", "put", build.name + WANTED.decode(), ""))
+        again = shlex.join(("coord", "build", "rebuild", build.name))
         lost = f"was given up after the loss of {status.crashes} builders, last {attempt.builder}"
         return f"{lost} (to try again: {again})"
     if problem == "stalled":

@@ -187,7 +187,7 @@ async def quick_facts(store: JobStore, overview: Overview) -> Facts:
         abandoned=tuple(await read_abandoned(store.client, SchedulePlaces(store.places))),
         runs=await read_run_health(store.site, overview.schedules),
         acknowledgements=await read_acknowledgements(store.site),
-        builds=await read_builds(store.client),
+        builds=await read_builds(store),
         successes=await read_last_successes(site),
         expiries=await _expiries(site),
     )

@@ -92,7 +92,8 @@ def role_findings(facts: RoleFacts, places: Places) -> Iterator[Finding]:
 
 def unwatched_builds(facts: RoleFacts, places: Places, builds: Builds) -> Iterator[Finding]:
     """Yield the builds that the metrics leave out, because a steward may not read them."""
-    if not (facts.needs_log_ins and builds.reports):
+    listed = [build.prefix for build in builds.reports if not build.function]
+    if not (facts.needs_log_ins and listed):
         return
     granted = {each.before.name: each.before.permissions for each in facts.roles}
     of_workers = facts.of_kind("worker", places)
@@ -101,7 +102,7 @@ def unwatched_builds(facts: RoleFacts, places: Places, builds: Builds) -> Iterat
         if role is None or ROOT in user.roles:
             continue
         rights = Rights([each for name in user.roles for each in granted.get(name, ())])
-        for prefix in (LISTED, *(each.prefix for each in builds.reports)):
+        for prefix in (LISTED, *listed):
             if not rights.may_read(prefix, prefix_end(prefix)):
                 which = "any build" if prefix == LISTED else "that build"
                 text = f"may not read {_text(prefix)}, so its workers have no metrics or alerts for"

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import ReadOp, WriteOp
+from coord.recipes.parts.threads import running_threads
 from coord.testing.local import LocalClient, LocalCluster
 from coord.workers.app.context import current_job
 from coord.workers.codecs.sealing import seal
@@ -155,6 +156,8 @@ class KitWorld:
                 if self._run_over is not None and not is_for_job:
                     either = (waiting, self._run_over)
                     await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+                elif threads := running_threads():  # a build is stored or loaded
+                    await asyncio.wait((waiting, *threads), return_when=asyncio.FIRST_COMPLETED)
                 elif not has_run:
                     await self.run()
                     has_run = True

@@ -6,6 +6,7 @@ job_wait, bars                       wait for jobs, with progress bars
 job_flows, job_history, job_check    the commands for durable functions
 console, outbox                      `coord console` and `coord outbox`
 workers/, schedules/, pipelines/     `coord worker`, `schedule` and `pipeline`
+build                                `coord build`
 queues/                              `coord queue`, `gate`, `limit` and `quota`
 declarations/                        `coord apply`, `diff`, `export` and `subscription`
 health/                              `coord doctor`, `top`, `errors`, `activity` and `acknowledge`

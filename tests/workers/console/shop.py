@@ -193,6 +193,7 @@ def paths(served: Served) -> dict[str, str]:
         "queue": "queues/payments", "activity": "activity", "search": "jobs?text=ann",
         "keys": "keys?prefix=config/", "key": "keys?key=config/checkout", "leases": "leases",
         "lease": f"leases/{FIRST_LEASE:x}", "locks": "locks", "services": "services",
+        "builds": "builds",
         "members": "members", "everything": "search?text=re",
         "gate": "gates/release", "new-gate": "gates/new", **served.do(find),
     }  # fmt: skip

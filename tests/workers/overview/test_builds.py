@@ -110,7 +110,7 @@ async def test_a_build_that_was_given_up_is_an_error_with_its_remedy(monkeypatch
         await view.until(lambda: "given up" in str(view.error))
     ((severity, problem, text),) = await site.said()
     assert (severity, problem) == ("error", "given_up")
-    assert "coord put b/result/wanted ''" in text
+    assert "coord build rebuild b/" in text
     await site.client.delete("b/", prefix=True)
     assert (await site.said(), await site.metrics()) == ([], {})
 
@@ -133,9 +133,9 @@ async def test_builds_that_may_not_be_read_are_named(denied, about, prefix, monk
         raise Refused("permission denied", ErrorCode.PERMISSION_DENIED)
 
     site = await Site().start()
-    assert not list(build_findings(await read_builds(site.client), 0))
+    assert not list(build_findings(await read_builds(site.jobs), 0))
     monkeypatch.setattr(site.client, denied, deny)
-    (found,) = build_findings(await read_builds(site.client), 0)
+    found, *_ = build_findings(await read_builds(site.jobs), 0)
     assert (found.severity.value, found.about) == ("note", about)
     assert found.text.endswith(f"coord role grant ROLE read --prefix {prefix}")
 
@@ -143,7 +143,7 @@ async def test_builds_that_may_not_be_read_are_named(denied, about, prefix, monk
 @in_loop
 async def test_workers_that_may_not_read_a_build_are_named_until_they_may() -> None:
     site = await Site().start()
-    places, builds = site.jobs.places, await read_builds(site.client)
+    places, builds = site.jobs.places, await read_builds(site.jobs)
 
     def advice(*readable: str) -> list[str]:
         recipe = RoleRecipe("worker", places.space)
@@ -169,7 +169,7 @@ async def test_a_view_is_named_for_as_long_as_its_load_fails(tmp_path, end) -> N
     async with site.build.follow(name="n1", into=tmp_path / "index", load=load) as view:
         await view.until(lambda: "customer 7" in str(view.error))
         await settle(300)
-        text = "1 view cannot use the newest version: n1 (LookupError); version 1 is 1 h old"
+        text = "1 server cannot use the newest version: n1 (LookupError); version 1 is 1 h old"
         assert await site.said() == [("warning", "behind", text)]
         if end == "mended":
             await site.build.take_part(None, lambda _: "new", after=await site.build.revision())

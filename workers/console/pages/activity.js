@@ -9,7 +9,7 @@ import { offerButton } from "./questions.js";
 import { undoOfferButton } from "./schedule_undo.js";
 
 const WITH_ICONS = ["job", "queue", "schedule", "gate", "pipeline", "worker"];
-const WITHOUT_PAGES = { limit: "/queues", worker: "/workers" };
+const WITHOUT_PAGES = { build: "/builds", limit: "/queues", worker: "/workers" };
 
 export const topic = "activity";
 export const title = () => "Activity";

@@ -1,6 +1,7 @@
 // Locks, semaphores and elections, with their holders and waiters, and elected builds.
 
 import { get } from "./api.js";
+import { buildBadge } from "./builds.js";
 import { h } from "./dom.js";
 import { badge, elapsedTime, emptyText, facts, pageHeader, pill, progressText, relativeTime } from "./components.js";
 import { folderLink, leaseLink, pager, partialNote, prefixForm, withQuery } from "./coordination.js";
@@ -9,14 +10,6 @@ import { icon } from "./icons.js";
 
 const PAGE_LOCKS = 25;
 const KINDS = { exclusive: "lock or election", "read-write": "read-write lock", semaphore: "semaphore" };
-const BUILD_STATES = {
-  current: ["healthy", "up to date"],
-  building: ["running", "building"],
-  failing: ["warning", "failing"],
-  stalled: ["warning", "seems to hang"],
-  unbuilt: ["warning", "no builder runs"],
-  given_up: ["error", "given up"],
-};
 const TASKS_SHOWN = 5;
 
 export const hasSamples = true;
@@ -58,7 +51,6 @@ export const view = (data, route, { go, refresh }) => [
 ];
 
 function buildCard(build) {
-  const [tone, label] = BUILD_STATES[build.state];
   const task = ([name, report]) => h("p", { "data-key": name }, h("small", null, name), progressText(report));
   return h(
     "section",
@@ -71,7 +63,7 @@ function buildCard(build) {
       h("small", null, "build"),
     ),
     facts(
-      ["state", h("span", { class: "badge", "data-state": tone }, label)],
+      ["state", buildBadge(build)],
       ["version", build.version ? formatNumber(build.version) : "none"],
       ["published", relativeTime(build.published_unix_ms)],
       ["last computation", build.took_ms > 0 && formatShortDuration(build.took_ms)],

@@ -200,7 +200,7 @@ function subject(need) {
     schedule: `/schedules/${name}`,
     gate: `/gates/${name}`,
     pipeline: `/pipelines/${name}`,
-    build: `/locks?prefix=${encodeURIComponent(name)}`,
+    build: "/builds",
     worker: "/workers",
     member: "/members",
   }[kind];

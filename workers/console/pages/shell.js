@@ -8,7 +8,7 @@ import { icon } from "./icons.js";
 const GROUPS = {
   "": { "": "Overview", activity: "Activity" },
   Work: { jobs: "Jobs", errors: "Errors", queues: "Queues", functions: "Functions", workers: "Workers" },
-  Automation: { schedules: "Schedules", pipelines: "Pipelines", gates: "Gates" },
+  Automation: { schedules: "Schedules", pipelines: "Pipelines", gates: "Gates", builds: "Builds" },
   Coordination: {
     keys: "Keys",
     leases: "Leases",

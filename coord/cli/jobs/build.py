@@ -1,0 +1,145 @@
+"""`coord build`: show builds and their servers, rebuild them, and roll them back."""
+
+from typing import Any
+
+import click
+
+from coord.cli.jobs.parts.application import using_catalog
+from coord.cli.jobs.parts.job_store import with_job_store
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.durations import span_text
+from coord.workers.jobs.store import JobStore
+from coord.workers.overview import build_actions
+from coord.workers.overview.builds import read_builds
+
+
+@click.group(name="build")
+def build() -> None:
+    """Show, rebuild and roll back builds.
+
+    A build is a result, such as a search index, that one worker computes and all servers load. Its
+    NAME is that of a function with @app.build, or the key prefix of a coord.recipes.Build.
+
+    \b
+    Example:
+        coord build list
+    """
+
+
+@build.command(name="list")
+@write_out()
+@with_job_store
+async def list_(store: JobStore, form: Format) -> None:
+    """List builds with their newest version.
+
+    \b
+    Example:
+        coord build list -w json
+    """
+    builds = await read_builds(store)
+    now_unix_ms = store.site.timer.now_unix_ms()
+    rows = [
+        {
+            "name": report.name,
+            "state": report.state(now_unix_ms),
+            "version": report.status.version,
+            "servers": len(report.servers),
+            "behind": sum(server.version != report.status.version for server in report.servers),
+        }
+        for report in builds.reports
+    ]
+    if form is Format.JSON:
+        print_json(rows)
+    else:
+        print_table(("name", "state", "version", "servers", "behind"), map(dict.values, rows))
+    for prefix in builds.denied:
+        name = prefix.decode(errors="backslashreplace")
+        click.echo(f"coord: builds may be missing, because you may not read {name}", err=True)
+
+
+@build.command(name="show")
+@click.argument("name")
+@write_out()
+@with_job_store
+async def show(store: JobStore, form: Format, name: str) -> None:
+    """Show the versions of a build, and its servers.
+
+    Each process that follows the build is listed with the version that it uses, and with the reason
+    if it cannot load the newest one.
+
+    \b
+    Example:
+        coord build show search_index
+    """
+    shown = await build_actions.describe_build(store, await build_actions.find_build(store, name))
+    if form is Format.JSON:
+        print_json(shown)
+        return
+    job = f" (last job: {shown['job']})" if shown["job"] else ""
+    click.echo(f"{shown['name']}: {shown['state']}{job}")
+    now_unix_ms = store.site.timer.now_unix_ms()
+    versions = [_version_row(version, now_unix_ms) for version in shown["versions"]]
+    print_table(("version", "state", "bytes", "age"), versions)
+    servers = [(row["name"], row["version"] or "-", row["problem"]) for row in shown["servers"]]
+    print_table(("server", "version", "problem"), servers)
+
+
+@build.command(name="rebuild")
+@click.argument("name")
+@write_out()
+@with_job_store
+async def rebuild(store: JobStore, form: Format, name: str) -> None:
+    """Request a new version, without waiting for it.
+
+    If a job computes the build, this prints the ID of that job.
+
+    \b
+    Example:
+        coord build rebuild search_index
+    """
+    report = await build_actions.find_build(store, name)
+    async with using_catalog(store.client, store.places) as catalog:
+        job_id = await build_actions.rebuild(store, report, catalog)
+    if form is Format.JSON:
+        print_json({"name": report.name, "job": job_id})
+    else:
+        click.echo(job_id or f"requested a new version of {report.name}")
+
+
+@build.command(name="rollback")
+@click.argument("name")
+@click.option(
+    "--to",
+    type=click.IntRange(1),
+    required=True,
+    metavar="VERSION",
+    help="The version to return to; coord build show lists them.",
+)
+@write_out()
+@with_job_store
+async def rollback(store: JobStore, form: Format, name: str, to: int) -> None:
+    """Return all servers to an earlier version.
+
+    That version is published again under the next number, and all versions after it are withdrawn.
+    Rebuilds that are waiting or running are cancelled. Later ones still run, so pause the build's
+    queue until its input is fixed. Repeating the command changes nothing.
+
+    \b
+    Example:
+        coord build rollback search_index --to 1
+    """
+    report = await build_actions.find_build(store, name)
+    version = await build_actions.roll_back(store, report, to)
+    if form is Format.JSON:
+        print_json({"name": report.name, "version": version, "rollback_to": to})
+    else:
+        click.echo(f"{report.name}: version {version} has the content of version {to}")
+
+
+def _version_row(version: dict[str, Any], now_unix_ms: int) -> tuple[object, ...]:
+    state = version["state"]
+    if version["rollback_to"]:
+        state += f", rollback to {version['rollback_to']}"
+    published_unix_ms = version["published_unix_ms"]
+    age = span_text(max(0, now_unix_ms - published_unix_ms)) if published_unix_ms else "-"
+    return version["version"], state, f"{version['size_bytes']:,}", age

@@ -1,0 +1,111 @@
+"""One attempt of a build's job: it is elected, and publishes its result under its claim.
+
+An attempt is elected by writing the key `builder`, which requires that the claim of the attempt
+named there has ended. Its publication requires its own claim, so an attempt whose worker has lost
+its lease publishes nothing. A job that was requested before the last rollback is skipped.
+"""
+
+from functools import partial
+from pathlib import Path
+from typing import Self, cast
+
+import msgspec
+from attrs import frozen
+
+from coord.client import ops
+from coord.client.retrying import until_answered
+from coord.protocol.requests import Compare
+from coord.recipes.builds.status import ROLLBACK, decoded
+from coord.recipes.builds.versions import Newest, ResultWithdrawn
+from coord.recipes.parts.interfaces import only
+from coord.workers.app.context import Context, Linked, NoRetry, Skip, Snooze
+from coord.workers.builds.job_versions import ElectedAttempt, JobVersions
+from coord.workers.jobs.job import JobId, enqueued_revision
+
+AGAIN_S = 2
+_ROLLED_BACK = "the build was rolled back after this rebuild was requested"
+
+
+@frozen
+class BuildAttempt:
+    """An elected attempt. Its `token`, the revision of its election, is in the name of its blob."""
+
+    _versions: JobVersions
+    _guards: tuple[Compare, ...]
+    _token: int
+    _before: Newest
+    _started_unix_ms: int
+
+    @classmethod
+    async def begin(cls, versions: JobVersions, context: Context) -> Self:
+        """Elect the running attempt.
+
+        Raises:
+            Snooze: another attempt is the builder, or this one has lost its claim.
+            Skip: a rollback has cancelled the request.
+            StorageUnavailable: the result could not be stored.
+        """
+        own = ElectedAttempt(context.stored_id, cast("Linked", context._running).claim_token)
+        if not own.claim_token:
+            raise NoRetry("this worker was started with coord 0.7.0; restart it to run builds")
+        guards, token = await until_answered(partial(_elect, versions, own))
+        # In this order, every rollback is either seen now or makes the publication fail.
+        before = await until_answered(versions.newest)
+        if await until_answered(partial(_is_cancelled_by_rollback, versions, context)):
+            raise Skip(_ROLLED_BACK)
+        await versions.tidy(token)
+        await versions.check_blobs(before)
+        return cls(versions, guards, token, before, versions.timer.now_unix_ms())
+
+    async def publish(self, result: Path) -> int:
+        """Publish a result, and return the number of its version. Errors as for `begin`."""
+        versions = self._versions
+        old = self._before.found
+        try:
+            content = await versions.store(result, self._token, old)
+        except ResultWithdrawn as error:
+            raise NoRetry(str(error)) from None
+        took_ms = max(1, versions.timer.now_unix_ms() - self._started_unix_ms)
+        request = self._before.status.wish
+        found = await until_answered(
+            partial(versions.replace, old, content, took_ms, self._guards, request)
+        )
+        await versions.discard_unless_published(content, old, found)
+        if found is None or found.content != content or (old and found.revision == old.revision):
+            # The next attempt finds out whether the request still stands.
+            raise Snooze(after=0)
+        await versions.tidy(self._token)
+        return found.version
+
+
+async def _elect(versions: JobVersions, own: ElectedAttempt) -> tuple[tuple[Compare, ...], int]:
+    """Make an attempt the builder. Return the conditions of its publication, and its token."""
+    jobs = versions.jobs
+    key = versions.builder_key
+    status = await jobs.find(own.job)
+    last = only(await jobs.client.get(key))
+    other = decoded(last, ElectedAttempt)
+    if status is None or (other and other != own and await other.is_running(jobs)):
+        raise Snooze(after=AGAIN_S)
+    has_claim = ops.created(status.kv.key, "==", own.claim_token)
+    is_unchanged = ops.modified(key, "==", last.mod_revision if last else 0)
+    reply = await jobs.client.txn(
+        [has_claim, is_unchanged], [ops.put(key, msgspec.json.encode(own))]
+    )
+    if not reply.succeeded:
+        raise Snooze(after=AGAIN_S)
+    is_not_cancelled = ops.missing(jobs.places.cancel(status.id))
+    return (has_claim, ops.modified(key, "==", reply.revision), is_not_cancelled), reply.revision
+
+
+async def _is_cancelled_by_rollback(versions: JobVersions, context: Context) -> bool:
+    rollback = only(await versions.client.get(versions.prefix + ROLLBACK))
+    if rollback is None:
+        return False
+    requested = enqueued_revision(JobId.parse(context.id).item.encode())
+    if unique := context.job.unique:
+        # A call that joins a waiting job rewrites this entry.
+        entry_key = versions.jobs.places.unique(unique) + context.stored_id.encode()
+        if entry := only(await versions.client.get(entry_key)):
+            requested = entry.mod_revision
+    return requested < rollback.mod_revision

@@ -1,0 +1,76 @@
+"""The keys of a build that a job computes: those of any build, and `builder`."""
+
+import logging
+from collections.abc import Awaitable, Callable
+
+import msgspec
+
+from coord.errors import CoordError
+from coord.recipes.blobs import BlobStore
+from coord.recipes.builds.publications import Publication
+from coord.recipes.builds.status import decoded
+from coord.recipes.builds.versions import Versions
+from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+
+BUILDER = b"builder"
+
+log = logging.getLogger("coord.workers")
+
+
+class ElectedAttempt(msgspec.Struct, frozen=True):
+    """The value of `builder`: the attempt that was elected last. It leads while its claim lasts.
+
+    Attributes:
+        job: the id of its job.
+        claim_token: the token of its claim.
+    """
+
+    job: str
+    claim_token: int
+
+    async def is_running(self, jobs: JobStore) -> bool:
+        """Tell whether its claim still exists."""
+        status = await jobs.find(self.job)
+        if status is None or status.state is not State.HELD:
+            return False
+        return status.kv.create_revision == self.claim_token
+
+
+class JobVersions(Versions):
+    """The versions that the job function `name` computes. `enqueue` requests another."""
+
+    is_listed = False
+
+    def __init__(
+        self,
+        jobs: JobStore,
+        name: str,
+        blobs: BlobStore | None = None,
+        enqueue: Callable[[], Awaitable[object]] | None = None,
+    ) -> None:
+        super().__init__(jobs.client, jobs.places.build(name), blobs)
+        self.jobs = jobs
+        self.timer = jobs.site.timer
+        self.builder_key = self.prefix + BUILDER
+        self._enqueue = enqueue
+
+    async def report_lost(self, revision: int) -> None:
+        """Enqueue the job, because the data of the version of `revision` are lost."""
+        if self._enqueue and (await self.client.txn(self.may_rebuild(revision))).succeeded:
+            await self._enqueue()
+
+    async def roll_back(
+        self, version: int | None, to: int | None, *, verifies: bool = True
+    ) -> Publication:
+        """Roll back, and cancel the attempt that is running, to free its worker."""
+        published = await super().roll_back(version, to, verifies=verifies)
+        try:
+            builder = decoded(only(await self.client.get(self.builder_key)), ElectedAttempt)
+            is_earlier = builder is not None and builder.claim_token < published.revision
+            if builder and is_earlier and await builder.is_running(self.jobs):
+                await self.jobs.cancel(builder.job, "the build was rolled back")
+        except CoordError as error:
+            log.warning("the running rebuild was not stopped, but cannot publish: %s", error)
+        return published

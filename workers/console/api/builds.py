@@ -1,0 +1,76 @@
+"""Show builds with their versions and servers; rebuild them and roll them back."""
+
+from typing import Annotated, Any
+
+import msgspec
+from starlette.requests import Request
+
+from coord.workers.console.console import console_of
+from coord.workers.console.operation import Body, operation
+from coord.workers.console.responses import catalog_of
+from coord.workers.overview import build_actions
+from coord.workers.overview.builds import read_builds
+
+Name = Annotated[str, msgspec.Meta(min_length=1, max_length=500)]
+Version = Annotated[int, msgspec.Meta(ge=1, le=2**63 - 1)]
+_VERSION = {
+    "version": int,
+    "state": str,
+    "rollback_to": int,
+    "can_roll_back": bool,
+    "published_unix_ms": int,
+    "size_bytes": int,
+}
+_BUILD = {
+    "name": str,
+    "state": str,
+    "version": int,
+    "job": str,
+    "versions": [_VERSION],
+    "servers": [{"name": str, "version": int, "problem": str}],
+}
+
+
+class Rebuild(Body, frozen=True):
+    """The build to compute again: the name of its job function, or its key prefix."""
+
+    name: Name
+
+
+class BuildRollback(Body, frozen=True):
+    """A rollback.
+
+    Attributes:
+        name: the name of the build's job function, or its key prefix.
+        to: the version to return to.
+        newest: the newest version that the caller has seen; a later one rejects the rollback.
+    """
+
+    name: Name
+    to: Version
+    newest: Version | None = None
+
+
+@operation("GET /builds", answer={"builds": [_BUILD], "is_partial": bool})
+async def list_builds(request: Request) -> dict[str, Any]:
+    """Return all builds with their kept versions, and the version that each server uses."""
+    jobs = console_of(request).jobs
+    builds = await read_builds(jobs)
+    described = [await build_actions.describe_build(jobs, build) for build in builds.reports]
+    return {"builds": described, "is_partial": bool(builds.denied)}
+
+
+@operation("POST /builds/rebuild", answer={"job": str})
+async def rebuild(request: Request, body: Rebuild) -> dict[str, Any]:
+    """Request a new version of a build. `job` is empty if no job computes it."""
+    jobs = console_of(request).jobs
+    build = await build_actions.find_build(jobs, body.name)
+    return {"job": await build_actions.rebuild(jobs, build, await catalog_of(request))}
+
+
+@operation("POST /builds/rollback", answer={"version": int})
+async def roll_back_build(request: Request, body: BuildRollback) -> dict[str, Any]:
+    """Publish an earlier version again, withdraw all later ones, and cancel earlier rebuilds."""
+    jobs = console_of(request).jobs
+    build = await build_actions.find_build(jobs, body.name)
+    return {"version": await build_actions.roll_back(jobs, build, body.to, body.newest)}

@@ -1,0 +1,89 @@
+// Builds with their versions and servers, and buttons to rebuild and roll back.
+
+import { get } from "./api.js";
+import { h } from "./dom.js";
+import { actionButton, emptyText, link, pageHeader, relativeTime, table } from "./components.js";
+import { partialNote, withQuery } from "./coordination.js";
+import { formatNumber } from "./format.js";
+
+const STATES = {
+  current: ["healthy", "up to date"],
+  building: ["running", "building"],
+  failing: ["warning", "failing"],
+  stalled: ["warning", "seems to hang"],
+  unbuilt: ["warning", "no builder runs"],
+  given_up: ["error", "given up"],
+};
+
+export const hasSamples = true;
+export const title = () => "Builds";
+export const load = () => get("/api/v1/builds");
+
+export const view = (data, _route, { refresh }) => [
+  pageHeader(title()),
+  partialNote(data),
+  data.builds.length
+    ? data.builds.map((build) => buildSection(build, refresh))
+    : emptyText("There are no builds. A build computes one result for all servers, such as a search index."),
+];
+
+/** The state of a build. */
+export function buildBadge({ state }) {
+  const [tone, label] = STATES[state];
+  return h("span", { class: "badge", "data-state": tone }, label);
+}
+
+function buildSection(build, refresh) {
+  const { name } = build;
+  const options = { subject: `build ${name}`, onDone: refresh };
+  const rollbackButton = ({ version }) =>
+    actionButton(
+      `Roll back to ${version}`,
+      "/api/v1/builds/rollback",
+      { name, to: version, newest: build.version },
+      {
+        ...options,
+        question: `Return all servers of ${name} to version ${version}?`,
+        details: h(
+          "p",
+          null,
+          "All later versions are withdrawn, and rebuilds that are waiting or running are cancelled. ",
+          "Future rebuilds still run, including scheduled ones.",
+        ),
+      },
+    );
+  const versionColumns = [
+    ["Version", (row) => String(row.version)],
+    ["State", (row) => row.state + (row.rollback_to ? `, rollback to ${row.rollback_to}` : "")],
+    ["Published", (row) => relativeTime(row.published_unix_ms)],
+    ["Bytes", (row) => formatNumber(row.size_bytes)],
+    ["", (row) => row.can_roll_back && rollbackButton(row)],
+  ];
+  const serverColumns = [
+    ["Server", (row) => row.name],
+    ["Version", (row) => String(row.version || "none")],
+    ["Status", (row) => serverBadge(row, build)],
+  ];
+  return h(
+    "section",
+    { "data-key": name },
+    h("h2", null, name, " ", buildBadge(build)),
+    h(
+      "p",
+      { class: "acts" },
+      actionButton("Rebuild", "/api/v1/builds/rebuild", { name }, { ...options, done: `Requested a rebuild of ${name}` }),
+      build.job && link(`/jobs/${build.job}`, "Last job"),
+      name.includes("/") && link(withQuery("/locks", { prefix: name }), "Attempts and progress"),
+    ),
+    build.versions.length > 0 && table(`Versions of ${name}`, versionColumns, build.versions, (row) => row.version),
+    build.servers.length
+      ? table(`Servers of ${name}`, serverColumns, build.servers, (row) => build.servers.indexOf(row))
+      : emptyText("No server reports that it follows this build."),
+  );
+}
+
+function serverBadge({ version, problem }, build) {
+  if (problem) return h("span", { class: "badge", "data-state": "warning" }, problem);
+  if (version && version === build.version) return buildBadge({ state: "current" });
+  return h("span", { class: "badge", "data-state": "running" }, build.version ? "loading" : "waiting");
+}

@@ -1,0 +1,88 @@
+"""What `coord build` and the console do with a build: find, describe, rebuild and roll back."""
+
+from typing import Any
+
+import msgspec
+
+from coord.errors import ErrorCode, Refused
+from coord.recipes.build import Build
+from coord.recipes.builds.history import History
+from coord.recipes.builds.publications import Publication
+from coord.recipes.builds.versions import Versions
+from coord.workers.app.catalog import Catalog
+from coord.workers.builds.job_versions import JobVersions
+from coord.workers.jobs.store import JobStore
+from coord.workers.overview.builds import BuildReport, read_builds, read_report
+
+
+async def find_build(jobs: JobStore, name: str) -> BuildReport:
+    """Return the build of the job function `name`, or else that with the key prefix `name`.
+
+    Raises:
+        Refused: there is none, or the user may not read it.
+    """
+    build = await read_report(jobs, jobs.places.build(name))
+    try:
+        build = build or await read_report(jobs, name.encode())
+    except Refused:
+        if name.endswith("/"):  # any other is more likely a misspelt function than a prefix
+            raise
+    if build is None:
+        known = ", ".join(other.name for other in (await read_builds(jobs)).reports) or "none"
+        detail = (
+            f"no build named {name!r:.200}; there are: {known}. "
+            "A new build appears when its job first runs, as after coord job submit"
+        )
+        raise Refused(detail, ErrorCode.KEY_NOT_FOUND)
+    return build
+
+
+async def describe_build(jobs: JobStore, build: BuildReport) -> dict[str, Any]:
+    """Return a build with its kept versions and its servers, as JSON."""
+    history = await _versions(jobs, build).history()
+    return {
+        "name": build.name,
+        "state": build.state(jobs.site.timer.now_unix_ms()),
+        "version": build.status.version,
+        "job": str(build.job.id) if build.job else "",
+        "versions": [_describe_version(version, history) for version in history.versions],
+        "servers": [msgspec.structs.asdict(server) for server in build.servers],
+    }
+
+
+async def rebuild(jobs: JobStore, build: BuildReport, catalog: Catalog) -> str:
+    """Request a new version. Return the id of its job, or "" if no job computes this build."""
+    job_id = ""
+    if build.function:
+        new = catalog.call(build.function, {}, {}).new_job(jobs.site.timer.now_unix_ms())
+        (job_id,) = await jobs.enqueue_many([new])
+    else:
+        await Build(jobs.client, build.prefix).rebuild()
+    await jobs.activity.record("rebuild", "build", build.name)
+    return str(job_id)
+
+
+async def roll_back(jobs: JobStore, build: BuildReport, to: int, newest: int | None = None) -> int:
+    """Return to the version `to`, and return the new number. Errors as for `Build.roll_back`."""
+    published = await _versions(jobs, build).roll_back(newest, to, verifies=False)
+    await jobs.activity.record("rollback", "build", build.name, f"to version {to}")
+    return published.version
+
+
+def _versions(jobs: JobStore, build: BuildReport) -> Versions:
+    if build.function:
+        return JobVersions(jobs, build.function)
+    return Versions(jobs.client, build.prefix, None)
+
+
+def _describe_version(version: Publication, history: History) -> dict[str, Any]:
+    rollback = history.rollback
+    state = "withdrawn" if version.is_withdrawn else "kept"
+    return {
+        "version": version.version,
+        "state": "newest" if version is history.newest else state,
+        "rollback_to": rollback.to if rollback and rollback.version == version.version else 0,
+        "can_roll_back": version in history.alternatives,
+        "published_unix_ms": version.stamp.unix_ms,
+        "size_bytes": version.content.size_bytes,
+    }
