@@ -6,6 +6,7 @@ With INDEX_MB=300, the index has that size.
 import contextlib
 import itertools
 import json
+import logging
 import os
 import signal
 import subprocess
@@ -93,7 +94,7 @@ class Site:
         return process
 
     def start_worker(self):
-        return self.start("coord.cli worker start -A indexer -c 1")
+        return self.start("coord.cli worker start -A indexer -Q index -c 1")
 
     def start_server(self, name, options=""):
         address = self.addresses[name]
@@ -244,7 +245,7 @@ def test_through_bad_versions_lost_builders_restarts_and_an_outage(tmp_path):
         site.published(8)
         site.all_serve(8, processes=PROCESSES + 1)  # the master that preloads follows too
     user.result()
-    print(site.searches)
+    logging.getLogger(__name__).info("searches: %s", site.searches)
     with guaranteed():
         assert site.searches["answered"] > 0
         assert not site.searches["wrong"]

@@ -6,6 +6,7 @@ The code of builds is imported on first use, so that a program that only enqueue
 import functools
 import inspect
 import os
+import weakref
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack, cast
@@ -108,7 +109,20 @@ class BuildJob(JobType[[], int | None]):
     def _versions(self, jobs: "JobStore") -> "JobVersions":
         from coord.workers.builds.job_versions import JobVersions
 
-        return JobVersions(jobs, self.name, self._blobs, self.enqueue_async)
+        blobs = self._test_blobs if self._registry.is_borrowed else self._blobs
+        return JobVersions(jobs, self.name, blobs, self.enqueue_async)
+
+    @functools.cached_property
+    def _test_blobs(self) -> "BlobStore":
+        """A temporary store for the test kit, whose builders would delete the real versions."""
+        import shutil
+        import tempfile
+
+        from coord.recipes.blobs import BlobStore
+
+        folder = tempfile.mkdtemp(prefix="coord-kit-")
+        weakref.finalize(self, shutil.rmtree, folder, ignore_errors=True)
+        return BlobStore(folder, create=True)
 
     def _view(
         self, jobs: "JobStore", into: str | os.PathLike[str], load: Load | None, name: str

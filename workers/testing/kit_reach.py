@@ -19,6 +19,7 @@ class KitPortal(Portal):
     """A portal without a thread, which waits for coroutines with a given function."""
 
     def __init__(self, wait: Wait) -> None:
+        self.find_current = lambda: self
         self._wait = wait
         self._open = True
 

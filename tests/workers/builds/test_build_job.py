@@ -142,8 +142,14 @@ def test_a_cancelled_job_publishes_nothing(site):
     assert (site.newest(), handle.status().state) == ((1, b"1"), State.CANCELLED)
 
 
+def test_the_kit_does_not_touch_the_real_storage(site):
+    site.padding = bytes(2**20)
+    assert (site.publish(), os.listdir(site.root)) == ([1], ["coord-values"])
+
+
 def test_other_users_can_read_a_blob_and_a_lost_one_is_rebuilt(site):
     site.padding = bytes(2**20)
+    site.index._test_blobs = site.index._blobs
     site.publish()
     (blob,) = site.root.glob("build-*")
     assert blob.stat().st_mode & 0o777 == 0o644
