@@ -63,6 +63,7 @@ from coord.workers.errors import UnknownPipeline as UnknownPipeline
 from coord.workers.errors import UnknownSchedule as UnknownSchedule
 from coord.workers.errors import WorkerStopping as WorkerStopping
 from coord.workers.facade.app import App as App
+from coord.workers.facade.builds import BuildJob as BuildJob
 from coord.workers.flows.async_flow import AsyncFlow as AsyncFlow
 from coord.workers.flows.errors import Cancelled as Cancelled
 from coord.workers.flows.errors import JournalNotEditable as JournalNotEditable

@@ -3,6 +3,8 @@
 import os
 import subprocess
 import sys
+from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
@@ -35,6 +37,66 @@ with coord.connect(sys.argv[1], timeout=60) as client:
         while built := view.change():
             print(built.version, built.value.decode())
 """
+# Prints each version of a build that a job computes.
+SERVER = """
+import sys
+import coord
+from coord.recipes import BlobStore, blocking
+
+with coord.connect(sys.argv[1], timeout=60) as client:
+    build = blocking.Build(client, "coord/build/index/", blobs=BlobStore(sys.argv[2]))
+    with build.follow(into=sys.argv[3], load=lambda path: path.read_text().strip()) as view:
+        while built := view.change():
+            print(built.version, built.loaded)
+"""
+BUILDER = """
+from pathlib import Path
+from coord.workers import App
+
+app = App()
+
+@app.build(blobs=".")
+def index(ctx, folder):
+    return Path("input")
+"""
+
+
+def test_an_old_server_follows_a_job_and_shares_its_target_with_a_new_one(
+    previous_release, tmp_path
+):
+    def start(*arguments, **options):
+        process = stack.enter_context(subprocess.Popen([sys.executable, *arguments], **options))
+        stack.callback(process.terminate)
+        return process
+
+    def both_have(version, text):
+        assert f"{version} {text}\n" in old.stdout
+        assert view.change().loaded.strip() == text
+
+    def run(line):
+        assert start("-m", "coord.cli", *line.split(), **ours).wait() == 0
+
+    (tmp_path / "builder.py").write_text(BUILDER)
+    (tmp_path / "coord-values").touch()
+    into = tmp_path / "into"
+    with started_cluster(tmp_path, nodes=1) as cluster, ExitStack() as stack:
+        ours = {"cwd": tmp_path, "env": os.environ | {"COORD_ENDPOINTS": cluster.endpoints}}
+        theirs = {
+            "cwd": previous_release,
+            "env": os.environ | {"PYTHONPATH": str(previous_release)},
+        }
+        start("-m", "coord.cli", "worker", "start", "-A", "builder", "-c1", **ours)
+        arguments = (cluster.endpoints, tmp_path, into)
+        old = start("-uc", SERVER, *arguments, stdout=subprocess.PIPE, text=True, **theirs)
+        client = stack.enter_context(coord.connect(cluster.endpoints, timeout=60))
+        build = blocking.Build(client, "coord/build/index/", blobs=BlobStore(tmp_path))
+        view = stack.enter_context(build.follow(into=into, load=Path.read_text))
+        for version, text in enumerate(("good", "bad"), 1):
+            (tmp_path / "input").write_text(text + " " * 2_000_000)
+            run("job submit index -A builder")
+            both_have(version, text)
+        run("build rollback index --to 1")
+        both_have(3, "good")
 
 
 def test_an_old_program_receives_a_rolled_back_folder_and_builds_on(previous_release, tmp_path):

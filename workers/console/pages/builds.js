@@ -71,7 +71,12 @@ function buildSection(build, refresh) {
     h(
       "p",
       { class: "acts" },
-      actionButton("Rebuild", "/api/v1/builds/rebuild", { name }, { ...options, done: `Requested a rebuild of ${name}` }),
+      actionButton(
+        "Rebuild",
+        "/api/v1/builds/rebuild",
+        { name },
+        { ...options, done: `Requested a rebuild of ${name}` },
+      ),
       build.job && link(`/jobs/${build.job}`, "Last job"),
       name.includes("/") && link(withQuery("/locks", { prefix: name }), "Attempts and progress"),
     ),
