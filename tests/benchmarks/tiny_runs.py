@@ -211,6 +211,7 @@ RUNS = (
     ),
     Run("releases.start_time CHECKOUT CHECKOUT --turns 1", "libraries of coord get # ms # ms #"),
     Run("cluster.tls --rounds 1 --seconds 0.02", "1 MiB, 1 in flight # # # # connections # # # #"),
+    Run("cluster.secure_server --rounds 1 --forks 2", "generated / chosen: #", judges_speed=True),
     Run(f"cluster.tls_cluster {ONCE}", "a job there and back, ms # # #"),
     Run(
         "jobs.waiting --jobs 100 --schedules 10 --base-port PORT",
