@@ -27,6 +27,8 @@ class Finding:
         extent: numbers that grow when the problem gets worse or happens again.
         acknowledged_by: who has acknowledged it, which has made it a note; "" for nobody.
         cause: the subject of the finding that explains it, and that it follows; "" for none.
+        scope: tells apart problems of one kind and subject, which are acknowledged separately.
+            For a function in a queue, it begins with the function's name: "charge/failing".
     """
 
     severity: Severity
@@ -37,6 +39,7 @@ class Finding:
     extent: tuple[int, ...] = ()
     acknowledged_by: str = ""
     cause: str = ""
+    scope: str = ""
 
     def named(self, problem: str, *extent: int) -> "Finding":
         """Return this finding with its kind and extent."""

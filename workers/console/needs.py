@@ -53,6 +53,7 @@ class Seen(msgspec.Struct, frozen=True):
     about: Annotated[str, msgspec.Meta(min_length=1, max_length=500)]
     problem: Annotated[str, msgspec.Meta(pattern="^[a-z_]{0,40}$")]
     extent: Annotated[tuple[int, ...], msgspec.Meta(max_length=8)] = ()
+    scope: Annotated[str, msgspec.Meta(max_length=500)] = ""
 
 
 class Need(msgspec.Struct, frozen=True):
@@ -182,7 +183,9 @@ class _Subjects:
             title=title,
             dead=queue.counts[State.DEAD] if queue else 0,
             suspended=queue.suspended if queue else 0,
-            problems=tuple(Seen(about, it.problem, it.extent) for it in some if it.problem),
+            problems=tuple(
+                Seen(about, it.problem, it.extent, it.scope) for it in some if it.problem
+            ),
         )
 
     def with_offers(self, need: Need) -> Need:

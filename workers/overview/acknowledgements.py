@@ -34,14 +34,14 @@ class Acknowledgement(msgspec.Struct, frozen=True, omit_defaults=True):
 def name_of(finding: Finding) -> str:
     """Return what follows the prefix in the key of a problem: "queue/mail/dead"."""
     kind, _, name = finding.about.partition(" ")
-    return f"{kind}/{name}/{finding.problem}"
+    return f"{kind}/{name}/{finding.problem}" + (f"/{finding.scope}" if finding.scope else "")
 
 
 def names_of(finding: Finding) -> list[str]:
-    """Return that name, and those under which 0.6.0 has stored acknowledgements of the problem."""
+    """Return that name, and those under which earlier releases have acknowledged the problem."""
     is_of_queue = finding.problem == "waiting" and finding.about.startswith("queue ")
-    former = ("unserved", "deadlocked", "paused") if is_of_queue else ()
-    return [name_of(finding), *(name_of(finding.named(each)) for each in former)]
+    former = ("waiting", "unserved", "deadlocked", "paused") if is_of_queue else ()
+    return [name_of(finding), *(name_of(evolve(finding, problem=old, scope="")) for old in former)]
 
 
 def is_within(extent: tuple[int, ...], known: tuple[int, ...]) -> bool:
@@ -56,7 +56,9 @@ def as_acknowledged(
     if not stored or finding.severity is Severity.NOTE:
         return finding
     for said in filter(None, map(stored.get, names_of(finding))):
-        if now_unix_ms < said.until_unix_ms and is_within(finding.extent, said.extent):
+        # Earlier releases stored no extent for the problems that now have a scope.
+        is_covered = is_within(finding.extent, said.extent) or (finding.scope and not said.extent)
+        if now_unix_ms < said.until_unix_ms and is_covered:
             return evolve(
                 finding, severity=Severity.NOTE, detail=said.reason, acknowledged_by=said.by
             )

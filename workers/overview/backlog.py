@@ -11,9 +11,11 @@ from attrs import frozen
 from coord.diagnostics.finding import Finding, Severity
 from coord.durations import span_text
 from coord.workers.jobs.job import DAY_MS, Job
+from coord.workers.worker_registry import CurrentJob
 
 PATIENCE_MS = 600_000  # outlasts a deployment, and the start of a machine
 HOUR_MS = 3_600_000
+WEEKEND_MS = 3 * DAY_MS
 HORIZON_MS = 14 * DAY_MS  # within which recent successes must clear a backlog
 SEE = "; see coord "
 FIX = "; to fix: coord "
@@ -24,7 +26,7 @@ class Backlog:
     """Pending work of a queue, a function, a schedule or another subject.
 
     Attributes:
-        about, problem, extent, detail: as in its `Finding`.
+        about, problem, extent, detail, scope: as in its `Finding`.
         what: a description, such as "3 jobs have waited".
         since_unix_ms: since when the oldest item has been pending.
         patience_ms: for how long that is normal.
@@ -32,7 +34,7 @@ class Backlog:
         done, added: how many items were recently completed and added, per millisecond.
         why: what holds the oldest back, without user data.
         advice: SEE or FIX, with the rest of a command.
-        is_held: whether a pause, a gate or a policy holds it back, so that it is only a warning.
+        is_held: whether the wait may be intended, as behind a pause, so that it is only a warning.
         awaits: the subjects whose problems would explain it, such as "steward".
     """
 
@@ -50,6 +52,7 @@ class Backlog:
     extent: tuple[int, ...] = ()
     is_held: bool = False
     awaits: tuple[str, ...] = ()
+    scope: str = ""
 
     def is_overdue(self, now_unix_ms: int) -> bool:
         """Tell whether its patience is used up."""
@@ -71,8 +74,19 @@ def stall_findings(backlogs: Iterable[Backlog], now_unix_ms: int) -> Iterator[Fi
             text += (f": {backlog.why}" if backlog.why else "") + backlog.advice
             severity = Severity.WARNING if backlog.done or backlog.is_held else Severity.ERROR
             yield Finding(
-                severity, backlog.about, text, backlog.detail, backlog.problem, backlog.extent
+                severity,
+                backlog.about,
+                text,
+                backlog.detail,
+                backlog.problem,
+                backlog.extent,
+                scope=backlog.scope,
             )
+
+
+def is_progressing(job: CurrentJob, now_unix_ms: int) -> bool:
+    """Tell whether a running job has reported progress within the last hour."""
+    return now_unix_ms - job.progressed_unix_ms < HOUR_MS
 
 
 def waiting_since(job: Job) -> int:

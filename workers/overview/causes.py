@@ -10,7 +10,7 @@ from coord.workers.overview.facts import Facts
 from coord.workers.pipelines.keys import stage_of
 
 _RANKS = {severity: rank for rank, severity in enumerate(Severity)}
-_HELD_UP = ("late", "skipping", "overdue", "expired")  # problems of a schedule that its run has
+_HELD_UP = ("late", "skipping", "overdue", "expired", "failing")  # a schedule's run can cause these
 
 
 def with_causes(found: Sequence[Finding], facts: Facts) -> list[Finding]:

@@ -30,6 +30,7 @@ from coord.workers.overview.acknowledgements import Acknowledgement, read_acknow
 from coord.workers.overview.backlog import Backlog
 from coord.workers.overview.builds import Builds, read_builds
 from coord.workers.overview.celery_backlogs import read_celery_backlogs
+from coord.workers.overview.failing_schedules import read_failing_schedules
 from coord.workers.overview.flow_findings import find_flow_findings
 from coord.workers.overview.protection_findings import find_protection_findings
 from coord.workers.overview.reader import read_members, read_overview
@@ -203,6 +204,7 @@ async def _with_backlogs(site: Site, overview: Overview, facts: Facts) -> Facts:
     stalled_subjects = {each.about for each in backlogs if each.is_stalled(now)}
     of_stages = await read_stage_backlogs(site, runs, stalled_subjects, now)
     backlogs += await read_schedule_backlogs(site, overview.schedules, now)
+    backlogs += await read_failing_schedules(site, overview.schedules)
     backlogs += await read_steward_backlogs(site, facts.due_unix_ms)
     backlogs += await read_celery_backlogs(site.client)
     idle = {each.about for each in of_stages}

@@ -19,8 +19,15 @@ from coord.workers.jobs.queries.error_groups import ErrorGroup
 from coord.workers.jobs.queries.queues import PAUSE
 from coord.workers.jobs.quota import QUEUE_PREFIX
 from coord.workers.jobs.states import State
-from coord.workers.overview.acknowledgements import ACKNOWLEDGED_MS_MAX, as_acknowledged, name_of
-from coord.workers.overview.backlog import FIX, PATIENCE_MS, SEE, stall_findings
+from coord.workers.overview.acknowledgements import as_acknowledged, name_of
+from coord.workers.overview.backlog import (
+    FIX,
+    HORIZON_MS,
+    PATIENCE_MS,
+    SEE,
+    WEEKEND_MS,
+    stall_findings,
+)
 from coord.workers.overview.builds import build_findings
 from coord.workers.overview.causes import with_causes
 from coord.workers.overview.facts import Facts, QueueFacts, why_in_short
@@ -167,14 +174,23 @@ def _unrun(unrun: Unrun) -> Finding:
 
 
 def _expired(facts: Facts) -> Iterator[Finding]:
-    for queue, it in facts.expiries.items():
-        if (ago_ms := facts.unix_ms - it.unix_ms) < ACKNOWLEDGED_MS_MAX:
-            found = warning(f"queue {queue}", "").named("expired", it.unix_ms, it.count)
-            said = facts.acknowledgements.get(name_of(found))
-            known = said.extent[-1] if said and said.extent and said.extent[-1] < it.count else 0
-            jobs = "1 job has" if it.count - known == 1 else f"{it.count - known} jobs have"
-            text = f"{jobs} expired unrun, the last of {it.name} {span_text(max(0, ago_ms))} ago"
-            yield evolve(found, text=f"{text}{SEE}job list {queue} --state expired")
+    """An expiry is often intended, so it becomes a note once the function works again."""
+    for queue, expired in facts.expiries.items():
+        ago_ms = max(0, facts.unix_ms - expired.unix_ms)
+        if ago_ms >= HORIZON_MS:
+            continue
+        found = warning(f"queue {queue}", "").named("expired", expired.unix_ms, expired.count)
+        said = facts.acknowledgements.get(name_of(found))
+        known = said.extent[-1] if said and said.extent and said.extent[-1] < expired.count else 0
+        count = expired.count - known
+        jobs = "1 job has" if count == 1 else f"{count} jobs have"
+        text = f"{jobs} expired unrun, the last of {expired.name} {span_text(ago_ms)} ago"
+        text += f"{SEE}job list {queue} --state expired"
+        success = facts.successes.get(expired.name)
+        if success and success.unix_ms >= expired.unix_ms and (count == 1 or ago_ms >= WEEKEND_MS):
+            yield note(found.about, text)
+        else:
+            yield evolve(found, text=text)
 
 
 def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[Finding]:

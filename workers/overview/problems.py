@@ -86,7 +86,14 @@ class ProblemStore:
     async def withdraw(self, problems: Sequence[Finding], *, by: str = "") -> None:
         """Let acknowledged problems count again. If the call fails, some may do so already."""
         names = {name for each in problems for name in names_of(each)}
-        await self._write([ops.delete(self._key(each)) for each in sorted(names)])
+        deletes = [ops.delete(self._key(name)) for name in sorted(names)]
+        # A caller that names no scope means all of them.
+        deletes += [
+            ops.delete(self._key(f"{name_of(problem)}/"), prefix=True)
+            for problem in problems
+            if problem.about.startswith("queue ") and not problem.scope
+        ]
+        await self._write(deletes)
         await self._record("withdraw acknowledgement", problems, "", by)
 
     def _key(self, name: str) -> bytes:

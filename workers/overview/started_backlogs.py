@@ -1,23 +1,35 @@
 """Reads the backlogs of jobs that have started: those that run, keep failing or snooze."""
 
-from collections.abc import Iterator
+from collections import defaultdict
 
 from attrs import evolve
 
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.fields.tracebacks import short_headline
-from coord.workers.jobs.job import DAY_MS, WAITS_FOR, Job, JobId, decode_job
+from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.error_kinds import TEXT_CHARS_MAX, is_retrying, last_failure
 from coord.workers.jobs.queries.error_groups import longest_retrying
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
-from coord.workers.overview.backlog import FIX, HOUR_MS, PATIENCE_MS, SEE, Backlog
+from coord.workers.overview.backlog import (
+    FIX,
+    HOUR_MS,
+    PATIENCE_MS,
+    SEE,
+    WEEKEND_MS,
+    Backlog,
+    is_progressing,
+)
 from coord.workers.overview.successes import Successes
 from coord.workers.overview.values import Overview
 from coord.workers.statistics.writer import only_snoozes
 from coord.workers.worker_registry import CurrentJob
+
+# The extents of a failing function: an acknowledgement of the first does not cover the second.
+_SOME_JOBS = (0,)
+_ALL_JOBS = (1,)
 
 
 async def read_started_backlogs(
@@ -38,28 +50,30 @@ async def read_started_backlogs(
     ids = [*(job_id for _, job_id, _ in running), *retrying]
     read = zip(ids, await read_keys(site.client, keys), strict=True)
     jobs = {job_id: job for job_id, kv in read if kv and (job := decode_job(kv.value))}
-    failing = {job_id: job for job_id, job in jobs.items() if _failing_ms(job) >= PATIENCE_MS}
+    recovered = {job_id for _, job_id, listed in running if is_progressing(listed, now)}
+    failing = defaultdict[tuple[str, str], dict[JobId, Job]](dict)
+    for job_id, job in jobs.items():
+        if is_retrying(job) and job_id not in recovered:
+            failing[job_id.queue, job.name][job_id] = job
     await successes.read(HOUR_MS if failing else 0)
     backlogs = [
-        (job.name, _failing(job_id, job, overview, successes)) for job_id, job in failing.items()
+        backlog for sample in failing.values() if (backlog := _failing(sample, overview, successes))
     ]
     backlogs += await _snoozing(site, overview, successes)
     in_line = {
         it.name for it in overview.queues if it.counts[State.READY] or it.counts[State.PARKED]
     }
     backlogs += [
-        (listed.name, backlog)
+        _running(worker, listed, jobs[job_id], in_line, successes)
         for worker, job_id, listed in running
         if job_id in jobs
-        for backlog in _running(worker, listed, jobs[job_id], overview, in_line, successes)
     ]
-    backlogs.sort(key=lambda each: -each[1].since_unix_ms)
-    return [*{(it.about, name): it for name, it in backlogs if it.is_stalled(now)}.values()]
+    stalled = [backlog for backlog in backlogs if backlog.is_stalled(now)]
+    stalled.sort(key=lambda backlog: -backlog.since_unix_ms)
+    return [*{(backlog.about, backlog.scope): backlog for backlog in stalled}.values()]
 
 
-async def _snoozing(
-    site: Site, overview: Overview, successes: Successes
-) -> list[tuple[str, Backlog]]:
+async def _snoozing(site: Site, overview: Overview, successes: Successes) -> list[Backlog]:
     """Return the backlogs of jobs that only ever snooze; workers name the last of each function."""
     at, now = site.places, overview.unix_ms
     marks, _ = await read_all(site.client, at.last_snoozes, prefix=True)
@@ -76,10 +90,11 @@ async def _snoozing(
             await successes.read(DAY_MS)
             backlog = Backlog(
                 f"queue {job_id.queue}", "waiting", f"job {job_id} of {job.name} has kept snoozing",
-                job.started_unix_ms, DAY_MS, advice=f"{SEE}job show {job_id}", is_held=True,
+                job.started_unix_ms, WEEKEND_MS, advice=f"{SEE}job show {job_id}", is_held=True,
+                scope=f"{job.name}/snoozing",
                 done=successes.rate(job_id.queue, job.name, DAY_MS, DAY_MS, job.started_unix_ms),
             )  # fmt: skip
-            backlogs.append((job.name, backlog))
+            backlogs.append(backlog)
     return backlogs
 
 
@@ -102,41 +117,53 @@ def _failing_ms(job: Job) -> int:
     return last.ended_unix_ms - (_first_failure_unix_ms(job) or last.ended_unix_ms)
 
 
-def _failing(job_id: JobId, job: Job, overview: Overview, successes: Successes) -> Backlog:
-    queue, since = job_id.queue, _first_failure_unix_ms(job)
-    alike = (it.retrying for it in overview.errors if (it.queue, it.name) == (queue, job.name))
-    count, age_ms = max(1, sum(alike)), max(1, overview.unix_ms - since)
+def _failing(sample: dict[JobId, Job], overview: Overview, successes: Successes) -> Backlog | None:
+    """Judge one function in one queue, given some of its jobs that are being retried."""
+    now = overview.unix_ms
+    starts = {job_id: _first_failure_unix_ms(job) or now for job_id, job in sample.items()}
+    job_id = min(starts, key=starts.__getitem__)
+    job = sample[job_id]
+    queue = job_id.queue
+    groups = [group for group in overview.errors if (group.queue, group.name) == (queue, job.name)]
+    count = max(1, sum(group.retrying for group in groups))
     which = f"{count} jobs of {job.name} have" if count > 1 else f"1 job of {job.name} has"
     backlog = Backlog(
-        f"queue {queue}", "waiting", f"{which} kept failing", since, count=count,
-        advice=f"{SEE}job show {job_id}",
+        f"queue {queue}", "waiting", f"{which} kept failing", starts[job_id], count=count,
+        advice=f"{SEE}job show {job_id}", scope=f"{job.name}/failing", extent=_SOME_JOBS,
         detail=short_headline(last_failure(job).cause, TEXT_CHARS_MAX),
     )  # fmt: skip
+    # An outage begins with the first job that starts to fail after the function's last success.
+    succeeded = successes.last_unix_ms(queue, job.name)
+    onsets = [start for start in starts.values() if start >= succeeded]
+    onset = min([now, *onsets, *successes.new_failures_since(queue, job.name, succeeded)])
+    failures = [last_failure(other).ended_unix_ms for other in sample.values()]
+    failed = max([*failures, *(group.last_unix_ms for group in groups)])
+    # A brief failure followed by a long backoff does not show that the outage continues.
+    if now - onset >= PATIENCE_MS and failed - onset >= PATIENCE_MS // 2:
+        return evolve(backlog, since_unix_ms=onset, extent=_ALL_JOBS if count > 1 else _SOME_JOBS)
+    if _failing_ms(job) < PATIENCE_MS:
+        return None
+    age_ms = max(1, now - backlog.since_unix_ms)
     if age_ms > max(DAY_MS, job.retry_for_ms + HOUR_MS):  # the success of others is no hope
         return backlog
-    done = successes.rate(queue, job.name, HOUR_MS, HOUR_MS)
+    done = successes.rate(queue, job.name, min(age_ms, HOUR_MS), HOUR_MS)
     return evolve(backlog, done=done, added=count / age_ms if done else 0.0)
 
 
 def _running(
-    worker: str,
-    listed: CurrentJob,
-    job: Job,
-    overview: Overview,
-    in_line: set[str],
-    successes: Successes,
-) -> Iterator[Backlog]:
+    worker: str, listed: CurrentJob, job: Job, in_line: set[str], successes: Successes
+) -> Backlog:
     queue = listed.id.partition(":")[0]
-    report = overview.progress.get(listed.id)
-    if report and not (listed.progressed_unix_ms or report.message.startswith(WAITS_FOR)):
-        return  # a worker of 0.6.0 does not tell when the report was made
     patience_ms = successes.usual_ms(job.name) if job.name in successes.last else DAY_MS
     if declared_ms := job.hard_limit_ms or job.soft_limit_ms or job.total_limit_ms:
         patience_ms = declared_ms + PATIENCE_MS
     elif queue in in_line:
         patience_ms = successes.usual_ms(job.name)
-    yield Backlog(
+    # Otherwise it may simply be a long job that does not report its progress.
+    is_harmful = bool(declared_ms) or queue in in_line
+    return Backlog(
         f"queue {queue}", "waiting", f"job {listed.id} of {job.name} has run without progress",
         max(listed.started_unix_ms, listed.progressed_unix_ms), patience_ms,
-        why=f"worker {worker} has it", advice=f"{FIX}job cancel {listed.id}",
+        why=f"worker {worker} has it", scope=f"{job.name}/running", is_held=not is_harmful,
+        advice=f"{FIX}job cancel {listed.id}" if is_harmful else f"{SEE}job show {listed.id}",
     )  # fmt: skip

@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Mapping, Set
 
+from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.overview.backlog import HOUR_MS
@@ -34,6 +35,28 @@ class Successes:
     def usual_ms(self, name: str) -> int:
         """Return for how long a job of a function may run without a sign of progress."""
         return max(HOUR_MS, SLOWER * self.last[name].longest_ms if name in self.last else 0)
+
+    def usual_wait_ms(self, name: str) -> int:
+        """Return for how long a function may wait behind others, judged by its last success."""
+        waited_ms = self.last[name].waited_ms if name in self.last else None
+        return DAY_MS if waited_ms is None else min(DAY_MS, SLOWER * waited_ms)
+
+    def last_unix_ms(self, queue: str, name: str) -> int:
+        """Return when a function last succeeded in a queue; 0 if not in the time that was read."""
+        ends = [
+            start + PERIOD_MS
+            for start, counts in self._counts.get(queue, ())
+            if counts.done and counts.name in (name, OTHERS)
+        ]
+        return min(max(ends), self.last[name].unix_ms) if ends and name in self.last else 0
+
+    def new_failures_since(self, queue: str, name: str, unix_ms: int) -> list[int]:
+        """Return, for each period, from when on after `unix_ms` new jobs of a function failed."""
+        return [
+            max(counts.new_failures_unix_ms[0], unix_ms)
+            for _, counts in self._counts.get(queue, ())
+            if counts.name == name and max(counts.new_failures_unix_ms, default=-1) >= unix_ms
+        ]
 
     async def read(self, window_ms: int) -> None:
         """Read the counts of the last milliseconds, unless they are known."""

@@ -1,7 +1,8 @@
 """Reads the backlogs of jobs that are ready or parked, or held back by gates.
 
 The first job of each priority stands for those behind it, unless its wait is declared. Only one
-that is overdue, or has returned to its place, costs further reads.
+that is overdue, or has returned to its place, costs further reads. Behind an overdue job, each
+function is also judged by its own successes, because those of a bulk can hide that it is starved.
 """
 
 import math
@@ -36,7 +37,9 @@ from coord.workers.overview.backlog import (
     HOUR_MS,
     PATIENCE_MS,
     SEE,
+    WEEKEND_MS,
     Backlog,
+    is_progressing,
     waiting_since,
     waiting_text,
 )
@@ -51,7 +54,7 @@ from coord.workers.worker_registry import unrun_text
 EXPLAINED_MAX = 20  # the oldest; each takes several reads
 BISECTIONS = 24
 FRONT_JOBS = 30  # are read of a line at once; so many fit into a reply, however large they are
-WEEKEND_MS = 3 * DAY_MS  # for so long, a batch that fills may get no job
+SCANNED_JOBS = 1_000  # of each overdue line, to find the functions that wait in it
 
 
 @frozen
@@ -157,13 +160,15 @@ class _Reader:
         count = view.counts[State.READY] + view.counts[State.PARKED]
         job_id = JobId(queue, kv.key.rpartition(b"/")[2].decode(errors="replace"))
         what, advice = waiting_text(count), f"{SEE}job show {job_id}"
-        backlog = Backlog(f"queue {queue}", "waiting", what, since, count=count, advice=advice)
+        backlog = Backlog(
+            f"queue {queue}", "waiting", what, since, count=count, advice=advice, scope="backlog"
+        )
         if pauses := sorted(why for why in view.shut if not why.startswith(GATE)):
             advice = f"{FIX}queue resume {queue}" if PAUSE.decode() in pauses else ""
             why, said = f"it is closed by {', '.join(pauses)}", view.shut[pauses[0]]
             patience_ms = 0 if is_timeless else HOUR_MS
             backlog = evolve(backlog, patience_ms=patience_ms, why=why, advice=advice, detail=said)
-            self._final.append(evolve(backlog, is_held=True))
+            self._final.append(evolve(backlog, is_held=True, scope="paused"))
             return
         closing = set(view.shut)
         for gate, at in self._gates.get(queue, ()):
@@ -183,13 +188,17 @@ class _Reader:
             backlog = evolve(backlog, awaits=("steward",))
         if not self._served_by[queue]:
             why = f"no living worker runs this queue{', and none has so far' * is_new}"
-            backlog = evolve(backlog, why=why, advice=f"{FIX}worker start -Q {queue}")
+            backlog = evolve(
+                backlog, why=why, advice=f"{FIX}worker start -Q {queue}", scope="unserved"
+            )
             backlog = (
                 evolve(backlog, patience_ms=0) if is_new or not waiting_since(job) else backlog
             )
         elif found.state is State.PARKED and (unrun := self._unrun.get(backlog.about)):
             why = unrun_text(unrun.name, unrun.why)
-            backlog = evolve(backlog, problem="unrunnable", what=waiting_text(unrun.jobs), why=why)
+            backlog = evolve(
+                backlog, problem="unrunnable", scope="", what=waiting_text(unrun.jobs), why=why
+            )
             self._final.append(backlog)
             return
         elif found.state is State.PARKED:
@@ -228,7 +237,60 @@ class _Reader:
         final = sorted(self._final, key=lambda each: -each.since_unix_ms)
         backlogs = {about: each.backlog for about, each in stalled.items()}
         backlogs |= {each.about: each for each in final if each.is_overdue(now)}
-        return [*backlogs.values(), *filter(None, await with_each([*self._gated], self._of_gate))]
+        of_gates = await with_each([*self._gated], self._of_gate)
+        reported = {(head.found.id.queue, head.job.name) for head in stalled.values()}
+        starved = await self._starved([head for head in moving if not head.backlog.why], reported)
+        return [*backlogs.values(), *starved, *filter(None, of_gates)]
+
+    async def _starved(
+        self, lines: Sequence[_Head], reported: set[tuple[str, str]]
+    ) -> list[Backlog]:
+        """Return the backlogs of functions that get no turn, although their queue is busy."""
+        views = {view.name: view for view in self._overview.queues}
+        lines = nsmallest(EXPLAINED_MAX, lines, key=_since)
+        for line, jobs in zip(lines, await with_each(lines, self._oldest_by_function), strict=True):
+            for kv, job in jobs:
+                self.add(views[line.found.id.queue], line.found.state, kv, job)
+        queues = {line.found.id.queue for line in lines}
+        heads = [head for head in self._heads if head.found.id.queue in queues]
+        await self._successes.read(max(map(self._window_ms, heads), default=0))
+        starved: dict[tuple[str, str], Backlog] = {}
+        for head in sorted(heads, key=_since):
+            queue = head.found.id.queue
+            name = head.job.name
+            is_running = any(job.name == name for job in self._running.get(queue, ()))
+            backlog = evolve(
+                head.backlog,
+                what=f"jobs of {name} have waited without any success",
+                since_unix_ms=max(_since(head), self._successes.last_unix_ms(queue, name)),
+                patience_ms=max(head.backlog.patience_ms, self._successes.usual_wait_ms(name)),
+                why="other jobs run instead, so it may need a higher priority or its own queue",
+                scope=f"{name}/waiting",
+                is_held=True,
+            )
+            if backlog.is_overdue(self._now_unix_ms) and not is_running:
+                starved.setdefault((queue, name), backlog)
+        return [backlog for function, backlog in starved.items() if function not in reported]
+
+    async def _oldest_by_function(self, head: _Head) -> list[tuple[KeyValue, Job]]:
+        """Return each function's first job among the last SCANNED_JOBS overdue jobs of a line."""
+        end = await self._first_key_since(head.found.kv, self._now_unix_ms - PATIENCE_MS + 1)
+        oldest: dict[str, tuple[KeyValue, Job]] = {}
+        for _ in range(0, SCANNED_JOBS, FRONT_JOBS):
+            page = await self._site.client.get(
+                line_of(head.found.kv),
+                range_end=end,
+                limit=FRONT_JOBS,
+                sort_order=SortOrder.DESCEND,
+            )
+            for kv in page.kvs:
+                # A job with an order key may wait for its predecessor; see `declared_waits`.
+                if (job := decode_job(kv.value)) and not order_limit(job):
+                    oldest[job.name] = kv, job
+            if not page.more:
+                break
+            end = page.kvs[-1].key
+        return list(oldest.values())
 
     def _window_ms(self, head: _Head) -> int:
         return min(DAY_MS, max(self._successes.usual_ms(head.job.name), 4 * head.interval_ms))
@@ -262,7 +324,9 @@ class _Reader:
         """Tell whether an older job of its queue is at work; that is a backlog of its own."""
         own = enqueued_revision(head.found.id.item.encode())
         return any(
-            job.attempt == 1 and job.started_unix_ms and not self._awaits(job.id)
+            (job.attempt == 1 or is_progressing(job, self._now_unix_ms))
+            and job.started_unix_ms
+            and not self._awaits(job.id)
             for job in self._running.get(head.found.id.queue, ())
             if enqueued_revision(job.id.partition(":")[2].encode()) <= own
         )
@@ -280,18 +344,26 @@ class _Reader:
         return _arrival(only(await read))
 
     async def _arrivals(self, head: KeyValue, since_unix_ms: int) -> int:
-        """Count the jobs of a line that were enqueued since a time; keys sort by revision."""
+        """Count the jobs of a line that were enqueued since a time."""
+        start = await self._first_key_since(head, since_unix_ms)
+        end = ops.prefix_end(line_of(head))
+        if start == end:
+            return 0
+        return (await self._site.client.get(start, range_end=end, count_only=True)).count
+
+    async def _first_key_since(self, head: KeyValue, since_unix_ms: int) -> bytes:
+        """Return where the jobs enqueued since a time begin in a line; keys sort by revision."""
         get, line = self._site.client.get, line_of(head)
         low, (high, newest_unix_ms) = _arrival(head)[0], await self._newest(head)
-        if newest_unix_ms < since_unix_ms:
-            return 0
         end = ops.prefix_end(line)
+        if newest_unix_ms < since_unix_ms:
+            return end
         for _ in range(min(BISECTIONS, (high - low).bit_length())):
             middle = (low + high) // 2
             reply = await get(line + b"%016x" % middle, range_end=end, limit=1)
             is_earlier = _arrival(only(reply))[1] < since_unix_ms
             low, high = (middle + 1, high) if is_earlier else (low, middle)
-        return (await get(line + b"%016x" % high, range_end=end, count_only=True)).count
+        return line + b"%016x" % high
 
     async def _explained(self, head: _Head) -> _Head:
         site, queue = self._site, head.found.id.queue

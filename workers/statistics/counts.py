@@ -2,8 +2,11 @@
 
 import math
 from collections.abc import Iterable
+from typing import Annotated
 
 import msgspec
+
+from coord.workers.jobs.fields.stored_fields import Since
 
 PERIOD_MS = 300_000
 KEPT_MS = 86_400_000
@@ -42,12 +45,21 @@ class Counts(msgspec.Struct, array_like=True):
     dead: int = 0
     waits: Times = {}
     runs: Times = {}
+    new_failures_unix_ms: Annotated[tuple[int, ...], Since(4, is_optional=True)] = ()
+    """The earliest and the latest time at which a job failed for the first time and was retried."""
+
+    def note_new_failure(self, unix_ms: int) -> None:
+        """Extend `new_failures_unix_ms` to a time."""
+        times = (*self.new_failures_unix_ms, unix_ms)
+        self.new_failures_unix_ms = (min(times), max(times))
 
     def add(self, other: "Counts") -> None:
         """Add other counts to these."""
         self.done += other.done
         self.retried += other.retried
         self.dead += other.dead
+        for unix_ms in other.new_failures_unix_ms:
+            self.note_new_failure(unix_ms)
         for own, more in ((self.waits, other.waits), (self.runs, other.runs)):
             for bucket, count in more.items():
                 own[bucket] = own.get(bucket, 0) + count
@@ -61,11 +73,13 @@ def total(some: Iterable[Counts]) -> Counts:
     return found
 
 
-class LastSuccess(msgspec.Struct, frozen=True):
+class LastSuccess(msgspec.Struct, frozen=True, omit_defaults=True):
     """When a job of a function last succeeded, and the longest run that its worker has seen."""
 
     unix_ms: int
     longest_ms: int
+    waited_ms: Annotated[int | None, Since(4, is_optional=True)] = None
+    """How long that job waited in its queue before it started."""
 
 
 class PeriodCounts(msgspec.Struct, frozen=True):

@@ -62,7 +62,7 @@ class StatisticsWriter:
         self._has_news = asyncio.Event()
         self._marks: dict[bytes, bytes] = {}
         self._longest_ms: dict[str, int] = {}
-        self._succeeded_unix_ms: dict[str, int] = {}  # these two until they are written
+        self._successes: dict[str, LastSuccess] = {}  # these two until they are written
         self._snoozed: dict[str, str] = {}  # likewise: the item of a job, by queue and function
         self._expiries = Expiries()
 
@@ -86,12 +86,14 @@ class StatisticsWriter:
                 counts.waits[bucket] = counts.waits.get(bucket, 0) + count
         return counts
 
-    def succeeded(self, name: str, started_unix_ms: int, ended_unix_ms: int) -> None:
-        """Note the success of a function, whose attempt was counted."""
-        self._succeeded_unix_ms[name] = ended_unix_ms
+    def succeeded(self, job: Job, started_unix_ms: int, ended_unix_ms: int) -> None:
+        """Note the success of a job, whose attempt was counted."""
         ran_ms = started_unix_ms and ended_unix_ms - started_unix_ms
-        if ran_ms > self._longest_ms.get(name, 0):
-            self._longest_ms[name] = ran_ms
+        longest_ms = max(ran_ms, self._longest_ms.get(job.name, 0))
+        self._longest_ms[job.name] = longest_ms
+        ready_unix_ms = max(job.created_unix_ms, job.due_unix_ms)
+        waited_ms = max(0, started_unix_ms - ready_unix_ms) if ready_unix_ms else None
+        self._successes[job.name] = LastSuccess(ended_unix_ms, longest_ms, waited_ms)
 
     def expired(self, queue: str, job: Job, unix_ms: int) -> None:
         """Note that a job was claimed too late."""
@@ -114,13 +116,11 @@ class StatisticsWriter:
     async def write(self, places: Places) -> None:
         """Store what has changed; after an error, that is logged and left for the next call."""
         self._has_news.clear()
-        succeeded, self._succeeded_unix_ms = self._succeeded_unix_ms, {}
         marks = {
-            places.last_successes + name.encode(): msgspec.json.encode(
-                LastSuccess(unix_ms, self._longest_ms.get(name, 0))
-            )
-            for name, unix_ms in succeeded.items()
+            places.last_successes + name.encode(): msgspec.json.encode(success)
+            for name, success in self._successes.items()
         }
+        self._successes = {}
         snoozed, self._snoozed = self._snoozed, {}
         marks |= {places.last_snoozes + key.encode(): it.encode() for key, it in snoozed.items()}
         self._marks |= marks

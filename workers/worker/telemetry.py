@@ -163,13 +163,16 @@ def count_attempts(statistics: StatisticsWriter, jobs: Sequence[HeldJob], verdic
             statistics.attempt(
                 queue, job, started_unix_ms, ending.ended_unix_ms, count
             ).done += count
-            statistics.succeeded(job.name, started_unix_ms, ending.ended_unix_ms)
+            statistics.succeeded(job, started_unix_ms, ending.ended_unix_ms)
         elif ending.state is State.EXPIRED:
             statistics.expired(queue, job, ending.ended_unix_ms)
         elif ending.state is State.DEAD:
             statistics.attempt(queue, job, started_unix_ms, ending.ended_unix_ms).dead += 1
     elif isinstance(verdict, RetryLater):
-        statistics.attempt(queue, job, started_unix_ms, verdict.attempt.ended_unix_ms).retried += 1
+        counts = statistics.attempt(queue, job, started_unix_ms, verdict.attempt.ended_unix_ms)
+        counts.retried += 1
+        if verdict.attempt.number == 1:
+            counts.note_new_failure(verdict.attempt.ended_unix_ms)
     elif isinstance(verdict, SnoozeUntil):
         for each in jobs:
             statistics.snoozed(each.id, each.job)

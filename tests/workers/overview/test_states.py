@@ -19,7 +19,7 @@ from attrs import evolve
 
 from coord.celery.keys import Keys, space_prefix
 from coord.celery.stored_message import StoredMessage, encode_message
-from coord.diagnostics.finding import Severity
+from coord.diagnostics.finding import Severity, warning
 from coord.diagnostics.members import Member
 from coord.monitoring.metrics import read_metrics
 from coord.protocol.requests import BackupStatus, MachineStatus
@@ -61,6 +61,7 @@ from coord.workers.flows.replay import run
 from coord.workers.flows.values import Values
 from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.jobs.fleet.functions import KnownFunctions, Parameters, encode_functions
+from coord.workers.jobs.job import Attempt
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS
 from coord.workers.overview import declared_waits
@@ -423,6 +424,76 @@ def every_attempt_fails(shop):
 
 
 @state
+async def a_busy_function_is_reported_ten_minutes_into_its_outage(shop):
+    await shop.enqueue(50)
+    await shop.kit.advance(minutes=3)
+    shop.is_down = True
+    for minute in range(10):
+        if minute == 9:
+            yield ()
+        await shop.enqueue(attempts_max=1000, backoff=Backoff(base=170, max=170, jitter=0))
+        await shop.load.enqueue_async()
+        shop.takes_s = 1  # another function of the queue keeps succeeding
+        await shop.kit.advance(minutes=1)
+    yield ("queue waiting",)
+    shop.says("10 jobs of send have kept failing for 10 min")
+    shop.is_down = False
+    await shop.kit.advance(minutes=3)
+    yield ()
+
+
+@state
+async def an_acknowledgement_hides_neither_another_function_nor_a_full_outage(shop):
+    shop.is_down = True
+    send = shop.send.options(**STUBBORN).enqueue_async
+    for start, words in (
+        (send, "1 job of send"),
+        (shop.charge.enqueue_async, "charge"),
+        (send, "2 jobs"),
+    ):
+        await start()
+        await shop.kit.advance(minutes=21)
+        yield ("queue waiting",)
+        shop.says(words)
+        await shop.acknowledge()
+        yield ()
+    await ProblemStore(shop.store).withdraw([warning("queue mail", "").named("waiting")])
+    yield ("queue waiting",)
+    known = msgspec.json.encode(Acknowledgement("ann", shop.kit.now_unix_ms + DAY_MS))
+    await shop.store.client.put(shop.store.places.acknowledgements + b"queue/mail/waiting", known)
+    yield ()  # as 0.7.0 has acknowledged it
+
+
+@state
+async def a_prompt_function_is_starved_between_two_bulks(shop):
+    await shop.of(LimitStore).set("queue.mail", Limit(rate=1, period=60))
+    await shop.call.enqueue_async(0)
+    await shop.kit.run()
+    for expected in (("queue waiting",), ()):  # the second time, such a wait is usual for it
+        await shop.enqueue(15)
+        await shop.call.enqueue_async(0)
+        await shop.enqueue(35 if expected else 0)
+        await shop.kit.advance(minutes=12)
+        yield expected
+        assert [finding.scope for finding in shop.found] == ["call/waiting"] * len(expected)
+        await shop.kit.advance(hours=1)
+        yield ()
+
+
+@state
+async def each_run_of_a_schedule_is_cancelled_by_the_next(shop):
+    await shop.app.schedule_async("load", "0 * * * *", shop.load.call(), overlap="cancel_old")
+    await shop.kit.advance(hours=3, minutes=5)
+    yield ()
+    await shop.kit.advance(hours=1)
+    yield ("schedule failing",)
+    shop.says("3 cancelled")
+    shop.takes_s = 1
+    await shop.kit.advance(hours=1)
+    yield ()
+
+
+@state
 def a_durable_step_keeps_failing(shop):
     return _outage(shop, shop.charge.enqueue_async)
 
@@ -457,8 +528,8 @@ async def a_job_snoozes_for_ever_behind_many_reminders(shop):
     shop.is_down = True
     await shop.enqueue(40, due_unix_ms=shop.kit.now_unix_ms + 30 * DAY_MS)
     await shop.call.enqueue_async(7000)
-    await shop.kit.advance(hours=23)
-    yield ()
+    await shop.kit.advance(hours=71)
+    yield ()  # it may be waiting for the end of a weekend
     await shop.kit.advance(hours=3)
     yield ("queue waiting",)
     shop.says("of call has kept snoozing")
@@ -1019,6 +1090,33 @@ async def a_long_job_reports_progress(shop):
     shop.wait(days=3)
     now_unix_ms = shop.kit.now_unix_ms
     shop.running = (msgspec.structs.replace(shop.running[0], progressed_unix_ms=now_unix_ms),)
+    yield ()
+
+
+@state
+async def a_long_job_reports_progress_after_failed_attempts(shop):
+    now_unix_ms = shop.kit.now_unix_ms
+    history = tuple(
+        Attempt(number, "refused", ended_unix_ms=now_unix_ms - (3 - number) * HOUR_MS)
+        for number in (1, 2)
+    )
+    await shop.hang(attempts_max=5, tries=2, history=history)
+    await shop.enqueue()
+    shop.wait(hours=3)
+    progress = {"attempt": 3, "progressed_unix_ms": shop.kit.now_unix_ms}
+    shop.running = (msgspec.structs.replace(shop.running[0], **progress),)
+    yield ()
+
+
+@state
+async def a_job_expires_and_the_next_succeeds(shop):
+    for expected in ((), ("queue expired",)):  # only a single expiry is never a warning
+        await shop.enqueue(expires_unix_ms=shop.kit.now_unix_ms + MINUTE_MS)
+        shop.wait(minutes=2)
+        await shop.enqueue()
+        await shop.kit.advance(minutes=1)
+        yield expected
+    await shop.kit.advance(days=3)
     yield ()
 
 

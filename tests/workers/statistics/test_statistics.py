@@ -3,7 +3,9 @@
 import random
 from copy import copy
 from functools import partial
+from pathlib import Path
 
+import msgspec
 import pytest
 
 from coord.errors import Unavailable
@@ -11,7 +13,14 @@ from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers import App, Kit
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.store import JobStore
-from coord.workers.statistics.counts import PERIOD_MS, bucket_of, quantile_ms, total
+from coord.workers.statistics.counts import (
+    PERIOD_MS,
+    Counts,
+    LastSuccess,
+    bucket_of,
+    quantile_ms,
+    total,
+)
 from coord.workers.statistics.reader import StatisticsReader, deployments
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker_registry import WorkerEntry
@@ -71,3 +80,10 @@ async def test_counts_outlast_an_outage_and_a_new_release_is_marked():
         day = await reader.last_day()
     assert total(each for period in day.values() for each in period.of("q", "")).done == 3
     assert deployments(day) == [(now, "1.4")]
+
+
+def test_the_stored_times_of_failures_and_waits_stay_readable():
+    golden = Path(__file__).parents[2] / "golden/function-health-4.jsonl"
+    counts, success = golden.read_bytes().splitlines()
+    assert msgspec.json.decode(counts, type=Counts).new_failures_unix_ms == (5, 9)
+    assert msgspec.json.decode(success, type=LastSuccess) == LastSuccess(9, 2, waited_ms=3)

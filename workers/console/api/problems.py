@@ -5,7 +5,7 @@ from typing import Annotated
 import msgspec
 from starlette.requests import Request
 
-from coord.diagnostics.finding import Finding, warning
+from coord.diagnostics.finding import Finding, Severity
 from coord.workers.console.console import console_of
 from coord.workers.console.needs import Seen
 from coord.workers.console.operation import Body, Done, operation
@@ -43,6 +43,7 @@ async def list_problems(request: Request) -> list[Problem]:
             each.about,
             each.problem,
             each.extent,
+            each.scope,
             severity=each.severity.value,
             text=each.text,
             acknowledged_by=each.acknowledged_by,
@@ -70,4 +71,7 @@ async def withdraw_acknowledgements(request: Request, body: SeenProblems) -> Don
 
 
 def _findings(body: SeenProblems) -> list[Finding]:
-    return [warning(it.about, "").named(it.problem, *it.extent) for it in body.problems]
+    return [
+        Finding(Severity.WARNING, seen.about, "", "", seen.problem, seen.extent, scope=seen.scope)
+        for seen in body.problems
+    ]

@@ -13,6 +13,7 @@ from coord.workers.overview.problems import ProblemStore
 @click.command(name="acknowledge")
 @click.argument("kind")
 @click.argument("name", default="")
+@click.option("--function", help="In a queue, only the stalled jobs of this function.")
 @click.option("--reason", default="", help="Text for the others who see the problem.")
 @click.option(
     "--for",
@@ -29,6 +30,7 @@ async def acknowledge(
     form: Format,
     kind: str,
     name: str,
+    function: str | None,
     reason: str,
     duration_ms: int | None,
     withdraw: bool,
@@ -49,8 +51,10 @@ async def acknowledge(
         for each in await problems.list()
         if subject in (each.about, each.about.partition(" ")[0])
         if bool(each.acknowledged_by) == withdraw
+        if function in (None, each.scope.rpartition("/")[0])
     ]
     if not chosen:
+        subject = f"function {function} in {subject}" if function else subject
         which = "acknowledged" if withdraw else "open"
         raise Refused(f"{subject} has no {which} problem; see coord doctor")
     if withdraw:
