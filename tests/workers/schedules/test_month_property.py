@@ -169,7 +169,7 @@ class Month:
             self.pauses[name], self.skips[name] = [], []
         sheet = "\n".join(["name,job,days,time,overlap,paused,args.text", *rows]).encode()
         if rows:
-            plan = self.store.plan_import(sheet)
+            plan = self.store.plan_import(sheet, overwrite=True)  # restores removed ones
             self.keeping_stops(
                 lambda: self.recording("import", lambda: self.store.apply_plan(plan, by=self.by))
             )
