@@ -5,6 +5,7 @@ test compares the two.
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from fnmatch import fnmatchcase
 
 from coord.auth.records import Permission
 from coord.auth.rights import Rights, span_of
@@ -65,6 +66,21 @@ async def find_rights(console: Console) -> Allowed:
     for action, keys_of in _QUEUE_ACTIONS.items():
         allowed[action] = [queue for queue in queues if _may_write(rights, keys_of(at, queue))]
     return allowed
+
+
+async def offered_functions(console: Console, known: set[str]) -> set[str]:
+    """Return the functions for the form: for a role for some schedules, those that they start."""
+    patterns = (await find_rights(console))["schedules"]
+    if not isinstance(patterns, list):
+        return known
+    schedules = (listed.schedule for listed in await console.schedules.list())
+    own = {
+        schedule.job.name
+        for schedule in schedules
+        if schedule.pipeline is None
+        and any(fnmatchcase(schedule.name, pattern) for pattern in patterns)
+    }
+    return own or known  # it must be able to create its first schedule
 
 
 def _schedules(

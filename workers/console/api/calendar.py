@@ -1,4 +1,4 @@
-"""When the schedules are due: on a day, in the next 24 hours, and in a month."""
+"""When the schedules are due: on a day, in the next 24 hours, and in a month; actions on those."""
 
 import asyncio
 from typing import Annotated, Any
@@ -6,10 +6,15 @@ from typing import Annotated, Any
 import msgspec
 from starlette.requests import Request
 
-from coord.workers.console.console import console_of
-from coord.workers.console.operation import After, JsonObject, operation
+from coord.workers.console.console import console_of, schedules_with_app
+from coord.workers.console.operation import After, Body, JsonObject, operation
 from coord.workers.schedules.lists.day_list import PAGE_DUE_TIMES, DayPage
 from coord.workers.schedules.lists.due_times import Outcome
+from coord.workers.schedules.many.occurrence_actions import (
+    OCCURRENCES_MAX,
+    OccurrenceAction,
+    OccurrenceResult,
+)
 from coord.workers.schedules.schedule import Rule
 from coord.workers.timetable.days import due_days, first_dues, month_of
 
@@ -17,6 +22,40 @@ HOUR_MS = 3_600_000
 HOURS = 24
 SCHEDULES_MAX = 50  # only for programs that import it; all schedules are listed
 COUNT_MAX = 10  # due times counted in an hour; means "10 or more"
+
+
+OccurrenceId = Annotated[str, msgspec.Meta(examples=["nightly/2031-03-03T03:00:00Z"])]
+
+
+class SelectedOccurrences(Body, frozen=True):
+    """An action for some lines of /due-times, each given by its field `occurrence`.
+
+    A move needs `to`: a time, or a day on which each keeps its time. It is in `zone`, or else in
+    the zone of each schedule. With `again`, a send includes those that have already succeeded.
+    """
+
+    action: OccurrenceAction
+    occurrences: Annotated[list[OccurrenceId], msgspec.Meta(max_length=OCCURRENCES_MAX)]
+    to: str | None = None
+    zone: str = ""
+    again: bool = False
+    why: str = ""
+
+
+@operation("POST /bulk/occurrences")
+async def change_occurrences(request: Request, body: SelectedOccurrences) -> OccurrenceResult:
+    """Send, skip, move or restore occurrences; one that is rejected does not stop the others."""
+    return await schedules_with_app(request).act_on_occurrences(
+        **msgspec.structs.asdict(body), by=console_of(request).user
+    )
+
+
+@operation("POST /bulk/occurrences/preview")
+async def preview_occurrences(request: Request, body: SelectedOccurrences) -> OccurrenceResult:
+    """Return what an action on occurrences would do, and which of them it would reject."""
+    return await schedules_with_app(request).act_on_occurrences(
+        **msgspec.structs.asdict(body), dry_run=True
+    )
 
 
 @operation("GET /due-times")

@@ -32,10 +32,12 @@ class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     Attributes:
         until_unix_ms: only those that had failed by then; 0 for all.
         after: where to continue; from the previous response.
+        dry_run: for a retry, only report which jobs their schedules or parents would keep dead.
     """
 
     until_unix_ms: int = 0
     after: str = ""
+    dry_run: bool = False
 
 
 @operation(
@@ -88,7 +90,8 @@ def _change(verb: str, action: Action) -> Operation:
         ids, after = await jobs_of(
             console.jobs.site, id, ACT_JOBS, body.after, until_unix_ms, state=state
         )
-        return await change_jobs(console, action, ids, only_dead=True) | {"after": after}
+        changed = await change_jobs(console, action, ids, only_dead=True, dry_run=body.dry_run)
+        return changed | {"after": after}
 
     route = f"POST /errors/{{id}}/{verb}"
     return operation(route, released=True, name=f"{verb}_group", answer=CHANGED)(change)

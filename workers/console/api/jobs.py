@@ -118,6 +118,7 @@ class JobsToChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         reason: why they are cancelled.
         only_dead: refuse to delete a job that is no longer dead.
         force: also retry jobs whose schedule is paused, removed or corrected, and expired ones.
+        dry_run: for a retry, only report which jobs their schedules or parents would keep dead.
     """
 
     ids: tuple[str, ...] = ()
@@ -126,6 +127,7 @@ class JobsToChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     reason: str = ""
     only_dead: bool = False
     force: bool = False
+    dry_run: bool = False
 
 
 ActionBody = JobsToChange
@@ -256,7 +258,13 @@ def _change(action: Action) -> Operation:
             page = await _to_change(console, body.match, action, body.after)
             ids, after = [found.id for found in page.jobs], page.after
         changed = await change_jobs(
-            console, action, ids, body.reason, only_dead=body.only_dead, force=body.force
+            console,
+            action,
+            ids,
+            body.reason,
+            only_dead=body.only_dead,
+            force=body.force,
+            dry_run=body.dry_run,
         )
         return changed | {"after": after}
 
@@ -293,12 +301,15 @@ async def change_jobs(
     *,
     only_dead: bool = False,
     force: bool = False,
+    dry_run: bool = False,
 ) -> dict[str, Any]:
     """Change jobs; return how many are `done`, the `refused` ones with reasons, and `warnings`.
 
     Raises:
         Refused: no job was changed, and a log-in or a permission is missing.
     """
+    if dry_run and action != "retry":
+        raise Misuse("dry_run is only for a retry", ErrorCode.INVALID_OPTION)
     warnings: list[str] = []
 
     async def change_one(job_id: JobId) -> Refused | None:
@@ -306,7 +317,9 @@ async def change_jobs(
             if action == "delete":
                 await console.jobs.delete(job_id, only_dead=only_dead, warn=warnings.append)
             elif action == "retry":
-                await replay_unseen(console.jobs, job_id, by=console.user, force=force)
+                await replay_unseen(
+                    console.jobs, job_id, by=console.user, force=force, dry_run=dry_run
+                )
             else:
                 await _change_job(console, action, job_id, reason)
         except Refused as error:

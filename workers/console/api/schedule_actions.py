@@ -25,6 +25,7 @@ from coord.workers.schedules.many.action_plans import ManyAction, Planned
 from coord.workers.schedules.many.action_records import position_of
 from coord.workers.schedules.many.actions import SCHEDULES_MAX, ActionResult
 from coord.workers.schedules.message import details_of, text_of
+from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.pauses.gaps import paused_until, skipped_dues
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.starting.unended import StoppedRuns
@@ -42,7 +43,13 @@ _SIDE = {
     **{"paused": bool, "paused_until_unix_ms": int | None, "skips_unix_ms": list[int]},
     "next": NEXT,
 }
-_ROW = {"what": str, "before": (_SIDE, None), "after": (_SIDE, None), "changes": SETTING_CHANGES}
+_ROW = {
+    "what": str,
+    "before": (_SIDE, None),
+    "after": (_SIDE, None),
+    "changes": SETTING_CHANGES,
+    "occurrences": list[OccurrenceChange],
+}
 _PREVIEW = {
     **{"schedules": [_TITLED | _ROW], "count": int},
     **{"left": [_TITLED | {"why": str}], "left_count": int},
@@ -148,16 +155,21 @@ async def undo_action(request: Request, action: ActionId, body: UndoAction) -> M
 
 
 @operation("POST /schedule-actions/{action}/undo/preview", answer=_PREVIEW)
-async def preview_undo_action(request: Request, action: ActionId) -> JsonObject:
+async def preview_undo_action(
+    request: Request, action: ActionId, next_period: bool = False
+) -> JsonObject:
     """Return what the undo of an action would change and leave alone."""
-    return await _preview(console_of(request), await schedules_with_app(request).plan_undo(action))
+    plans = await schedules_with_app(request).plan_undo(action, next_period=next_period)
+    return await _preview(console_of(request), plans)
 
 
 @operation("POST /schedules/{name}/undo/preview", answer=_PREVIEW)
-async def preview_undo_edit(request: Request, name: Name, body: PreviewedUndo) -> JsonObject:
+async def preview_undo_edit(
+    request: Request, name: Name, body: PreviewedUndo, next_period: bool = False
+) -> JsonObject:
     """Return what restoring a version of a schedule would change."""
     console = console_of(request)
-    plan = await console.schedules.plan_restore(name, to=body.to)
+    plan = await console.schedules.plan_restore(name, to=body.to, next_period=next_period)
     if plan.error is not None:
         raise plan.error
     return await _preview(console, [plan])
@@ -227,6 +239,7 @@ def _row(console: Console, plan: Planned) -> JsonObject:
         "before": old and _side(console, old),
         "after": new and _side(console, new),
         "changes": differences(old, new, {}) if old and new else [],
+        "occurrences": msgspec.to_builtins(plan.occurrences),
     }
 
 

@@ -31,6 +31,7 @@ from coord.workers.console.responses import (
     catalog_of,
     rounding_warnings,
 )
+from coord.workers.console.rights import offered_functions
 from coord.workers.errors import NothingToUndo, ScheduleChanged, UnknownSchedule
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.fields.encoded import marks_of, split_encoded
@@ -48,6 +49,7 @@ from coord.workers.schedules.changes.history import (
 from coord.workers.schedules.checks import as_meant, check_schedule
 from coord.workers.schedules.lists.listing import PAGE_SCHEDULES, SortBy, last_run, missed_since
 from coord.workers.schedules.message import details_of, text_of
+from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.pauses.gaps import copy_of
 from coord.workers.schedules.pauses.stops import with_stops_of
 from coord.workers.schedules.schedule import CatchUp, Edit, Overlap, Rule, Schedule
@@ -107,11 +109,12 @@ _DETAILS = {
 _PREVIEW = {
     **{"before": (_SIDE, None), "after": _SIDE, "warnings": list[str]},
     "changes": SETTING_CHANGES,
+    "occurrences": list[OccurrenceChange],
     **{**_MONTH, "repeats_in": str, "text": str, "runs": str},
 }
 _SIGNATURE = {
     **{"names": list[str], "parameters": list[JsonObject], "schema": JsonObject | None},
-    **{"queue": str, "is_encrypted": bool, "now_unix_ms": int},
+    **{"queue": str, "is_encrypted": bool, "now_unix_ms": int, "offered": list[str]},
 }
 
 
@@ -172,7 +175,7 @@ class ScheduleEdit(ReasonAndRevision, frozen=True):
     """The settings to change. Entries of `args`, `params` and `headers` are added to the others.
 
     `unset` has the names of arguments to delete, or entries such as "params.region". With
-    `next_period`, new times repeat no run of today, or of this week or month.
+    `next_period`, an occurrence that has already run does not run again at its new time.
     """
 
     settings: Settings = msgspec.field(default_factory=dict)
@@ -201,6 +204,7 @@ class NewRun(Body, frozen=True):
 
     `again` starts `due` anew, and repeats its finished jobs and steps. `removed` is for a failed
     pipeline that is continued instead, as in its retry. With `dry_run`, it is only planned.
+    With `repair`, a run for now is for the last occurrence instead, if that failed or was missed.
     """
 
     overlap: bool = False
@@ -210,6 +214,7 @@ class NewRun(Body, frozen=True):
     again: bool = False
     removed: list[str] | None = None
     dry_run: bool = False
+    repair: bool = False
 
 
 class Edited(msgspec.Struct):
@@ -538,13 +543,15 @@ async def show_signature(request: Request, job: str = "") -> dict[str, Any]:
     """Return the names of all known functions, and the JSON Schema and queue of `job`."""
     catalog, app = await catalog_of(request), request.app.state.application
     names = {name for release in catalog.published for name in release.functions}
+    names.update(app.names if app else ())
     signature, options = catalog.signature(job), catalog.options(job)
     return {
         "schema": catalog.schema(job),
         "queue": options.queue if options else "",
         "is_encrypted": catalog.encrypts(job),
         "now_unix_ms": console_of(request).jobs.site.timer.now_unix_ms(),
-        "names": sorted(names.union(app.names if app else ())),
+        "names": sorted(names),
+        "offered": sorted(await offered_functions(console_of(request), names)),
         "parameters": [
             {
                 "name": each.name,
@@ -696,6 +703,7 @@ async def _preview(
         "before": old and {"rule_words": rule_words(old.rule), "next": next_times(console, old)},
         "after": {"rule_words": rule_words(new.rule), "next": next_times(console, new)},
         "changes": differences(old, new, (_COPIED if like else {}) | edit.settings),
+        "occurrences": msgspec.to_builtins(preview.occurrences),
         "warnings": [*preview.warnings, *sorted(catalog.warnings)],
         **{"repeats_in": preview.repeats_in, "text": text_of(new), "runs": new.runs},
         **_month(console, new.rule, month),

@@ -7,7 +7,7 @@ import { actionButton, emptyText, facts, link, notify, pageHeader, relativeTime,
 import { formatNumber, plural } from "./format.js";
 import { icon } from "./icons.js";
 import { coloured } from "./log.js";
-import { decisionChange, decisionLabel, jobChange } from "./questions.js";
+import { decisionChange, decisionLabel, checkedJobChange, jobChange } from "./questions.js";
 
 const causes = new Map(); // the opened tracebacks, by group
 
@@ -106,7 +106,14 @@ function card(group, times, { refresh, draw }) {
       {
         subject: group.name,
         question: `${verb} ${plural(group.dead, "dead job")} of ${group.name}?`,
-        details: jobChange(verb === "Discard" ? "delete" : "retry", plural(group.dead, "job"), `dead: ${group.text}`),
+        details: () =>
+          checkedJobChange(
+            verb === "Discard" ? "delete" : "retry",
+            `/api/v1/errors/${group.id}/retry`,
+            { until_unix_ms: group.last_unix_ms },
+            plural(group.dead, "job"),
+            `dead: ${group.text}`,
+          ),
         style,
         onDone: refresh,
         queue: group.queue,

@@ -19,9 +19,10 @@ import {
   tabs,
 } from "./components.js";
 import { formatNumber, plural } from "./format.js";
-import { jobChange } from "./questions.js";
+import { checkedJobChange } from "./questions.js";
 import { savedFilters } from "./saved_filters.js";
 
+const RETRY = "/api/v1/bulk/jobs/retry";
 const COUNTED = ["held", "ready", "later", "parked", "dead"];
 const STATES = [...COUNTED, "done", "cancelled", "expired"];
 const ACTIONS = {
@@ -239,11 +240,14 @@ function actionBar(data, query, states, tools) {
             { ids: [...selected], only_dead: areDead },
             {
               question: `${name(act)} ${plural(selected.size, "job")}?`,
-              details: jobChange(
-                act,
-                plural(selected.size, "job"),
-                statesText(data.jobs.filter((job) => selected.has(job.id)).map(stateOf)),
-              ),
+              details: () =>
+                checkedJobChange(
+                  act,
+                  RETRY,
+                  { ids: [...selected] },
+                  plural(selected.size, "job"),
+                  statesText(data.jobs.filter((job) => selected.has(job.id)).map(stateOf)),
+                ),
               onDone: () => {
                 selected.clear();
                 return tools.refresh();
@@ -286,8 +290,8 @@ async function actOnAll(pressed, act, query, tools) {
     const verb = act[0].toUpperCase() + act.slice(1);
     if (!total) return notify(`There are no jobs to ${act}.`);
     const label = `${verb} ${plural(total, "job")}`;
-    if (!(await askToConfirm(`${label}?`, label, jobChange(act, plural(total, "job"), statesText(states)))))
-      return undefined;
+    const details = await checkedJobChange(act, RETRY, { match }, plural(total, "job"), statesText(states));
+    if (!(await askToConfirm(`${label}?`, label, details))) return undefined;
     let done = 0,
       refused = 0,
       why = "";
@@ -320,7 +324,9 @@ async function actOnAll(pressed, act, query, tools) {
 const stateOf = (job) => (job.is_suspended ? "suspended" : job.state);
 const statesText = (states) => [...new Set(states)].map(stateLabel).join(", ");
 const ofOne = (action, job) =>
-  jobChange(action, job.name, stateLabel(stateOf(job)), { rows: [job.args && ["Arguments", job.args]] });
+  checkedJobChange(action, RETRY, { ids: [job.id] }, job.name, stateLabel(stateOf(job)), {
+    rows: [job.args && ["Arguments", job.args]],
+  });
 
 function list(jobs, { draw, refresh }) {
   const checkbox = (job) =>

@@ -4,6 +4,7 @@ import { post, withoutEffect } from "./api.js";
 import { labelOf, valueText } from "./argument_fields.js";
 import { actionButton, beforeAndAfter } from "./components.js";
 import { h } from "./dom.js";
+import { plural } from "./format.js";
 import { toJson } from "./json.js";
 
 /** For each action, the state afterwards and what follows from it. */
@@ -19,7 +20,7 @@ const ACTIONS = {
   ],
   delete: ["deleted", "A job is gone for good, with its arguments, result and logs."],
 };
-const LEFT_DEAD = "A run stays dead if its schedule was stopped or corrected since, or if it has expired.";
+const CHECKED_MAX = 5_000; // jobs in the preview of a retry
 const SKIPPED_UNDOS =
   "A durable function that is deleted never runs its planned undos. To run them, cancel it while it waits, " +
   "or use “coord job retry --undo ID” if it is dead.";
@@ -58,12 +59,37 @@ export const argumentRows = (args) =>
 export function jobChange(action, subject, state, { rows = [], mayBeDurable = true, objection = null } = {}) {
   const [after, effect] = ACTIONS[action];
   return [
-    beforeAndAfter(
-      [[subject, state, after], ...rows],
-      effect,
-      action === "retry" ? objection === null && LEFT_DEAD : action === "delete" && mayBeDurable && SKIPPED_UNDOS,
-    ),
+    beforeAndAfter([[subject, state, after], ...rows], effect, action === "delete" && mayBeDurable && SKIPPED_UNDOS),
     action === "retry" && objection && h("p", { class: "bad" }, `It is sent although ${objection}.`),
+  ];
+}
+
+/** Like `jobChange`, for a request. Before a retry, it asks the server which jobs would stay dead. */
+export async function checkedJobChange(action, path, body, subject, state, options = {}) {
+  if (action !== "retry") return jobChange(action, subject, state, options);
+  const refused = [];
+  let ready = 0;
+  let after = "";
+  do {
+    const part = await post(path, { ...body, after, dry_run: true }).catch(withoutEffect);
+    refused.push(...part.refused);
+    ready += part.done;
+    after = part.after;
+  } while (after && ready + refused.length < CHECKED_MAX);
+  const rest = after && h("p", null, `Only the first ${plural(ready + refused.length, "job")} were checked.`);
+  if (!refused.length) return [jobChange(action, subject, state, options), rest];
+  return [
+    beforeAndAfter(
+      [ready > 0 && [plural(ready, "job"), state, "ready"], [plural(refused.length, "job"), state, "not retried"]],
+      ready > 0 ? ACTIONS.retry[1] : "No job would be retried.",
+    ),
+    h(
+      "ul",
+      { class: "listed" },
+      refused.slice(0, 3).map(({ error }) => h("li", null, error)),
+    ),
+    h("p", null, "To resend scheduled runs, select them under Schedules → By day and press Send now."),
+    rest,
   ];
 }
 

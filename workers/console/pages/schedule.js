@@ -39,7 +39,7 @@ import { scheduleForm, verbOf } from "./schedule_form.js";
 import { historyList, signature } from "./schedule_history.js";
 import { tagLinks } from "./schedule_parts.js";
 import { comparison, nextTimes, scheduleMonth } from "./schedule_preview.js";
-import { dueText, nextPeriodChoice, sends } from "./schedule_questions.js";
+import { dueText, sends, withRepeatChoice } from "./schedule_questions.js";
 import { restoreButton } from "./schedule_undo.js";
 
 const NEW = "new"; // the form for a new one, unless a schedule has this name and the query does not ask for the form
@@ -385,14 +385,16 @@ async function confirmed(current, name, subject, body) {
     schedule.isNew || body.settings.job
       ? defaultsLeft(derived.signature.schema, body.settings.job ? body.settings.args : parseObject(fields.args))
       : [];
-  const period = preview.repeats_in === "day" ? "today" : `this ${preview.repeats_in}`;
+  if (preview.repeats_in)
+    preview.once = await post(`${apiPath({ name })}/preview`, { ...body, next_period: true }).catch(withoutEffect);
   const answers = await askToConfirm(
     `${verbOf(current)} ${subject} like this?`,
     verbOf(current),
-    comparison(preview, body.settings, schedule, derived.signature.schema, defaults),
-    preview.repeats_in && nextPeriodChoice(period),
+    withRepeatChoice(preview, (variant) =>
+      comparison(variant, body.settings, schedule, derived.signature.schema, defaults),
+    ),
   );
-  return answers && { seen: preview.warnings, nextPeriod: answers.next_period ?? false };
+  return answers && { seen: preview.warnings, nextPeriod: answers.next_period ?? true };
 }
 
 /** What a draft sends. A new function gets all its arguments, also the models of which no field was touched. */

@@ -1,5 +1,6 @@
 // What the list of schedules and the page of one schedule both offer and say.
 
+import { post } from "./api.js";
 import { labelOf, valueText } from "./argument_fields.js";
 import {
   absoluteTime,
@@ -13,7 +14,15 @@ import {
 } from "./components.js";
 import { h } from "./dom.js";
 import { formatNumber, plural } from "./format.js";
-import { isPaused, previewDetails, readPreview, sends, unendedRuns } from "./schedule_questions.js";
+import {
+  isPaused,
+  previewDetails,
+  readPreview,
+  sends,
+  sentence,
+  unendedRuns,
+  warningLines,
+} from "./schedule_questions.js";
 
 const BULK = "/api/v1/bulk/schedules";
 const LABELS = {
@@ -111,20 +120,21 @@ export function runButton(schedule, onDone, style = "", remark = "") {
   const rows = Object.entries(args)
     .filter(([name]) => !name.startsWith("@codec."))
     .map(([name, value]) => [labelOf(name), valueText(value)]);
-  const effect = `It ${sends(schedule)} now, ${isPaused(schedule) ? "although it is paused" : "in addition to its due times"}.`;
-  return actionButton(
-    "Run now",
-    `${apiPath(schedule)}/run`,
-    { revision: schedule.revision },
-    {
-      question: `Run ${nameOf(schedule)} now?`,
-      details: () => beforeAndAfter([["Starts", schedule.runs], ...rows], effect, remark),
-      subject: nameOf(schedule),
-      done: `A run of ${nameOf(schedule)} is started`,
-      style,
-      onDone,
-    },
-  );
+  const path = `${apiPath(schedule)}/run`;
+  const body = { revision: schedule.revision, repair: true };
+  const details = async () => {
+    const [purpose, ...warnings] = (await post(path, { ...body, dry_run: true })).plan;
+    const effect = `It ${sends(schedule)} now${isPaused(schedule) ? ", although it is paused" : ""}. ${sentence(purpose)}.`;
+    return [beforeAndAfter([["Starts", schedule.runs], ...rows], effect, remark), warningLines(warnings)];
+  };
+  return actionButton("Run now", path, body, {
+    question: `Run ${nameOf(schedule)} now?`,
+    details,
+    subject: nameOf(schedule),
+    done: `A run of ${nameOf(schedule)} is started`,
+    style,
+    onDone,
+  });
 }
 
 export function stopRunsButton(schedule, refresh) {

@@ -1,12 +1,12 @@
 // The due times of all schedules on one day, with what was sent or will be.
 
-import { get } from "./api.js";
-import { actionButton, badge, beforeAndAfter, emptyText, link, table } from "./components.js";
+import { get, isAllowed } from "./api.js";
+import { badge, emptyText, link, table } from "./components.js";
 import { addDays, formatDay, pager, todayIn, wallTime } from "./dates.js";
 import { h } from "./dom.js";
 import { formatNumber, plural, zone } from "./format.js";
 import { pageOf } from "./runs.js";
-import { apiPath, nameOf } from "./schedule_actions.js";
+import { rowButtons, selectionBar, selectionColumn, selectWithin } from "./schedule_occurrences.js";
 import { choice, filterForm, messageOf, pageLinks, pathWith, tagLinks } from "./schedule_parts.js";
 
 const NAMES_SHOWN = 10;
@@ -17,6 +17,7 @@ const OUTCOMES = {
   done: "done",
   "waiting running": "under way",
   planned: "planned",
+  moved: "moved",
   "paused skipped cancelled": "paused, skipped or stopped",
 };
 const ZONES = ["UTC", ...Intl.supportedValuesOf("timeZone")];
@@ -25,13 +26,16 @@ let counted = ""; // the list whose totals are on the page
 
 export const forgetDay = () => {
   counted = "";
+  selectWithin("");
 };
 
 /** The totals need the outcome of every run, so a new list is first given to `show` without them. */
 export async function loadDay(query, show) {
   const asked = new URLSearchParams({ zone: query.get("zone") || zone });
-  for (const name of ["day", "search", "name", "after"]) if (query.get(name)) asked.set(name, query.get(name));
+  for (const name of ["day", "search", "name"]) if (query.get(name)) asked.set(name, query.get(name));
   for (const each of query.get("outcome")?.split(" ") ?? []) if (each) asked.append("outcome", each);
+  selectWithin(String(asked));
+  if (query.get("after")) asked.set("after", query.get("after"));
   const subject = JSON.stringify(["zone", "day", "search", "name"].map((name) => asked.get(name)));
   if (subject !== counted) {
     const first = await get(`/api/v1/due-times?${asked}`);
@@ -43,7 +47,9 @@ export async function loadDay(query, show) {
   return { ...page, hasSamples: Boolean(page.totals.waiting || page.totals.running) };
 }
 
-export function dayList(page, query, { go, refresh }) {
+export function dayList(page, query, tools) {
+  const { go } = tools;
+  const mayEdit = isAllowed("/api/v1/schedules");
   const { day, zone: where, due_times: times, count } = page;
   const today = todayIn(where);
   const pathOf = (other) => pathWith(query, { view: "day", day: other });
@@ -77,11 +83,17 @@ export function dayList(page, query, { go, refresh }) {
     ),
     totals(page, query),
     only && h("p", null, `Only the schedule ${only}. `, link(pathWith(query, { name: "" }), "Show all")),
+    mayEdit && count > 0 && selectionBar(page, tools),
     times.length
       ? h(
           "div",
           { class: "schedules" },
-          table(caption, columns(page, query, refresh), times, (each) => `${each.name} ${each.at_unix_ms} ${each.id}`),
+          table(
+            caption,
+            [...(mayEdit ? [selectionColumn(times, tools.draw)] : []), ...columns(page, query, tools)],
+            times,
+            (each) => `${each.name} ${each.at_unix_ms} ${each.id}`,
+          ),
         )
       : emptyText(query.get("search") || query.get("outcome") ? "No due time matches." : "Nothing is due on this day."),
     pageLinks(query, page.after, { day }),
@@ -118,13 +130,15 @@ function totals({ day, totals: counts }, query) {
   );
 }
 
-function columns({ day, zone: where }, query, refresh) {
+function columns(page, query, tools) {
+  const { day, zone: where } = page;
   const clock = (unixMs) => wallTime(unixMs, where).slice(11).replace(/:00$/, "");
   const moment = (unixMs) => `${formatDay(wallTime(unixMs, where).slice(0, 10))}, ${clock(unixMs)}`;
   const when = (unixMs) => (wallTime(unixMs, where).startsWith(day) ? clock(unixMs) : moment(unixMs));
-  const time = ({ at_unix_ms: at, due_unix_ms: due, started_unix_ms: started, cause }) => [
+  const time = ({ at_unix_ms: at, due_unix_ms: due, started_unix_ms: started, original_unix_ms: original, cause }) => [
     h("strong", null, h("time", { datetime: new Date(at).toISOString() }, clock(at))),
     due !== at && h("small", null, `for ${moment(due)}`),
+    original > 0 && h("small", null, `originally ${when(original)}`),
     started > at + LATE_MS && h("small", null, `started ${when(started)}`),
     ["run", "backfill"].includes(cause) && h("small", null, "on request"),
   ];
@@ -133,35 +147,24 @@ function columns({ day, zone: where }, query, refresh) {
     h("small", null, [title && name, isRemoved && "removed since"].filter(Boolean).join(" · ")),
     tagLinks(tags, query),
   ];
-  const outcome = ({ id, outcome, note, at_unix_ms: at, ended_unix_ms: ended }) => [
+  const outcome = ({ id, outcome, note, at_unix_ms: at, ended_unix_ms: ended, moved_to_unix_ms: movedTo, by, why }) => [
     id ? link(pageOf(id), badge(outcome)) : badge(outcome),
     ended > at + LATE_MS && h("strong", { class: "ended" }, ` at ${when(ended - (ended % 60_000))}`),
+    movedTo > 0 &&
+      h(
+        "small",
+        null,
+        link(pathWith(query, { day: wallTime(movedTo, where).slice(0, 10), outcome: "" }), `to ${when(movedTo)}`),
+      ),
     note && h("small", null, note),
+    (by || why) && h("small", { dir: "auto" }, [by && `by ${by}`, why].filter(Boolean).join(": ")),
   ];
-  const skip = (each) =>
-    each.outcome === "planned" &&
-    each.due_unix_ms > Date.now() &&
-    actionButton(
-      "Skip",
-      `${apiPath(each)}/skip`,
-      { due: new Date(each.due_unix_ms).toISOString() },
-      {
-        question: `Skip this due time of ${nameOf(each)}?`,
-        details: beforeAndAfter(
-          [[moment(each.due_unix_ms), each.text || "It runs", "Skipped"]],
-          "Nothing is sent then. Its other due times stay.",
-        ),
-        subject: nameOf(each),
-        style: "small",
-        onDone: refresh,
-      },
-    );
   return [
     ["time", time],
     ["schedule", named],
     ["text", messageOf, "message"],
     ["outcome", outcome],
-    ["", skip, "acts"],
+    ["", (line) => rowButtons(line, page, tools), "acts"],
   ];
 }
 

@@ -74,7 +74,7 @@ export function scheduleForm(draft, { signature, suggestedName }, { onChange, on
                 placeholder: signature.queue ? `as declared: ${signature.queue}` : "as declared",
               }),
             ),
-            suggestions("functions", signature.names),
+            suggestions("functions", signature.offered ?? []),
             signature.schema?.description && h("p", { class: "quiet" }, signature.schema.description),
             argumentFields(draft, "args", signature.schema, onChange),
           ],

@@ -9,6 +9,8 @@ const VERBS = {
   pause: "paused",
   resume: "resumed",
   skip: "skipped",
+  move: "occurrence moved",
+  restore: "occurrence restored",
   unskip: "skips taken back",
   remove: "removed",
   undo: "undone",

@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 import { plural } from "./format.js";
 import { toJson } from "./json.js";
 import { pageOf } from "./runs.js";
-import { changeRows, dueList, movesIt, nextEffect, sends, warningLines } from "./schedule_questions.js";
+import { changeRows, dueList, movesIt, nextEffect, occurrenceList, sends, warningLines } from "./schedule_questions.js";
 
 /** The rule in words, and its next due times. */
 export function nextTimes(title, { after, error }) {
@@ -42,14 +42,12 @@ export function comparison(preview, settings, schedule, schema, defaults) {
     isMoved && after.next && ["Next", before && dueList(before.next, 3), dueList(after.next, 3)],
   ].filter(Boolean);
   const unended = (before && schedule.unended_runs?.length) ?? 0;
-  // With `repeats_in`, a choice below decides which due time is next.
-  const effect = preview.repeats_in
-    ? `From now on it ${sends(preview)}.`
-    : after.next
-      ? nextEffect({ ...preview, ...after, paused: schedule.paused })
-      : `It ${sends(preview)} in a few seconds, once.`;
+  const effect = after.next
+    ? nextEffect({ ...preview, ...after, paused: schedule.paused })
+    : `It ${sends(preview)} in a few seconds, once.`;
   return [
     beforeAndAfter(before ? rows : rows.map(([label, , fresh]) => [label, fresh]), effect),
+    occurrenceList(preview.occurrences, warnings),
     before &&
       h("p", { class: "quiet" }, "Everything else stays as it is.", schedule.paused && " The schedule stays paused."),
     unended > 0 &&

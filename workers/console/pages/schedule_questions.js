@@ -12,6 +12,7 @@ import { OVERLAP } from "./schedule_form.js";
 const IN_RULE_WORDS = ["cron", "every_ms", "anchor", "repeat", "start", "at", "zone"];
 const WORDS = { overlap: (each) => OVERLAP[each], forget_after_ms: (ms) => (ms ? formatDuration(ms) : "never") };
 const LABELS = { title: "Title of the schedule" }; // the message may have a title too
+const OCCURRENCES_SHOWN = 8;
 const QUOTED_MAX = 120;
 
 /** A due time as the form shows it. */
@@ -79,14 +80,30 @@ export function nextEffect(side) {
   return side.next.length ? `On ${dueText(side.next[0])} it ${sends(side)}.` : "It is never due again.";
 }
 
-/** The choice that keeps new times from repeating a run of the present period. */
-export const nextPeriodChoice = (period) =>
-  choice("next_period", `Leave that run out, so that none is repeated ${period}`);
+/** What an edit does to the occurrences near the present. Those among the warnings are shown there. */
+export function occurrenceList(occurrences, warnings = []) {
+  const texts = occurrences.map(({ text }) => text).filter((text) => !warnings.includes(text));
+  const isAffected = occurrences.some(({ effect }) => effect !== "unchanged");
+  return isAffected && list(texts.slice(0, OCCURRENCES_SHOWN), texts.length, sentence);
+}
+
+/** Shows a preview. If it would repeat an occurrence, a checkbox switches between it and `preview.once`. */
+export function withRepeatChoice(preview, show) {
+  if (!preview.once) return show(preview);
+  const shown = h("div", { "aria-live": "polite" }, h("div", null, show(preview.once)));
+  const box = choice("next_period", "Do not send an occurrence again if it has already run");
+  box.onchange = ({ target }) => shown.replaceChildren(h("div", null, show(target.checked ? preview.once : preview)));
+  return [shown, box];
+}
 
 const choice = (name, label, checked = true) =>
   h("label", { class: "choice" }, h("input", { type: "checkbox", name, checked }), label);
 
-export const readPreview = (subject, path, body = {}) => change(subject, `${path}/preview`, body).catch(withoutEffect);
+export async function readPreview(subject, path, body = {}) {
+  const read = (query) => change(subject, `${path}/preview${query}`, body).catch(withoutEffect);
+  const preview = await read("");
+  return { ...preview, once: preview.repeats && (await read("?next_period=true")) };
+}
 
 /** The details of a question, from the preview of an action or an undo.
  *
@@ -96,23 +113,10 @@ export const readPreview = (subject, path, body = {}) => change(subject, `${path
  * @param {boolean} [options.stops] it stops a schedule, even if that is stopped already
  * @param {boolean} [options.mayStopRuns] its request can stop the runs of what it stops */
 export function previewDetails(preview, { isUntil = false, stops = false, mayStopRuns = true } = {}) {
-  const { schedules, count, left, left_count: leftCount, warnings, warning_count: warningCount } = preview;
-  const isOne = count === 1 && !leftCount;
-  const table = isOne
-    ? beforeAndAfter(rowsOfOne(schedules[0], isUntil), effectOfOne(schedules[0], isUntil))
-    : count > 0 && beforeAndAfter(rowsOfMany(preview, isUntil), effectOfMany(preview, isUntil));
   const isStopping = mayStopRuns && (stops || preview.stops);
-  const isSetBack = mayStopRuns && preview.unended_count > 0 && schedules[0].what === "undo";
+  const isSetBack = mayStopRuns && preview.unended_count > 0 && preview.schedules[0].what === "undo";
   return [
-    table || h("p", { class: "effect" }, "Nothing would change."),
-    leftCount > 0 && [
-      h("p", null, `${plural(leftCount, "schedule stays as it is", "schedules stay as they are")}:`),
-      list(left, leftCount, (each) => [h("bdi", null, each.title || each.name), `: ${each.why}`]),
-    ],
-    warningLines(warnings),
-    warningCount > warnings.length &&
-      h("p", { class: "bad" }, `And ${formatNumber(warningCount - warnings.length)} more like these.`),
-    preview.repeats && nextPeriodChoice("in the same period"),
+    withRepeatChoice(preview, (variant) => changeDetails(variant, isUntil)),
     unendedRuns(preview, isStopping || isSetBack),
     (isStopping || isSetBack) &&
       choice(
@@ -120,6 +124,25 @@ export function previewDetails(preview, { isUntil = false, stops = false, maySto
         "Also stop what is under way, such as a send that waits for its retry or is dead",
         isStopping,
       ),
+  ];
+}
+
+function changeDetails(preview, isUntil) {
+  const { schedules, count, left, left_count: leftCount, warnings, warning_count: warningCount } = preview;
+  const isOne = count === 1 && !leftCount;
+  const table = isOne
+    ? beforeAndAfter(rowsOfOne(schedules[0], isUntil), effectOfOne(schedules[0], isUntil))
+    : count > 0 && beforeAndAfter(rowsOfMany(preview, isUntil), effectOfMany(preview, isUntil));
+  return [
+    table || h("p", { class: "effect" }, "Nothing would change."),
+    isOne && occurrenceList(schedules[0].occurrences, warnings),
+    leftCount > 0 && [
+      h("p", null, `${plural(leftCount, "schedule stays as it is", "schedules stay as they are")}:`),
+      list(left, leftCount, (each) => [h("bdi", null, each.title || each.name), `: ${each.why}`]),
+    ],
+    warningLines(warnings),
+    warningCount > warnings.length &&
+      h("p", { class: "bad" }, `And ${formatNumber(warningCount - warnings.length)} more like these.`),
   ];
 }
 

@@ -5,6 +5,7 @@ import { badge, beforeAndAfter, emptyText, errorText, link, notify, progressText
 import { formValues, h } from "./dom.js";
 import { formatBytes, formatNumber, formatTime, plural, zone } from "./format.js";
 import { choice } from "./schedule_parts.js";
+import { occurrenceList } from "./schedule_questions.js";
 import { undoOfferButton } from "./schedule_undo.js";
 
 const PATH = "/api/v1/schedule-changes";
@@ -161,7 +162,7 @@ async function preview(kind, bodyOf, draw) {
 
 async function apply(work, draw) {
   try {
-    const body = { ...work.body, ...work.answers, fingerprint: work.preview.fingerprint };
+    const body = { next_period: true, ...work.body, ...work.answers, fingerprint: work.preview.fingerprint };
     work.result = await send(work, `${PATH}/${work.kind}`, body, draw);
   } catch (error) {
     work.error = errorText(error);
@@ -332,7 +333,7 @@ const CHANGE_COLUMNS = [
   ],
   [
     "changes",
-    ({ cells, is_new: isNew, warnings }) => [
+    ({ cells, is_new: isNew, warnings, occurrences }) => [
       isNew
         ? cells.map(({ column, after }, at) => [
             at > 0 && " · ",
@@ -341,6 +342,7 @@ const CHANGE_COLUMNS = [
             h("bdi", null, after),
           ])
         : cellChanges(cells),
+      occurrenceList(occurrences, warnings),
       warningsOf(warnings),
     ],
     "cells",
@@ -372,7 +374,7 @@ function applyForm(work, draw) {
         "label",
         { class: "choice" },
         h("input", { type: "checkbox", checked: work.body.next_period, onchange }),
-        "Some have run already today, or in this week or month: do not send them a second time",
+        "Do not send an occurrence again if it has already run",
       ),
     changes.some((each) => !each.is_new) &&
       h(

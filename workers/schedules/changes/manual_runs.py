@@ -213,6 +213,8 @@ async def plan_run(context: EditContext, name: str, options: RunOptions) -> list
             f"the run is for the occurrence of {when}, which did not succeed",
             *decided.warnings,
         ]
+    if options.repair and options.due is None:
+        return ["this run is in addition to its due times", *decided.warnings]
     what = f"stage {options.stage}" if options.stage else "all its jobs"
     return [f"a new run starts, with {what}", *decided.warnings]
 

@@ -84,12 +84,13 @@ def _recorded(history: Sequence[Version], run: Fired | None) -> list[Edit]:
 
 
 async def replay_unseen(
-    store: JobStore, job_id: JobId, *, by: str = "", force: bool = False
+    store: JobStore, job_id: JobId, *, by: str = "", force: bool = False, dry_run: bool = False
 ) -> None:
     """Like `JobStore.replay`, for one of many jobs: that of a stage also needs `force`.
 
     Whoever names a single job of a stage means to repair its pipeline, and only gets a warning.
     The child of an undone function needs `force` too, as that may be among the many.
+    With `dry_run`, it only raises the objections of the job's schedule and origins.
     """
     if not force:
         found = await find_moved(store.site, job_id)
@@ -106,4 +107,7 @@ async def replay_unseen(
                     f"job {found.id} is not retried, unless you force it or retry its pipeline: "
                     f"{why}"
                 )
-    await store.replay(job_id, by=by, force=force)
+        elif dead and dry_run and (why := (await objection(store.site, found))[0]):
+            raise NotReplayable(why)
+    if not dry_run:
+        await store.replay(job_id, by=by, force=force)

@@ -113,14 +113,18 @@ def _with_carried_gaps(
     shared = gaps.with_gaps(
         old, (gap for gap in gaps.gaps_of(old) if gap in gaps.gaps_of(new.rule))
     )
-    moves = gaps.moves_of(shared)
+    targets = gaps.moves_of(new.rule).values()
     left: set[Gap] = set()
     added: list[Gap] = []
     for found, slot in paired:
         if found is None or slot is None or slot == found.slot_unix_ms:
             continue
         due = found.due_unix_ms
-        is_moved = moves.get(found.slot_unix_ms) == due and max(found.slot_unix_ms, due) > now
+        is_moved = (
+            found.slot_unix_ms in series.moves
+            and due in (slot, *targets)
+            and max(found.slot_unix_ms, due) > now
+        )
         has_started = series.has_started(due)
         is_skipped = gaps.is_skipped(shared, due) and not has_started
         is_reused = _is_reused(series, found, new.rule)

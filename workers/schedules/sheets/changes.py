@@ -21,6 +21,8 @@ from coord.workers.schedules.many.action_plans import Decision, Planned
 from coord.workers.schedules.many.action_work import Progress
 from coord.workers.schedules.many.actions import Actions
 from coord.workers.schedules.message import has_secret
+from coord.workers.schedules.occurrences.pairing import UPCOMING_SLOTS
+from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.pauses.gaps import with_gaps
 from coord.workers.schedules.pauses.stops import has_same_settings
 from coord.workers.schedules.schedule import Schedule
@@ -74,7 +76,8 @@ class RowChange:
         cells: what differs.
         next_unix_ms: its next due time afterwards; None if it is paused or has none.
         warnings: what it would send, or not send, against the likely intention.
-        repeats: whether it would run again in a period that has had its run; see `next_period`.
+        repeats: whether an occurrence that has run would run again; see `next_period`.
+        occurrences: the first few occurrences that its new times would affect.
     """
 
     row: int
@@ -85,6 +88,7 @@ class RowChange:
     next_unix_ms: int | None
     warnings: tuple[str, ...]
     repeats: bool
+    occurrences: tuple[OccurrenceChange, ...] = ()
 
 
 @frozen
@@ -357,7 +361,18 @@ class SheetPlanner:
         is_lost = is_lossy and any("??" in it.after and "??" not in it.before for it in cells)
         due = None if new.paused else next_due(new.rule, self.now_unix_ms)
         warnings = (*plan.warnings, _LOST) if is_lost else plan.warnings
-        return RowChange(row, plan.name, new.title, old is None, cells, due, warnings, plan.repeats)
+        affected = tuple(change for change in plan.occurrences if change.effect != "unchanged")
+        return RowChange(
+            row,
+            plan.name,
+            new.title,
+            old is None,
+            cells,
+            due,
+            warnings,
+            plan.repeats,
+            affected[:UPCOMING_SLOTS],
+        )
 
     def _cell_changes(self, old: Schedule | None, new: Schedule) -> tuple[CellChange, ...]:
         before, after = cells_of(old, self.catalog) if old else {}, cells_of(new, self.catalog)

@@ -8,6 +8,7 @@ from coord.cli.jobs.parts.redraw import shown, watch_option
 from coord.cli.jobs.parts.schedule_store import search_options, with_schedules
 from coord.cli.jobs.schedules.schedule_acts import expire, pause, remove, resume, skip, stop_runs_
 from coord.cli.jobs.schedules.schedule_day import day
+from coord.cli.jobs.schedules.schedule_occurrences import occurrences
 from coord.cli.jobs.schedules.schedule_runs import backfill, intervals, mark_done, run, runs, signal
 from coord.cli.jobs.schedules.schedule_set import set_
 from coord.cli.jobs.schedules.schedule_sheets import edit, export, import_
@@ -60,7 +61,7 @@ for _each in (
 ):
     schedule.add_command(_each)
 
-for _each in (day, edit, export, import_):
+for _each in (day, occurrences, edit, export, import_):
     schedule.add_command(_each)
 
 

@@ -1,34 +1,46 @@
 """`coord schedule day`: what was sent on a day, and what will be."""
 
+from collections.abc import Callable
 from typing import Any
 
 import click
 import msgspec
+from attrs import evolve
 
 from coord.cli.jobs.parts.schedule_store import with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.jobs.run_info import local_time
-from coord.workers.schedules.lists.day_list import OUTCOMES, DueTime
+from coord.workers.schedules.lists.day_list import OUTCOMES, DayPage, DueTime
 from coord.workers.schedules.store import ScheduleStore
 
 NAMES_SHOWN = 10
 LATE_MS = 60_000  # the line of a run that ended later says when
 
 
+def day_filters(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options that select lines of a day."""
+    options = (
+        click.option("--zone", default="UTC", show_default=True, help="Time zone of the day."),
+        click.option(
+            "--search", "text", default="", help="Only those with these words, also in arguments."
+        ),
+        click.option(
+            "--outcome",
+            "outcomes",
+            multiple=True,
+            type=click.Choice(OUTCOMES),
+            help="Only due times with this outcome. Can be repeated.",
+        ),
+        click.option("--name", default="", help="Only this schedule, however often it is due."),
+    )
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
 @click.command(name="day")
 @click.argument("day", default="today")
-@click.option("--zone", default="UTC", show_default=True, help="Time zone of the day.")
-@click.option(
-    "--search", "text", default="", help="Only those with these words, also in arguments."
-)
-@click.option(
-    "--outcome",
-    "outcomes",
-    multiple=True,
-    type=click.Choice(OUTCOMES),
-    help="Only due times with this outcome. Can be repeated.",
-)
-@click.option("--name", default="", help="Only this schedule, however often it is due.")
+@day_filters
 @write_out()
 @with_schedules
 async def day(store: ScheduleStore, form: Format, day: str, zone: str, **filters: Any) -> None:
@@ -44,11 +56,8 @@ async def day(store: ScheduleStore, form: Format, day: str, zone: str, **filters
         coord schedule day tomorrow --zone Asia/Kolkata
         coord schedule day yesterday --outcome failed --outcome missed -w json
     """
-    page = await store.day(day, zone, limit=1_000, **filters)
-    found = [*page.due_times]
-    while page.after:
-        page = await store.day(page.day, zone, limit=1_000, after=page.after, **filters)
-        found += page.due_times
+    page = await read_day(store, day, zone, **filters)
+    found = page.due_times
     rows = [_row(each, page.zone) for each in found]
     if form is Format.JSON:
         print_json(msgspec.to_builtins(found))
@@ -57,6 +66,21 @@ async def day(store: ScheduleStore, form: Format, day: str, zone: str, **filters
     else:
         for row in rows:
             click.echo("  ".join(filter(None, row)))
+    report_omissions(page)
+
+
+async def read_day(store: ScheduleStore, day: str, zone: str, **filters: Any) -> DayPage:
+    """Return all lines of a day as one page."""
+    page = await store.day(day, zone, limit=1_000, **filters)
+    found = [*page.due_times]
+    while page.after:
+        page = await store.day(page.day, zone, limit=1_000, after=page.after, **filters)
+        found += page.due_times
+    return evolve(page, due_times=tuple(found))
+
+
+def report_omissions(page: DayPage) -> None:
+    """Name the schedules that a list omits, on standard error."""
     for names, why in (
         (page.frequent, "left out, as they are due too often; see --name"),
         (page.forgotten, "runs of this day may have left the history; see --keep-runs"),
@@ -70,6 +94,11 @@ def _row(due: DueTime, zone: str) -> tuple[str, ...]:
     at, ended = local_time(due.at_unix_ms, zone), local_time(due.ended_unix_ms, zone)
     late = f"ended {ended:%H:%M}" if ended.date() == at.date() else f"ended {ended:%Y-%m-%d %H:%M}"
     is_late = due.ended_unix_ms > due.at_unix_ms + LATE_MS
-    note = "; ".join(filter(None, (late if is_late else "", due.note)))
+    notes = [late if is_late else "", due.note, due.by and f"by {due.by}", due.why]
+    if due.moved_to_unix_ms:
+        notes.insert(0, f"to {local_time(due.moved_to_unix_ms, zone):%Y-%m-%d %H:%M}")
+    elif due.original_unix_ms:
+        notes.append(f"originally {local_time(due.original_unix_ms, zone):%Y-%m-%d %H:%M}")
+    note = "; ".join(filter(None, notes))
     texts = (" ".join(each.split()) for each in (due.title, due.text, note))
     return at.strftime("%H:%M:%S").removesuffix(":00"), due.outcome, due.name, *texts

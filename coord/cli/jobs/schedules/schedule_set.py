@@ -16,7 +16,7 @@ from coord.recipes.parts.timer import WallTimer
 from coord.workers.app import json_form
 from coord.workers.schedules.checks import check_schedule
 from coord.workers.schedules.pauses.gaps import copy_of
-from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.schedule import Once, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.times import dues, iso
 from coord.workers.views.schedule_text import COLUMNS, as_json, line, row, zone_of
@@ -35,9 +35,10 @@ SHOWN = 5
 @click.option("--like", metavar="NAME", help="Begin a new schedule with the settings of this one.")
 @click.option("--dry-run", is_flag=True, help="Print the next due times without changing anything.")
 @click.option(
-    "--next-period",
-    is_flag=True,
-    help="If it has run today, or this week or month, do not let the new times repeat that.",
+    "--next-period/--send-again",
+    default=None,
+    help="Whether an occurrence that has already run stays done (the default), or runs again "
+    "at its new time (the default with --at).",
 )
 @check_option
 @known_option
@@ -53,7 +54,7 @@ async def set_(
     checks: bool,
     like: str | None,
     dry_run: bool,
-    next_period: bool,
+    next_period: bool | None,
     only_known: bool,
     by: str,
     why: str,
@@ -81,9 +82,14 @@ async def set_(
     async with using_catalog(store.client, store.places.space, checks=checks) as catalog:
         said = Said(name, app, arguments, options, catalog)
         schedule = said.schedule(base)
+    if next_period is None:  # scripts set a one-time schedule again in order to run it again
+        next_period = not isinstance(schedule.rule, Once)
     if dry_run:
         check_schedule(schedule)
         preview = await store.preview(old, schedule, next_period=next_period)
+        for change in preview.occurrences:
+            if change.text not in preview.warnings:
+                click.echo(change.text, err=True)
         for warning in preview.warnings:
             click.echo(f"warning: {warning}", err=True)
         _print_dry(preview.schedule, form)

@@ -28,9 +28,10 @@ def _plan_options(command: Callable[..., Any]) -> Callable[..., Any]:
         STOP_RUNS,
         YES,
         click.option(
-            "--next-period",
-            is_flag=True,
-            help="Leave out a run of today, this week or month that new times would repeat.",
+            "--next-period/--send-again",
+            default=True,
+            help="Whether an occurrence that has already run stays done (the default), "
+            "or runs again at its new time.",
         ),
         click.option("--dry-run", is_flag=True, help="Only show the changes."),
     ):

@@ -25,7 +25,12 @@ NAMES_SHOWN = 3
     help="Number of the version to restore; 0 for the state before the first.",
 )
 @click.option("--action", metavar="ID", help="Take back an action on many; see `actions`.")
-@click.option("--next-period", is_flag=True, help="Skip the runs that restored times would repeat.")
+@click.option(
+    "--next-period/--send-again",
+    default=True,
+    help="Whether an occurrence that has already run stays done (the default), or runs again "
+    "at its new time.",
+)
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
 @STOP_RUNS
 @signed

@@ -1,0 +1,288 @@
+"""Occurrences through edits of any kind, and the actions on them."""
+
+import random
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from coord.errors import Misuse, Refused
+from coord.simulation.jobs.harness.schedule_world import PLACES, in_world
+from coord.workers import (
+    App,
+    Calendar,
+    Context,
+    Cron,
+    Every,
+    Job,
+    Kit,
+    Once,
+    Pipeline,
+    Recurring,
+    Schedule,
+    Stage,
+    listed,
+)
+from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.job import DAY_MS
+from coord.workers.schedules.changes import manual_runs
+from coord.workers.schedules.changes.edits import EditContext
+from coord.workers.schedules.pauses.gaps import PAST_GAPS_KEPT, gaps_of
+from coord.workers.schedules.schedule import Edit, Overlap, decode, encode
+from coord.workers.timetable.calendar import Gap
+from coord.workers.timetable.intervals import Interval
+from coord.workers.timetable.times import dues, iso, parse_time
+
+GOLDEN = Path(__file__).parents[3] / "golden" / "occurrences-level-4.jsonl"
+TODAY = "s/2031-03-03T09:00:00Z"  # a Monday
+TOMORROW = "s/2031-03-04T09:00:00Z"
+NOON = Schedule("s", Job("f"), Cron("0 12 * * *"), overlap=Overlap.ALLOW)
+app = App()
+sent = []
+
+
+@app.job(name="push", max_attempts=1)
+async def push(ctx: Context) -> None:
+    sent.append(f"{ctx.run.due:%d %H:%M}")
+
+
+@pytest.fixture
+def kit():
+    sent.clear()
+    with Kit(app, start="2031-03-03T08:00:00Z") as kit:
+        app.schedule("s", "0 9 * * *", push.call())
+        yield kit
+
+
+@pytest.fixture
+def dead(kit):
+    kit.fail_next("push", OSError("503"))
+    kit.advance(hours=2)
+    return kit.schedules.runs("s")[0].id
+
+
+def act(action, *ids, **options):
+    """Return the reasons for rejections, which the preview must have given too."""
+    preview = app.schedules.act_on_occurrences(action, ids, dry_run=True, **options)
+    result = app.schedules.act_on_occurrences(action, ids, **options)
+    assert result.rejected == preview.rejected
+    return "; ".join(outcome.reason for outcome in result.rejected)
+
+
+def day(date="2031-03-03"):
+    return app.schedules.day(date).due_times
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "then"),
+    [
+        ("0 9 * * *", "0 22 * * *", "04T22:00"),
+        ("0 9 * * MON", "0 9 * * THU", "13T09:00"),
+        ("0 9 * * MON", "0 9 * * SUN", "09T09:00"),
+        ("0 9 3 * *", "0 9 28 * *", "28T09:00"),
+        ("0 * * * *", "20 * * * *", "03T10:20"),
+        ("0 9,18 * * *", "0 11,18 * * *", "03T18:00"),
+        ("0 9,10 * * *", "0 11,12 * * *", "03T11:00"),
+        ("0 9 * * *", "0 8 * * *", "04T08:00"),
+        ("0 9 * * *", "0 9,18 * * *", "03T18:00"),
+        ("*/30 * * * *", "*/20 * * * *", "03T09:20"),
+    ],
+)
+def test_a_new_time_takes_over_the_nearest_occurrence(kit, old, new, then):
+    kit.schedules.edit("s", cron=old)
+    kit.advance(minutes=70)
+    kit.schedules.edit("s", cron=new, next_period=True)
+    kit.schedules.unskip("s")
+    assert kit.schedules.find("s").next_unix_ms == parse_time(f"2031-03-{then}")
+
+
+def test_undoing_the_move_of_a_sent_single_push_sends_nothing_but_a_new_date_does(kit):
+    kit.schedules.edit("s", at="2031-03-05T09:00")
+    kit.schedules.edit("s", at="2031-03-03T12:00")
+    kit.advance(days=1)
+    kit.schedules.undo("s", next_period=True)
+    kit.advance(days=2)
+    kit.schedules.edit("s", at="2031-03-07T09:00", next_period=True)
+    kit.advance(days=2)
+    assert sent == ["03 12:00", "07 09:00"]
+
+
+def test_a_success_is_only_repeated_on_request(kit, dead):
+    assert act("send", TODAY) == ""
+    kit.advance(minutes=1)
+    assert act("send", TODAY) == act("move", TODAY, to="tomorrow") == "it has already succeeded"
+    assert act("send", TODAY, again=True) == ""
+    kit.advance(minutes=1)
+    assert sent == ["03 09:00"] * 2
+
+
+def test_what_is_not_sent_stays_listed_with_the_reason(kit):
+    act("move", TODAY, to="2031-03-04T07:00", by="ann", why="holiday")
+    act("skip", TOMORROW, by="bob", why="sold out")
+    kit.schedules.edit("s", cron="0 10 * * *", exclude=["2031-03-05"], by="eve", why="closed")
+    lines = [*day(), *day("2031-03-04"), *day("2031-03-05")]
+    assert [(line.outcome, line.by, line.why) for line in lines] == [
+        ("moved", "ann", "holiday"),
+        ("planned", "", ""),
+        ("skipped", "bob", "sold out"),
+        ("skipped", "eve", "closed"),
+    ]
+    assert [line.occurrence for line in lines[:3]] == [TODAY, TODAY, TOMORROW]
+    assert act("move", lines[3].occurrence, to="2031-03-06T06:00") == ""
+    kit.advance(days=3)
+    assert sent == ["04 07:00", "06 06:00"]
+
+
+def test_a_move_survives_a_deployment_and_keeps_its_local_time(kit):
+    app.schedule("s", "0 18 * * SAT", push.call(), zone="Europe/London")
+    assert act("move", day("2031-03-29")[0].occurrence, to="2031-03-31", zone="UTC") == ""
+    app.schedule("s", "0 19 * * SAT", push.call(), zone="Europe/London")
+    kit.advance(days=34)
+    assert sent[-3:] == ["22 19:00", "31 18:00", "05 19:00"]
+
+
+def test_each_rejection_names_its_cause(kit):
+    assert "another occurrence" in act("move", TODAY, to="2031-03-04")
+    assert "has passed" in act("move", TODAY, to="2031-03-02")
+    assert "neither skipped nor moved" in act("restore", TODAY)
+    assert "no such occurrence" in act("send", "s/2031-03-03T09:01:00Z")
+    assert "never existed" in act("skip", "other/2031-03-03T09:00:00Z")
+    assert "one run at a time" in act("send", TODAY, TOMORROW)
+    kit.schedules.pause("s")
+    assert "paused" in act("send", TOMORROW)
+    app.schedule("p", "0 9 * * MON", Pipeline("p", (Stage("a", listed(push.call())),)))
+    assert "within that day" in act("move", "p/2031-03-03T09:00:00Z", to="tomorrow")
+    for action, occurrence, to in [
+        ("move", TODAY, None),
+        ("move", TODAY, "27.12."),
+        ("skip", "s", None),
+    ]:
+        with pytest.raises(Misuse):
+            act(action, occurrence, to=to)
+
+
+@pytest.mark.parametrize(
+    ("owner", "write", "request_"),
+    [
+        (manual_runs, "_start", {"action": "send"}),
+        (EditContext, "put", {"action": "move", "to": "2031-03-03T12:00"}),
+    ],
+)
+def test_a_retry_between_decision_and_write_sends_once(
+    kit, dead, monkeypatch, owner, write, request_
+):
+    original = getattr(owner, write)
+
+    async def after_a_retry(*args):
+        monkeypatch.undo()
+        await (await app.store()).replay(dead)
+        return await original(*args)
+
+    monkeypatch.setattr(owner, write, after_a_retry)
+    assert kit.schedules.act_on_occurrences(occurrences=[TODAY], **request_).rejected
+    kit.advance(hours=5)
+    assert sent == ["03 09:00"]
+
+
+@in_world
+async def test_a_run_between_the_plan_and_its_edit_is_not_repeated(world):
+    await world.steward()
+    await world.schedules.set(NOON)
+    original = EditContext.put
+
+    async def after_noon(*args):
+        await world.advance_to("2026-11-22T12:01")
+        return await original(*args)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(EditContext, "put", after_noon)
+        await world.schedules.edit("s", cron="0 13 * * *", next_period=True)
+    await world.advance_to("2026-11-22T13:01")
+    assert await world.dues() == ["2026-11-22T12:00:00Z"]
+
+
+@in_world
+async def test_an_older_worker_prevents_moves_but_no_run_is_repeated(world):
+    await world.steward()
+    await world.schedules.set(NOON)
+    await world.client.put(PLACES.workers + b"old", b"")
+    with pytest.raises(Refused, match="format level 4"):
+        await world.schedules.act_on_occurrences("move", "s/2026-11-22T12:00Z", to="tomorrow")
+    await world.advance_to("2026-11-22T12:01")
+    await world.schedules.edit("s", cron="0 13 * * *", next_period=True)
+    rule = (await world.schedules.find("s")).schedule.rule
+    assert gaps_of(rule) == (Gap.skip(parse_time("2026-11-22T13:00")),)
+
+
+def test_a_skipped_period_of_the_previous_release_follows_its_occurrence(kit):
+    whole_day = Gap("skip", parse_time("2031-03-04"), parse_time("2031-03-05") - 1)
+    kit.schedules.edit("s", calendar=Calendar(gaps=(whole_day,)))
+    kit.schedules.edit("s", cron="0 20 * * *")
+    kit.advance(days=3)
+    assert sent == ["03 20:00", "05 20:00"]
+
+
+def test_an_edit_of_the_previous_release_still_keeps_a_moved_run_dead(kit, dead, monkeypatch):
+    monkeypatch.setattr(
+        "coord.workers.schedules.changes.edits.Edit", lambda occurrences, **fields: Edit(**fields)
+    )
+    kit.schedules.edit("s", cron="0 12 * * *")
+    with pytest.raises(NotReplayable, match="was moved"):
+        app.jobs.replay(dead)
+
+
+def test_old_moves_are_cleared_away(kit):
+    for number in range(3, 8 + PAST_GAPS_KEPT):
+        assert act("move", f"s/2031-03-{number:02}T09:00Z", to=f"2031-03-{number:02}T11:00") == ""
+        kit.advance(days=1)
+    assert len(gaps_of(kit.schedules.find("s").schedule.rule)) == PAST_GAPS_KEPT + 1
+    assert [line.outcome for line in day()] == ["done"]
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_the_preview_is_exact_between_unlike_rules(kit, seed):
+    pick = random.Random(seed).choice
+    store = kit.schedules
+    for _ in range(12):
+        now = store.timer.now_unix_ms()
+        hour = pick([0, 6, 9, 18, 23])
+        rule = pick(
+            [
+                Cron(f"0 {hour} * * {pick(['*', 'MON-FRI', 'TUE', 'SAT,SUN'])}"),
+                Cron(f"0 {hour},12 * * *"),
+                Every(DAY_MS // 3),
+                Once(now + (hour + 1) * 7_200_000),
+                Recurring(2, pick(["days", "weeks"]), f"2031-03-04T{hour:02}:00"),
+            ]
+        )
+        old = store.find("s").schedule
+        rule = replace(rule, zone=pick(["UTC", "UTC", "Asia/Tokyo"]), calendar=old.rule.calendar)
+        new = replace(old, rule=rule)
+        next_period = pick([True, True, False])
+        preview = store.preview(old, new, next_period=next_period)
+        store.update("s", lambda _, new=new: new, next_period=next_period, warn=len)
+        stored = store.find("s").schedule.rule
+        assert {*gaps_of(stored)} == {*gaps_of(preview.schedule.rule)}
+        promised = [
+            change.after_unix_ms
+            for change in preview.occurrences
+            if change.effect in ("unchanged", "moved", "added", "repeated")
+            and change.after_unix_ms <= now + DAY_MS
+        ]
+        assert rule == old.rule or promised == [*dues(stored, now, now + DAY_MS)]
+        for line in day("tomorrow")[:1]:
+            later = iso(now + pick([5, 30, 60]) * 3_600_000)
+            action, to = pick([("skip", None), ("send", None), ("move", later)])
+            act(action, line.occurrence, to=to)
+        kit.advance(hours=pick([1, 5, 20]), minutes=1)
+
+
+def test_the_stored_format_is_unchanged(kit, dead):
+    kit.schedules.run("s", warn=len)
+    act("move", TOMORROW, to="2031-03-04T11:00", by="ann")
+    edit = kit.schedules.history("s")[-1].edit
+    run = kit.schedules.firings("s")[-1].firing
+    stored_edit, stored_run = GOLDEN.read_bytes().splitlines()
+    assert decode(stored_edit, Edit).occurrences == edit.occurrences != ()
+    assert decode(stored_edit, Edit).schedule.rule == edit.schedule.rule
+    assert decode(stored_run, Interval).stands_for_unix_ms == run.stands_for_unix_ms != 0
