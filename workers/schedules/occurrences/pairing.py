@@ -58,7 +58,9 @@ def pairs(series: Series, rule: Rule) -> list[Pair]:
     old = pattern_of(series.schedule.rule)
     new = pattern_of(rule)
     if isinstance(old, Once) and isinstance(new, Once) and old != new:
-        return [Pair(series.of_slot(old.at_unix_ms), new.at_unix_ms)]
+        only = series.of_slot(old.at_unix_ms)
+        leftovers = {*_marked(series, rule, series.now_unix_ms)} - {only}  # of earlier rules
+        return [Pair(only, new.at_unix_ms), *(Pair(found, None) for found in leftovers)]
     now = series.now_unix_ms
     reach_ms = min(step_ms(old, now), step_ms(new, now))
     since = now - reach_ms

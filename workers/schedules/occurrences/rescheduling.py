@@ -190,7 +190,9 @@ class _Comparison:
         changes.sort(key=lambda change: (change.after_unix_ms, change.occurrence))
         records.sort(key=lambda record: record.id)
         repeats_in = ""
-        is_reused = any(old and _is_reused(self._series, old, self._new.rule) for old, _ in paired)
+        is_reused = any(
+            old and _is_reused(self._series, old, self._new.rule) for old, slot in paired if slot
+        )
         if not is_reused and any(change.effect == "repeated" for change in changes):
             step = step_ms(self._new.rule, self._now)
             repeats_in = next((unit for unit, least in _PERIODS.items() if step >= least), "hour")

@@ -153,6 +153,7 @@ class Office:
             old = (await self.store.find("s")).schedule
             new = replace(old, rule=replace(old.rule, line=line))
             preview = await self.store.preview(old, new, next_period=True)
+            assert preview.occurrences
             await self.store.edit("s", cron=line, next_period=True)
         else:
             row = f'name,cron\ns,"{line}"'.encode()
@@ -177,6 +178,8 @@ class Office:
         before |= {reminder.ran_at: reminder for reminder in self.reminders if reminder.ran_at}
         for reminder, slot in zip(self.reminders, self.slots(setting), strict=True):
             is_pinned = reminder.is_pinned and max(reminder.slot, reminder.time) > self.now
+            if reminder.time > self.now + DAY_MS and not (is_pinned or reminder.is_skipped):
+                reminder.id = ""  # a distant, untouched occurrence may get a new ID
             if not is_pinned and reminder.ran_at != reminder.time:
                 if slot > self.now:
                     reminder.time = slot
@@ -185,7 +188,6 @@ class Office:
                     reminder.time = reminder.ran_at or slot
             reminder.is_pinned = is_pinned and slot != reminder.time
             reminder.slot = slot
-        assert preview
         for change in preview:
             (reminder,) = (r for r in self.reminders if r.time == change.after_unix_ms)
             assert change.effect == "added" or before[change.before_unix_ms] is reminder
@@ -216,7 +218,7 @@ class Office:
         is_undoable = is_upcoming or reminder.outcome(self.now) == "failed"
         if result.action and is_undoable and self.random.random() < 0.25:
             undone = await self.store.undo_action(result.action)
-            assert not (undone.left or undone.failed), undone
+            assert undone.done == ("s",)
         elif action == "skip" or (action == "restore" and reminder.is_skipped):
             reminder.is_skipped = action == "skip"
         elif action != "send" or is_upcoming:

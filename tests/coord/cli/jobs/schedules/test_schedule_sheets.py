@@ -64,3 +64,17 @@ def test_a_recurring_rule_is_set_and_exported(coord):  # noqa: F811
     assert "every 2 weeks from 2098-03-04T18:00" in coord("schedule", "list")
     exported = coord("export")
     assert "repeat: 2 weeks" in exported
+
+
+def test_the_occurrences_of_a_day_are_moved_after_a_question(coord):  # noqa: F811
+    Path("p.csv").write_text(HEAD + ROWS.replace("daily", "Mon", 1))
+    coord("schedule", "import", "p.csv", "--yes")
+    move = ("schedule", "occurrences", "move", "2090-12-25", "--to", "2090-12-27")
+    assert "confirm with --yes" in coord(*move, code=2)
+    said = coord(*move, "--yes", "--why", "holiday", code=1)
+    assert "a  2090-12-25T12:00:00Z  moved to 2090-12-27T12:00:00Z" in said
+    assert "b  2090-12-25T08:00:00Z  rejected: its schedule has another occurrence" in said
+    assert "holiday" in coord("schedule", "day", "2090-12-25", "--outcome", "moved")
+    (line,) = coord.json("schedule", "day", "2090-12-27", "--name", "a")
+    assert coord.json("schedule", "occurrences", "restore", line["occurrence"], "--yes")["done"]
+    assert coord.json("schedule", "day", "2090-12-27", "--name", "a") == []

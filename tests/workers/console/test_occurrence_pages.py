@@ -1,0 +1,99 @@
+"""A holiday shift and the resend after an outage, each as one action in a browser."""
+
+import asyncio
+import time
+
+import pytest
+
+from coord.simulation.jobs.harness.steward_term import new_term
+from coord.workers import Cron, Job, Schedule, ScheduleStore, State
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.job import DAY_MS
+from coord.workers.jobs.run_info import local_time
+from coord.workers.schedules.starting.chore import ScheduleChore
+from coord.workers.testing.hand_timer import HandTimer
+from tests.violations import guaranteed
+from tests.waiting import until_async
+from tests.workers.console.served import IN_BROWSER, bury
+
+pytestmark = [*IN_BROWSER, pytest.mark.long]
+
+
+async def count_jobs(jobs, state):
+    return (await jobs.counts("mail"))[state]
+
+
+async def prepare(jobs, outage_unix_ms, count, failed):
+    """Create weekly pushes. The first ones failed in an outage; the rest are due 3 days after."""
+    timer = HandTimer(outage_unix_ms - 1000)
+    store = ScheduleStore(jobs.client, jobs.places, timer)
+
+    def create(number):
+        due = local_time(outage_unix_ms + (number >= failed) * 3 * DAY_MS, "UTC")
+        job = Job("push", {"text": f"Bins in street {number}"}, checked=True)
+        rule = Cron(f"0 12 * * {due:%w}")
+        return store.set(Schedule(f"p{number}", job, rule, queue="mail", expires_ms=1_800_000))
+
+    async def have_failed():
+        await bury(jobs, "ConnectionError: 503")
+        return await count_jobs(jobs, State.DEAD) == failed
+
+    await with_each(range(count), create)
+    timer.advance(1000)
+    steward = asyncio.create_task(
+        ScheduleChore(timer).run(await new_term(jobs.client, jobs.places))
+    )
+    try:
+        await until_async(have_failed)
+    finally:
+        steward.cancel()
+        await asyncio.wait([steward])
+
+
+def select_all(page, count):
+    page.click("button", f"Select all {count:,}")
+    page.wait_for("[role=status]", f"{count:,} selected")
+
+
+@pytest.mark.parametrize(
+    ("count", "failed"), [(60, 5), pytest.param(2000, 300, marks=pytest.mark.campaign)]
+)
+def test_an_outage_and_a_holiday_are_one_action_each(served, page, count, failed):
+    outage_unix_ms = int(time.time() * 1000) // DAY_MS * DAY_MS - DAY_MS // 2
+    served.do(lambda jobs: prepare(jobs, outage_unix_ms, count, failed))
+
+    def open_day(offset):
+        day = local_time(outage_unix_ms + offset * DAY_MS, "UTC").date()
+        page.open(f"{served.address}/schedules?view=day&zone=UTC&day={day}")
+
+    page.open(f"{served.address}/errors")
+    page.click("button", f"Retry {failed}")
+    page.wait_for("dialog", "No job would be retried")
+    open_day(0)
+    page.click(".outcomes a", f"{failed} failed")
+    page.wait_for(".outcomes a[aria-current]")
+    select_all(page, failed)
+    page.click(".bulk button", "Send now")
+    page.click("dialog button", f"Send {failed} occurrences")
+    page.wait_for("body", f"{failed} occurrences started")
+    open_day(0)
+    select_all(page, failed)
+    page.click(".bulk button", "Send now")
+    page.wait_for("body", "Its run has not finished")
+    with guaranteed():
+        assert served.do(lambda jobs: count_jobs(jobs, State.READY)) == failed
+        assert served.do(lambda jobs: count_jobs(jobs, State.DEAD)) == 0
+
+    moved = count - failed
+    open_day(3)
+    select_all(page, moved)
+    page.click(".bulk button", "Move…")
+    page.click("dialog button", "Preview")
+    page.type("dialog [name=why]", "bank holiday")
+    page.click("dialog button", f"Move {moved:,} occurrences")
+    page.wait_for(".outcomes a", f"{moved:,} moved")
+    page.wait_for("td", "bank holiday")
+    for offset in (4, 10):
+        open_day(offset)
+        page.wait_for(".outcomes a", f"{moved:,} planned")
+    assert page.complaints() == []
