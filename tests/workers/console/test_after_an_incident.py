@@ -30,7 +30,7 @@ def test_no_wrong_price_goes_out_unless_the_question_says_so(endpoints, tmp_path
 
         page.open(served.address)
         page.click(".need button", "Retry 2 dead")
-        page.wait_for("dialog", "A run stays dead if its schedule was stopped or corrected")
+        page.wait_for("dialog", "its schedule coffee was corrected (price)")
         page.click("dialog button", "Retry 2 dead")
         page.wait_for("#message .bad", "its schedule coffee was corrected (price)")
         assert counts() == (1, 1)

@@ -187,7 +187,7 @@ def test_a_push_that_has_gone_out_is_moved_without_a_second_one(shop, page):
     page.open(f"{shop.address}/schedules/daily")
     page.type("[name=line]", "30 23 * * *")
     page.click("form button", "Save")
-    page.wait_for("dialog", "It has run today already")
+    page.wait_for("dialog", "has already run, and does not run again")
     page.click("dialog button", "Save")
     page.wait_for(".history", "2. edited")
     following = datetime.fromtimestamp(stored(shop, "daily").next_unix_ms / 1000, now.tzinfo)
