@@ -28,7 +28,7 @@ from coord.workers.jobs.job import DAY_MS
 from coord.workers.schedules.changes import manual_runs
 from coord.workers.schedules.changes.edits import EditContext
 from coord.workers.schedules.pauses.gaps import PAST_GAPS_KEPT, gaps_of
-from coord.workers.schedules.schedule import Edit, Overlap, decode, encode
+from coord.workers.schedules.schedule import Edit, Overlap, decode
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.times import dues, iso, parse_time
