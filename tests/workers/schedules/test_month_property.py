@@ -367,7 +367,8 @@ class Incidents(Month):
 
         rows = [f"{name},push,daily,9:00,{next(self.texts)}" for name in (*NAMES, "new")]
         before = shown()
-        plan = self.store.plan_import("\n".join(["name,job,days,time,args.text", *rows]).encode())
+        sheet = "\n".join(["name,job,days,time,args.text", *rows]).encode()
+        plan = self.store.plan_import(sheet, overwrite=True)
         with suppress(asyncio.CancelledError):
             self.store.apply_plan(plan, progress=die)
         assert shown() != before
