@@ -102,3 +102,10 @@ def test_a_deployed_mark_is_replaced_as_the_upgrade_notes_say(releases):
     releases.deploy(months.format("if not flow.patch('no-fee'): flow.step(did, month)"))
     releases.go()
     assert (releases.state, releases.effects) == (State.DONE, [0, 1])
+
+
+def test_a_step_does_not_run_again_because_removed_has_taken_its_record(releases):
+    releases.deploy("flow.step(did, 'bill'); misspelled")
+    releases.deploy("flow.removed('did'); flow.step(did, 'bill')")
+    assert "may have run already" in releases.suspension
+    assert releases.effects == ["bill"]

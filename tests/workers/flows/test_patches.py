@@ -148,3 +148,13 @@ def test_the_kit_accepts_a_patched_function(shop, kit):
         return flow.patch("fee")
 
     assert shop.durable(body).enqueue().result() is True
+
+
+def test_a_patch_in_the_handler_of_a_cancellation_applies(releases):
+    releases.deploy("""
+        try: await asyncio.gather(flow.wait('a'), flow.wait('b'))
+        except Cancelled: await flow.step(did, flow.patch('notice'))
+    """)
+    releases.handle.cancel()
+    releases.kit.run()
+    assert releases.effects == [True]

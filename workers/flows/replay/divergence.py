@@ -46,6 +46,7 @@ _PATCH_ADDED = (
 )
 _PATCH_REMOVED = 'Restore the old call, and put it under `if not flow.patch("NAME"):`'
 _PATCH_CHANGED = 'Keep the old code for recorded calls: `NEW if flow.patch("NAME") else OLD`'
+_USE_PATCH = "Undo this edit, and make it with `flow.patch` instead"
 _RESTORE = "Deploy the previous code again"
 
 
@@ -115,6 +116,8 @@ class Rule:
         self._passed: list[Entry] = []
         self._last_old = ""
         self._added = AddedCalls(matcher)
+        self._removed_last: Entry | None = None
+        """The last record of the journal, if `flow.removed` has skipped its completed work."""
 
     def restore(self) -> None:
         """Read the decisions, once the matcher has the journal."""
@@ -141,7 +144,8 @@ class Rule:
             matcher.claim(strand, call, entry)
             return
         matcher.place(strand, call)
-        if (matcher.due or self._passed or matcher.displaced) and call.kind not in _IDLE:
+        may_repeat = self._passed or matcher.displaced or self._removed_last
+        if (matcher.due or may_repeat) and call.kind not in _IDLE:
             self._strays.append(call)
 
     def _match_added(self, strand: Strand, call: Call, found: Entry | None) -> Entry | None:
@@ -193,6 +197,8 @@ class Rule:
         call.label, call.function, call.digest = entry.label, record.function, record.digest
         call.hint = record.hint
         matcher.claim(strand, call, entry)
+        if not matcher.due and record.is_final and record.kind in (Kind.STEP, Kind.ENQUEUE):
+            self._removed_last = entry
         if record.status is Status.WAITING:
             self._journal.amend(entry.name, replace(record, status=Status.ABANDONED))
 
@@ -343,8 +349,7 @@ class Rule:
         if (match := self._added.blocking(call)) is None:
             return None
         text = "is within flow.added, and may or may not be the recorded"
-        fix = "Undo this edit, and make it with `flow.patch` instead"
-        return self._found(match.call, match.entry, text, fix, ("same", "new"))
+        return self._found(match.call, match.entry, text, _USE_PATCH, ("same", "new"))
 
     def _missed_patch(self, call: Call | None, ending: str, line: str) -> Divergence | None:
         """Return the divergence of code that lacks a patch whose new branch the job has taken."""
@@ -387,6 +392,10 @@ class Rule:
             entry = matcher.entries[name]
             text = "has the objects with which an earlier call has recorded"
             return self._found(call, entry, text, _RESTORE, ("new",))
+        removed = self._removed_last
+        if removed and removed.label == call.label and is_same(removed.record, call):
+            text = "may have run already, because flow.removed has skipped the identical"
+            return self._found(call, removed, text, _USE_PATCH, ("new",))
         choices = ("same", "new")
         if entry and entry.label == call.label and entry.prefix != call.prefix:
             return self._found(
@@ -418,7 +427,7 @@ class Rule:
             shown = ", ".join(f"`{each.removeprefix(READ)}`" for each in islice(paths, 5))
             problem += f", in {shown}" if shown else ""
         resolution = resolution_name(call.label, call.line, entry.label)
-        if self._is_lenient and fix in (_PATCH_ADDED, _PATCH_CHANGED):  # it cannot use patches
+        if self._is_lenient and fix in (_PATCH_ADDED, _PATCH_CHANGED, _USE_PATCH):
             fix = _RESTORE
         changed = call if text == ARGUMENTS else None
         return Divergence(call.line, problem, entry.name, fix, resolution, choices, changed)
@@ -427,6 +436,7 @@ class Rule:
         """Write down what decisions have excused, and forget them at the end of the journal."""
         if not self._matcher.due:
             self._added.uncertain.clear()
+            self._removed_last = None
         if not (self._used or self._excused):
             return
         for name in self._excused:

@@ -83,5 +83,7 @@ class Patches:
         run = self._run
         if run.matcher.due or UNDOING in run.journal.records:
             return True
+        if run.has_begun or run.journal.has_progressed:  # a cancellation is only the latter
+            return False
         # Optional records, such as that of a wait which timed out, are history too.
-        return not run.has_begun and (run.matcher.was_idle or any(run.matcher.ahead(strand)))
+        return run.matcher.was_idle or any(run.matcher.ahead(strand))

@@ -3,7 +3,7 @@
 Like their parent, they undo nothing: an undo could take back the work of their successors.
 
 Children that would continue alongside the new run block it instead: those that are running, and
-those of a parent that has succeeded, whose work may still be needed.
+those whose work may still be needed, such as the children of a parent that has succeeded.
 """
 
 from collections.abc import Iterable, Sequence
@@ -58,14 +58,12 @@ async def check_none_continues(site: Site, children: Sequence[JobStatus], what: 
     keys = [FlowKeys(site.places, parent) for parent in parents]
     deaths = await read_keys(site.client, [flow.prefix + DEAD.encode() for flow in keys])
     # `cancel_replaced` reaches a child only through parents that have failed or are unfinished.
-    reachable = {child.id for child in children}
+    reachable = {child.id for child in children if _is_replaceable(child)}
     for flow, death in zip(keys, deaths, strict=True):
         if death and not await is_undoing(site.client, flow):
             reachable.add(flow.id)
     continuing = [
-        child.id
-        for child in children
-        if child.state is State.HELD or not reachable.issuperset(_parents(child))
+        child.id for child in children if not reachable.issuperset([child.id, *_parents(child)])
     ]
     if continuing:
         more = f" and {len(continuing) - NAMED_MAX} more" if continuing[NAMED_MAX:] else ""
@@ -74,6 +72,12 @@ async def check_none_continues(site: Site, children: Sequence[JobStatus], what: 
             f"results: {', '.join(continuing[:NAMED_MAX])}{more}. Wait for them, or cancel them "
             "with `coord job cancel`, and then repeat this request"
         )
+
+
+def _is_replaceable(child: JobStatus) -> bool:
+    """Tell whether `cancel_replaced` would end a child immediately."""
+    job = child.job
+    return job is not None and job.has_parent and not job.unique and child.state in WAITING
 
 
 def _parents(found: JobStatus) -> list[JobId]:
