@@ -97,9 +97,10 @@ class Rest:
 
     def _reasons(self, trail: Trail) -> Iterator[_Reason]:
         """Yield all that rightly keeps a job from running."""
-        stay, queue = trail.last, trail.id.queue
+        stay = trail.last
         if stay.state is State.LATER and self._is_in_doubt(trail):
             yield "fix", ""
+            yield from self._closures(trail)
             return
         if stay.state is State.HELD:
             return
@@ -114,14 +115,18 @@ class Rest:
             return
         if stay.state is State.LATER:
             yield "time", ""
-        for why in holding_back(self._history, queue, stay, self._revision):
-            yield ("gate", why.removeprefix(GATE)) if why.startswith(GATE) else ("pause", "")
+        yield from self._closures(trail)
         if not self._has_worker(trail):
             yield "worker", ""
         if ahead_of(self._record, trail, self._revision) or self._follows_debounced(trail):
             yield "order", ""
         if stay.state is State.PARKED:
             yield from (("limit", name) for name in stay.job.limits if self._is_taken(name, trail))
+
+    def _closures(self, trail: Trail) -> Iterator[_Reason]:
+        """Yield the gates and the pause that close the queue of a job."""
+        for why in holding_back(self._history, trail.id.queue, trail.last, self._revision):
+            yield ("gate", why.removeprefix(GATE)) if why.startswith(GATE) else ("pause", "")
 
     def _follows_debounced(self, trail: Trail) -> bool:
         """Tell whether another durable function with a job's debounce key is under way."""
