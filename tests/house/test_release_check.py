@@ -123,7 +123,7 @@ def test_a_fix_repeats_a_tenth_of_the_seeds_and_a_feature_everything(checkout, p
     ]
     checkout.check(parts)
     checkout.change(path, is_fix=is_fix)
-    checkout.change("docs/page.md", is_fix=True)  # it must not hide the commit before it
+    checkout.change("README.md", is_fix=True)  # it must not hide the commit before it
     code, ran = checkout.check(parts)
     counts = [int(word.removeprefix("SEEDS=")) for word in ran[1::2]]
     assert (code, dict(zip(ran[::2], counts, strict=True))) == (0, runs)
