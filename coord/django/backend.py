@@ -416,7 +416,9 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
                     type(self),
                     restartable=own["restartable"],
                 )
-                shared.app.job(name=name, queue=task.queue_name, **own)(run)
+                # Gates must know that the queue is partitioned before its first task arrives.
+                partition = options_of(task, shared.defaults).partition
+                shared.app.job(name=name, queue=task.queue_name, partition=partition, **own)(run)
                 shared.app._origins[name] = Origin.of(task.func)  # for messages
 
     def _waiting(self, result_id: object) -> NewJob | None:

@@ -126,8 +126,14 @@ async def read_run_health(site: Site, schedules: Sequence[Listed] | None = None)
         opened,
         await read_lost_dues(site, schedules),
         await _carried(site, schedules),
-        await read_outdated(site, schedules),
+        await _outdated(site, schedules),
     )
+
+
+async def _outdated(site: Site, schedules: Sequence[Listed]) -> tuple[OutdatedRuns, ...]:
+    with if_permitted():
+        return await read_outdated(site, schedules)
+    return ()
 
 
 async def _carried(site: Site, schedules: Sequence[Listed]) -> tuple[tuple[str, str, int], ...]:

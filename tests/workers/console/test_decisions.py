@@ -9,7 +9,7 @@ from coord.client import ops
 from coord.workers.flows.records import Kind, Record, Status, encode_record
 from coord.workers.flows.steps import encode_value
 from coord.workers.flows.suspensions import indexing
-from coord.workers.gates.conditions import Signal
+from coord.workers.gates.conditions import Signal, all_done
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import Attempt, Job, JobId
@@ -143,6 +143,23 @@ def test_a_job_is_given_up_and_a_stage_and_a_day_are_marked_as_done(served, page
     decide("Mark as done")
     (run,) = served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).runs("morning"))
     assert (run.state, "settled by phone" in run.error) == ("done", True)
+
+
+def test_partitions_are_listed_and_a_gate_is_opened(served, page):
+    async def start(jobs):
+        await jobs.enqueue("uploads", Job("upload", partition="2026-03-02/north"))
+        send = JobTemplate("send", {"to": "ann"}, queue="mail")
+        night = Pipeline("night", (Stage("tell", (send,), gate=all_done("uploads", 2)),))
+        due = datetime(2026, 3, 2, tzinfo=UTC)
+        return await PipelineStore(jobs.client, jobs.places).start(night, due=due)
+
+    page.open(f"{served.address}/pipelines/{served.do(start)}")
+    page.wait_for("dd", "2026-03-02/north")
+    page.click("button", "Open gate")
+    page.type("dialog [name=reason]", "south was closed")
+    page.click("dialog button", "Open gate")
+    page.wait_for("p.bad", "south was closed")
+    assert page.complaints() == []
 
 
 def test_a_log_is_searched_and_downloaded_and_keeps_selected_text(served, page):

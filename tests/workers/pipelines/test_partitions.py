@@ -1,14 +1,19 @@
 """A run waits for exactly its own partitions, however their jobs are enqueued and end."""
 
+import sqlite3
+from contextlib import closing
+
 import pytest
 from structlog.testing import capture_logs
 
 from coord.errors import Refused
 from coord.workers import (
+    Approval,
     Context,
     JobFailed,
     Limit,
     NoRetry,
+    Outbox,
     PipelineBuilder,
     State,
     Unique,
@@ -104,6 +109,16 @@ def test_every_option_keeps_the_records_exact(sales, path, options):
     assert sales.published == [(1, len(SHOPS))]
 
 
+def test_an_outbox_keeps_the_partition(sales, tmp_path):
+    outbox = Outbox(sales.app, database=f"sqlite:///{tmp_path}/db")
+    with closing(sqlite3.connect(tmp_path / "db")) as db, db:
+        outbox.create_table(db)
+        for shop in ("north", "south"):
+            outbox.add(db, sales.upload.call(march(1), shop, 4))
+    sales.kit.advance(hours=4)
+    assert sales.published == [(1, 8)]
+
+
 def test_a_moved_job_counts_for_its_original_queue(sales):
     sales.send(1, north=10)
     sales.app.jobs.move(sales.upload.enqueue(march(1), "south", 20).id, queue="urgent", priority=9)
@@ -181,4 +196,6 @@ def test_partitions_are_rejected_while_an_older_worker_runs(sales, monkeypatch):
         sales.send(1, north=1)
     with pytest.raises(JobFailed, match=r"partition.*format level 4"):
         parent.enqueue().result()
+    with pytest.raises(Refused, match="Approval needs format level 4"):
+        sales.release(approval=Approval("release"))
     assert sales.files == {}

@@ -284,6 +284,12 @@ class Settings(SimpleTestCase):
             assert key(tasks.fail, 1) == key(tasks.fail, how=1) != key(tasks.fail, how=2)
             assert key(tasks.own_id, 1) == key(tasks.own_id, text=1) != key(tasks.own_id, other=1)
 
+    def test_a_partition_is_declared_and_filled_in(self):
+        with with_options(defaults={"partition": "{kwargs[how]}/web"}):
+            job = call_of(tasks.fail, how="2026-03-02").new_job(1).job
+            assert job.partition == "2026-03-02/web"
+            assert get_app().job_type(job.name).default_options.partition
+
     def test_no_option_is_dropped_in_silence(self):
         with self.assertWarnsMessage(UserWarning, "@task(queue_name="):
             job_options(queue="mail")

@@ -127,6 +127,13 @@ def test_a_token_does_not_pass_to_a_new_user_of_the_same_name(api):
     assert [each.name for each in auth.tokens() if not each.is_valid] == ["of ann"]
 
 
+def test_a_partition_is_checked_and_recorded(api, queue):
+    api("/jobs", echo("yesterday", queue=queue, partition="{value}/web"), 400)
+    api("/jobs", echo("2026-03-02", queue=queue, partition="{value}/web"))
+    (record,) = api.root.get(PLACES.partitions + queue.encode(), prefix=True).kvs
+    assert b"/2026-03-02/web/" in record.key
+
+
 def test_tokens_have_the_rights_of_their_users(api):
     api("/jobs", echo(), 401, user="nonsense")
     assert api("/jobs", echo(), 403, user="viewer")["code"] == "permission_denied"
