@@ -10,7 +10,7 @@ windows, counts   ended jobs since the last opening, also for stages
 partitions        which partitions belong to a run, and the conditions on them (no I/O)
 partition_reads, partition_cache, partition_retention   read, follow and expire their records
 run_reads         the runs of a schedule that a stage waits for
-doubts            warnings about a condition that may never hold
+condition_warnings   warnings about a condition that may never hold
 store             `GateStore`, for programs
 chore             the steward opens and closes the gates
 """

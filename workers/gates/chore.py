@@ -21,7 +21,7 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
-from coord.workers.gates.batch_news import BatchNews, Listener
+from coord.workers.gates.batch_wakeups import BatchWakeups, Listener
 from coord.workers.gates.condition_reads import is_job_of
 from coord.workers.gates.conditions import Arrived, duration_text, timeout_ms
 from coord.workers.gates.counts import fold_for_ever, has_succeeded
@@ -97,7 +97,7 @@ class _Keepers:
         self._places = places
         self._wakeups: dict[str, asyncio.Event] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._batch_news = BatchNews(tenure)
+        self._batch_wakeups = BatchWakeups(tenure)
 
     @property
     def tasks(self) -> tuple[asyncio.Task[None], ...]:
@@ -127,13 +127,13 @@ class _Keepers:
         keeper = Keeper(self._tenure, self._timer, self._gates, gate, kv.mod_revision, news)
         self._tasks[name] = asyncio.create_task(self._keep(keeper), name=f"gate {name}")
         if gate.rearm == "empty" and _BATCH_NEWS not in self._tasks:
-            following = self._batch_news.run(self._gates.revision)
+            following = self._batch_wakeups.run(self._gates.revision)
             self._tasks[_BATCH_NEWS] = asyncio.create_task(following, name="news for batch gates")
 
     async def _keep(self, keeper: "Keeper") -> None:
         if keeper.gate.rearm != "empty":
             return await keeper.run()
-        with self._batch_news.listening(keeper.gate.queue, keeper.listener):
+        with self._batch_wakeups.listening(keeper.gate.queue, keeper.listener):
             return await keeper.run()
 
     def raise_if_failed(self) -> None:
@@ -179,7 +179,7 @@ class Keeper:
         absent: the awaited functions of which its queue is known to have no job.
         first: the ends of the keys of the awaited jobs that run first.
         turn: whether it holds back calls that would fill its queue.
-        listener: what `batch_news` knows of it.
+        listener: what `batch_wakeups` knows of it.
     """
 
     tenure: Tenure

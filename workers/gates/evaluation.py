@@ -19,6 +19,7 @@ from coord.workers.gates.condition_reads import (
     waiting_since_unix_ms,
 )
 from coord.workers.gates.condition_reads import queue_place as queue_place
+from coord.workers.gates.condition_warnings import condition_warnings
 from coord.workers.gates.condition_watches import triggers
 from coord.workers.gates.conditions import (
     Arrived,
@@ -44,7 +45,6 @@ from coord.workers.gates.conditions import (
     timeout_ms,
 )
 from coord.workers.gates.counts import read_totals
-from coord.workers.gates.doubts import doubts
 from coord.workers.gates.gate import Gate, GatePlaces, GateState
 from coord.workers.gates.released import held_back
 from coord.workers.gates.windows import (
@@ -244,7 +244,7 @@ class _NextBatch:
 def watched(places: GatePlaces, gate: Gate) -> dict[bytes, bool]:
     """Return the keys whose changes may change the state of a gate, and whether each is a prefix.
 
-    The signals of the gate are not included, nor what `batch_news` follows.
+    The signals of the gate are not included, nor what `batch_wakeups` follows.
     """
     own = [QueueSize(gate.queue, 1)] if gate.rearm == "empty" else []
     marks = [CallKeys(places.space, gate.queue).calls] if own else []
@@ -352,7 +352,7 @@ async def explain(
             for kv in reply.kvs
             if kv.key != own
         )
-    warnings = [*reading.lost, *await doubts(client, places.space, gate.condition)]
+    warnings = [*reading.lost, *await condition_warnings(client, places.space, gate.condition)]
     for job in map(JobId.parse, state.first):
         if (await client.get(places.space.queue(job.queue).dead + job.item.encode())).kvs:
             warnings.append(f"{job} must succeed first, and is dead; see coord job show {job}")

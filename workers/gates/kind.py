@@ -10,9 +10,9 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.chore import forgetting, noting
 from coord.workers.gates.condition_reads import check_pipelines_exist
+from coord.workers.gates.condition_warnings import condition_warnings
 from coord.workers.gates.conditions import leaves, signal_names_of
 from coord.workers.gates.counts import counting
-from coord.workers.gates.doubts import doubts
 from coord.workers.gates.gate import (
     Gate,
     GateEvent,
@@ -86,8 +86,8 @@ class GateKind(Kind[Gate]):
             await check_pipelines_exist(self._client, places.space, leaves(new.condition))
             steps += await self._counting(new)
             steps += [] if old else [ops.delete(places.mark(name))]  # written during a removal
-            for doubt in await doubts(self._client, places.space, new.condition):
-                log.warning("gate %s: %s", name, doubt)
+            for warning in await condition_warnings(self._client, places.space, new.condition):
+                log.warning("gate %s: %s", name, warning)
             steps += await self._defining(old, decode(kv.value, GateState) if kv else None, new, by)
         unchanged = ops.modified(places.state(name), "==", kv.mod_revision if kv else 0)
         return Move((unchanged,), tuple(steps))

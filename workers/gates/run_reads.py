@@ -1,7 +1,7 @@
 """Reads the runs of a schedule that another run waits for, in that schedule's history.
 
 The history outlasts the pipelines, and that of an awaited schedule is long, so a backfill of last
-month finds the runs of last month. `awaited_dues` decides which due times count.
+month finds the runs of last month. `upstream_times` decides which due times count.
 """
 
 from collections.abc import Sequence
@@ -16,8 +16,8 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import SortOrder, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages, ask, read_keys
-from coord.workers.gates.awaited_dues import DAY_MS_MAX, DUES_MAX, awaited_dues
 from coord.workers.gates.conditions import Condition, RunDone, leaves
+from coord.workers.gates.upstream_times import DAY_MS_MAX, DUES_MAX, awaited_dues
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.keys import Places

@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
-from coord.workers.gates.awaited_dues import DUES_MAX
 from coord.workers.gates.conditions import LeafState, RunDone
 from coord.workers.gates.run_reads import AwaitedRun
+from coord.workers.gates.upstream_times import DUES_MAX
 from coord.workers.jobs.run_info import RunInfo, due_text, local_time
 
 NAMED_MAX = 3

@@ -5,9 +5,9 @@ from collections.abc import Collection, Mapping
 import msgspec
 
 from coord.recipes.mirror import read_all
-from coord.workers.gates.awaited_dues import DAY_MS_MAX
 from coord.workers.gates.conditions import RunDone, leaves
 from coord.workers.gates.run_reads import RuleVersions, RunHistory
+from coord.workers.gates.upstream_times import DAY_MS_MAX
 from coord.workers.gates.windows import Opening, opening_key
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.role_fallback import if_permitted

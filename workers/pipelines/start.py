@@ -19,8 +19,8 @@ from coord.protocol.limits import REQUEST_BYTES_MAX
 from coord.protocol.requests import Compare, PutReply, RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.workers.gates.condition_reads import check_pipelines_exist
+from coord.workers.gates.condition_warnings import condition_warnings
 from coord.workers.gates.conditions import refuse_seconds, time_text, timeout_ms, with_fixed_times
-from coord.workers.gates.doubts import doubts
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.admission.quota_usage import refuse_if_full
 from coord.workers.jobs.errors import QuotaExceeded
@@ -133,8 +133,12 @@ async def check_gates(
         await check_pipelines_exist(client, places, leaves)
     own = {call.queue for stage in pipeline.stages for call in stage.calls}
     for stage in pipeline.stages:
-        for doubt in await doubts(client, places, stage.gate, own, schedule) if stage.gate else ():
-            log.warning("pipeline %s, stage %s: %s", pipeline.name, stage.name, doubt)
+        for warning in (
+            await condition_warnings(client, places, stage.gate, own, schedule)
+            if stage.gate
+            else ()
+        ):
+            log.warning("pipeline %s, stage %s: %s", pipeline.name, stage.name, warning)
 
 
 def unscheduled_run(

@@ -29,7 +29,7 @@ from coord.workers import (
     template,
 )
 from coord.workers.errors import NotEnded, NothingToRetry, Repetition, UnknownPipeline
-from coord.workers.gates.awaited_dues import awaited_dues
+from coord.workers.gates.upstream_times import awaited_dues
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo
 from coord.workers.overview.run_findings import run_findings
 from coord.workers.overview.run_health import read_run_health

@@ -4,9 +4,9 @@ import msgspec
 
 from coord.durations import exact_text
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.gates.awaited_dues import awaited_dues
 from coord.workers.gates.conditions import RunDone
 from coord.workers.gates.run_reads import read_schedule_as
+from coord.workers.gates.upstream_times import awaited_dues
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted

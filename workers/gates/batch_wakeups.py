@@ -34,7 +34,7 @@ class Listener:
     has_jobs: bool = True
 
 
-class BatchNews:
+class BatchWakeups:
     """Follows these changes in one space."""
 
     def __init__(self, tenure: Tenure) -> None:

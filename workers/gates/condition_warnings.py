@@ -29,7 +29,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.worker_registry import knowing_workers
 
 
-async def doubts(
+async def condition_warnings(
     client: KeyStore,
     places: Places,
     condition: Condition,
