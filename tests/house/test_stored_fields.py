@@ -23,11 +23,11 @@ NOT_STORED = (
     "child_protocol", "flows.messages", "worker",
     # Shown to people, or returned to programs.
     "console", "views", "pipelines.explanation", "pipelines.job_explanation",
-    "pipelines.retry_plan", "gates.evaluation", "testing",
+    "pipelines.retry_plan", "pipelines.gating.stage_partitions", "gates.evaluation", "testing",
     "jobs.calls.new_job", "jobs.operations.enqueue",
     # Parts of records, which are only read.
     "overview.celery_backlogs", "pipelines.repair._Stops", "pipelines.run._Outline",
-    "schedules.lists.due_times",
+    "gates.condition_reads", "schedules.lists.due_times",
     "pipelines.retries", "gates.run_reads", "pipelines.dependents", "schedules.changes.long_waits",
 )  # fmt: skip
 """Packages, modules and structs below `coord.workers`."""

@@ -9,10 +9,8 @@ run, keys                its stored progress
 store, start             `PipelineStore`, for programs
 plan                     decides the next step (no I/O)
 chore, stepper, release  the steward carries it out, and enqueues the jobs of a stage
-run_gates, stage_gates   read the gates of stages into a `stage_observation`; follow their keys
-stage_partitions         the partitions that a stage waits for, and those that came too late
-approvals, cause_codes   tie an approval to its results; why a stage or pipeline stopped
-legacy_counts            frozen: guesses the run of a job that has no partition
+gating/, stage_gates     read what the gates of stages wait for; follow it for the steward
+cause_codes              why a stage was skipped or a pipeline stopped
 retry_plan, corrections  what a retry runs, also with a corrected definition (no I/O)
 renames, dependents      the stages that a release has renamed; the schedules that a repair outdates
 job_repair               retries or gives up one job; `missing_inputs` checks who needs its result

@@ -30,7 +30,9 @@ from coord.workers.jobs.job import JobId, decode_ending, decode_job, own_args, p
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.approvals import unfinished_stages
+from coord.workers.pipelines.gating.approvals import unfinished_stages
+from coord.workers.pipelines.gating.run_gates import RunGates, needs_reading
+from coord.workers.pipelines.gating.stage_partitions import PartitionReport, partition_reports
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.plan import Facts, verdict
 from coord.workers.pipelines.results import PAGE_FAILURES, Failure, endings, failure_of
@@ -42,9 +44,7 @@ from coord.workers.pipelines.run import (
     StageRun,
     StageState,
 )
-from coord.workers.pipelines.run_gates import RunGates, needs_reading
 from coord.workers.pipelines.spec import Pipeline, Stage
-from coord.workers.pipelines.stage_partitions import PartitionReport, partition_reports
 from coord.workers.pipelines.stops import STOPPED
 from coord.workers.pipelines.tally import EMPTY
 from coord.workers.worker_registry import WorkerFunctions, knowing_workers, left_unrun, unrun_text

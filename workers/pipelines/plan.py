@@ -46,6 +46,7 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.jobs.states import State
 from coord.workers.pipelines import cause_codes
+from coord.workers.pipelines.gating.run_gates import needs_reading
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     STAGE_ENDED,
@@ -59,7 +60,6 @@ from coord.workers.pipelines.run import (
     named_in,
     stages_in,
 )
-from coord.workers.pipelines.run_gates import needs_reading
 from coord.workers.pipelines.spec import Pipeline, Stage, StageWhen
 from coord.workers.pipelines.stops import failure_cause
 from coord.workers.pipelines.tally import Tally

@@ -27,10 +27,12 @@ from coord.workers.jobs.queries.restarts import Restart, noting_restart
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines import start
-from coord.workers.pipelines.approvals import revoke_lapsed
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.corrections import Correction, corrected, with_new_jobs, with_stage_of
 from coord.workers.pipelines.explanation import count_stage
+from coord.workers.pipelines.gating.approvals import revoke_lapsed
+from coord.workers.pipelines.gating.run_gates import ending_wait, noting_repair
+from coord.workers.pipelines.gating.stage_partitions import stages_with_late_partitions
 from coord.workers.pipelines.journals import check_old_children, has_journals, lost_journals
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.missing_inputs import check_no_empty_list, missing_inputs
@@ -60,9 +62,7 @@ from coord.workers.pipelines.run import (
     encode,
     encode_run,
 )
-from coord.workers.pipelines.run_gates import ending_wait, noting_repair
 from coord.workers.pipelines.spec import Pipeline, Stage
-from coord.workers.pipelines.stage_partitions import stages_with_late_partitions
 from coord.workers.timetable.intervals import read_fired
 
 

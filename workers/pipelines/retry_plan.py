@@ -17,7 +17,7 @@ from coord.errors import ErrorCode, Refused, error_from
 from coord.workers.errors import NothingToRetry, PipelineRuns
 from coord.workers.gates.conditions import Approval, Ended, Size, leaves
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
-from coord.workers.pipelines.approvals import approved_stages
+from coord.workers.pipelines.gating.approvals import approved_stages
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     STAGE_ENDED,

@@ -22,15 +22,15 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.gates.partition_cache import PartitionCache
 from coord.workers.jobs.keys import Places
-from coord.workers.pipelines.plan import at_their_gates
-from coord.workers.pipelines.run import Run
-from coord.workers.pipelines.run_gates import (
+from coord.workers.pipelines.gating.run_gates import (
     RunGates,
     needs_reading,
     stage_triggers,
 )
+from coord.workers.pipelines.gating.stage_observation import StageObservation
+from coord.workers.pipelines.plan import at_their_gates
+from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline, Stage
-from coord.workers.pipelines.stage_observation import StageObservation
 
 
 class StageGates:

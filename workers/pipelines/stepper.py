@@ -22,6 +22,8 @@ from coord.workers.jobs.run_info import record_outcome
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.cache import PipelineCache
 from coord.workers.pipelines.cleanup import clear_stage
+from coord.workers.pipelines.gating.run_gates import trimming
+from coord.workers.pipelines.gating.stage_observation import StageObservation
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.plan import (
     Clear,
@@ -52,10 +54,8 @@ from coord.workers.pipelines.run import (
     reviving_stages,
     stages_in,
 )
-from coord.workers.pipelines.run_gates import trimming
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stage_jobs import JOBS_AT_ONCE, JobsGone, RetryChildren, StageJobs
-from coord.workers.pipelines.stage_observation import StageObservation
 from coord.workers.pipelines.stops import STOPPED, failed_stages, failure_cause
 from coord.workers.steward.chore import Tenure
 

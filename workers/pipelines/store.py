@@ -39,9 +39,9 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines import explanation, start
 from coord.workers.pipelines import results as reading
-from coord.workers.pipelines.approvals import approve
 from coord.workers.pipelines.cleanup import clear, removal, tombstone
 from coord.workers.pipelines.explanation import PipelineExplanation
+from coord.workers.pipelines.gating.approvals import approve
 from coord.workers.pipelines.job_repair import give_up
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.repair import carry_out, check_alone, decision, stop_warnings

@@ -13,10 +13,10 @@ from coord.workers.gates.conditions import SignalRecord, encode_given
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.run_info import RunInfo, RunOutcome, local_time
 from coord.workers.jobs.site import TRIES_MAX
-from coord.workers.pipelines.approvals import approve
+from coord.workers.pipelines.gating.approvals import approve
+from coord.workers.pipelines.gating.run_gates import signal_prefixes
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.repair import decision
-from coord.workers.pipelines.run_gates import signal_prefixes
 from coord.workers.schedules.changes.edits import EditContext
 from coord.workers.schedules.changes.manual_runs import (
     Day,

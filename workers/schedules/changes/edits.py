@@ -33,7 +33,7 @@ from coord.workers.jobs.lifecycle.events import LifecycleEvent, emit
 from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
-from coord.workers.pipelines.run_gates import counting_for
+from coord.workers.pipelines.gating.run_gates import counting_for
 from coord.workers.pipelines.start import check_gates
 from coord.workers.schedules.changes.history import pauses_in_force, read_history, read_last_edits
 from coord.workers.schedules.changes.long_waits import long_waits

@@ -38,10 +38,10 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State as JobState
 from coord.workers.pipelines.cancellation import replacing
+from coord.workers.pipelines.gating.run_gates import awaiting
 from coord.workers.pipelines.keys import PipelinePlaces, is_pipeline_id
 from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.pipelines.run import decode_run
-from coord.workers.pipelines.run_gates import awaiting
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.gaps import paused_until

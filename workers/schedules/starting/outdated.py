@@ -24,11 +24,11 @@ from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
 from coord.workers.jobs.site import Site
+from coord.workers.pipelines.gating.legacy_counts import has_further_success
+from coord.workers.pipelines.gating.run_gates import signal_prefixes
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.legacy_counts import has_further_success
 from coord.workers.pipelines.retry_plan import takers
 from coord.workers.pipelines.run import STAGE_ENDED_WELL, STALE, decode_run
-from coord.workers.pipelines.run_gates import signal_prefixes
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces

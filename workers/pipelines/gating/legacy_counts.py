@@ -59,9 +59,9 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
 from coord.workers.jobs.site import Site
+from coord.workers.pipelines.gating.stage_observation import StageObservation
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Stage
-from coord.workers.pipelines.stage_observation import StageObservation
 
 _ASKED = ("run", "backfill")
 _PASSED = "not counted again for a past due time"

@@ -48,10 +48,10 @@ from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.operations.filling import filling_read
 from coord.workers.jobs.run_info import RunInfo
-from coord.workers.pipelines.legacy_counts import LegacyCounts
+from coord.workers.pipelines.gating.legacy_counts import LegacyCounts
+from coord.workers.pipelines.gating.stage_observation import StageObservation
 from coord.workers.pipelines.run import Run, StageState
 from coord.workers.pipelines.spec import Pipeline, Stage
-from coord.workers.pipelines.stage_observation import StageObservation
 from coord.workers.timetable.intervals import KEPT_MS, KEPT_RUNS_MAX
 from coord.workers.timetable.times import iso
 

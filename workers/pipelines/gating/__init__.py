@@ -1,0 +1,8 @@
+"""What the gate of a stage waits for in one run.
+
+run_gates          reads the conditions of stages that are outside their pipeline
+stage_observation  the result of that read, and what to store when the wait ends
+stage_partitions   reports a stage's partitions, and finds those that arrived too late
+approvals          ties an approval to the results that were approved
+legacy_counts      frozen: guesses the run of a job that has no partition
+"""
