@@ -4,6 +4,7 @@
 
 client, blocking, factory       the asyncio API, the blocking API, and their creation
 ops, auth, node_calls, locks    requests on keys, users and nodes; the contract of `lock`
+passwords                       generates passwords, and chooses the cost of their hash
 session, watch, waiting_claim   what lasts longer than a request
 sans_io/                        the core: retries, numbering, routing, watches and leases
 driver, channel, clock          connect the core to sockets and timers

@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from coord.auth import scram
 from coord.auth.changes import change
 from coord.auth.names import normal_name
-from coord.auth.passwords import iterations_for
 from coord.auth.places import (
     PASSWORDS,
     ROLES,
@@ -49,6 +48,7 @@ from coord.auth.records import (
 from coord.auth.tokens import issue_named
 from coord.client import ops
 from coord.client.ops import Text
+from coord.client.passwords import iterations_for
 from coord.errors import ErrorCode, Refused, error_from
 from coord.protocol import limits
 from coord.protocol.model import KeyValue

@@ -22,6 +22,7 @@ from coord.workers.jobs.lifecycle.transitions import due_unix_ms
 from coord.workers.jobs.queries.lookup import JobStatus, status_from_key
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.quota import QuotaView
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -204,7 +205,8 @@ async def _with_backlogs(site: Site, overview: Overview, facts: Facts) -> Facts:
     stalled_subjects = {each.about for each in backlogs if each.is_stalled(now)}
     of_stages = await read_stage_backlogs(site, runs, stalled_subjects, now)
     backlogs += await read_schedule_backlogs(site, overview.schedules, now)
-    backlogs += await read_failing_schedules(site, overview.schedules)
+    with if_permitted():
+        backlogs += await read_failing_schedules(site, overview.schedules)
     backlogs += await read_steward_backlogs(site, facts.due_unix_ms)
     backlogs += await read_celery_backlogs(site.client)
     idle = {each.about for each in of_stages}

@@ -20,12 +20,12 @@ import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from coord.auth.passwords import generate_password
 from coord.certificates.issuer import Pair
 from coord.client import ops
 from coord.client.auth import permission
 from coord.client.blocking import Client, connect
 from coord.client.config.credentials import Access
+from coord.client.passwords import generate_password
 from coord.errors import ErrorCode, Misuse, Refused
 
 PREFIX = "coord-invitation-"

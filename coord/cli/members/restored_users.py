@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable, Mapping
 from msgspec.structs import replace
 
 from coord.auth import scram
-from coord.auth.passwords import generate_password
 from coord.auth.places import STAMP, password_key, user_key
 from coord.auth.records import ROOT, stamps, users, verifiers
 from coord.cli.servers.founding import UserChanges
 from coord.client.auth import kept_password
+from coord.client.passwords import generate_password
 
 Keys = Mapping[bytes, bytes]
 _OF_SERVICES = (ROOT, "backup", "worker")

@@ -9,8 +9,8 @@ from typing import Any
 
 import click
 
-from coord.auth.passwords import generate_password
 from coord.client.config.credentials import read_password
+from coord.client.passwords import generate_password
 from coord.process.text_files import STDIN, decode_text
 
 BYTES_MAX = 4096

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 import coord
 from coord.auth import scram
 from coord.auth.changes import change
-from coord.auth.passwords import RandomPassword, iterations_for
 from coord.auth.places import STAMP, TOKENS, password_key, user_key
 from coord.auth.records import named_tokens, stamps, users
 from coord.cli.security.auth_set_up import logs_in
 from coord.cli.security.server_passwords import NOW, PREFIX, READER, ServerPasswords
 from coord.client.auth import TRIES_MAX, kept_password, new_edition
+from coord.client.passwords import RandomPassword, iterations_for
 from coord.errors import NotDone
 from coord.protocol.requests import Put, StatusReply
 

@@ -23,11 +23,11 @@ from typing import Any
 import attrs
 
 import coord
-from coord.auth.passwords import RandomPassword
 from coord.cli.security.auth_set_up import logs_in
 from coord.client import ops
 from coord.client.auth import permission
 from coord.client.config.url import file_text, read_connection
+from coord.client.passwords import RandomPassword
 from coord.errors import ErrorCode, Misuse, Refused
 from coord.machine import writer
 from coord.machine.layout import USERS, Machine

@@ -11,7 +11,6 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from coord.auth.passwords import generate_password
 from coord.certificates.certificate import fingerprint
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.certificates.hosts import plain_host
@@ -25,6 +24,7 @@ from coord.cli.servers.machine_options import root_option, service_options
 from coord.cli.servers.readiness import start, wait_until_working
 from coord.cli.servers.server_connection import connection
 from coord.cli.settings_file import read_settings
+from coord.client.passwords import generate_password
 from coord.errors import Misuse
 from coord.machine import writer
 from coord.machine.address import moved_files, wider_certificates

@@ -6,7 +6,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from coord.diagnostics.clusters import reported_members
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import (
     MachineStatus,
@@ -185,7 +184,9 @@ def test_members_are_listed_as_the_others_know_them_if_the_leader_is_out_of_reac
     peers = (PeerStatus(1, 300),)
     follower = msgspec.structs.replace(REPLY, node=2, name="n2", role="follower", peers=peers)
     answers = {"tcp://c:1": late, "tcp://c:2": follower}
-    result = coord_command("member", "list", "-w", "json", members=late, statuses=answers)
+    result = coord_command(
+        "member", "list", "-w", "json", status=follower, members=late, statuses=answers
+    )
     assert result.exit_code == 4
     assert "n1 leads, and cannot be reached at tcp://c:1; showing the view of n2" in result.stderr
     first, second = json.loads(result.stdout)["members"]
@@ -195,22 +196,9 @@ def test_members_are_listed_as_the_others_know_them_if_the_leader_is_out_of_reac
     assert (second["name"], second["role"], second["behind"]) == ("n2", "voter", 1)
 
 
-@pytest.mark.parametrize("answers_again", [True, False])
-def test_a_leader_that_answers_late_is_asked_for_the_members_once_more(
-    coord_command: Any, answers_again: bool
-) -> None:
-    late = error_from(ErrorCode.TIMED_OUT, "no node could be reached")
-    statuses = {"tcp://c:1": REPLY}
-    members = [late, reported_members(statuses) if answers_again else late]
-    result = coord_command("member", "list", "-w", "json", members=members, statuses=statuses)
-    assert result.exit_code == (0 if answers_again else 4)
-    assert ("no node could be reached" in result.stderr) is not answers_again
-    assert len(json.loads(result.stdout)["members"]) == 2
-
-
 def test_without_any_member_the_list_says_why(coord_command: Any) -> None:
     late = error_from(ErrorCode.TIMED_OUT, "no node answers")
-    result = coord_command("member", "list", members=late, statuses={"tcp://c:1": late})
+    result = coord_command("member", "list", status=late)
     assert result.exit_code == 4
     assert result.stdout == ""
     assert "no node answers" in result.stderr

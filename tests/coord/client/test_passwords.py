@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.auth.passwords import generate_password, iterations_for
 from coord.auth.records import verifiers
 from coord.client.auth import kept_password
+from coord.client.passwords import generate_password, iterations_for
 
 
 def test_a_generated_password_is_stored_with_the_minimum():
