@@ -8,7 +8,7 @@ one attempt, repeated in all messages about it.
 
 import struct
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
 from typing import Protocol
 
@@ -45,12 +45,14 @@ class Configure(msgspec.Struct, frozen=True, array_like=True, tag=1):
         threads: how many jobs may run in threads.
         tell_rss: whether to report the memory use after each job.
         log_bytes: how much of the output of an attempt is kept.
+        grace_ms: how long the work that an attempt has started may continue after it.
     """
 
     concurrent: bool
     threads: int = 1
     tell_rss: bool = False
     log_bytes: int = LOG_BYTES_MAX
+    grace_ms: int = 5_000
 
 
 class RunJob(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -167,6 +169,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         has_process_hook: whether a hook overrides `around_process`.
         outboxes: those that name their database, as their relays report them.
         undeclared_limits: limits that may be misspelt, each with the warning if it has no rule.
+        progress_timeouts_ms: the `progress_timeout` of each function that has one.
     """
 
     functions: dict[str, str]
@@ -188,6 +191,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     has_process_hook: bool = False
     outboxes: tuple[str, ...] = ()
     undeclared_limits: tuple[tuple[str, str], ...] = ()
+    progress_timeouts_ms: dict[str, int] = {}
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):
@@ -300,14 +304,25 @@ class Stopped(msgspec.Struct, frozen=True, array_like=True, tag=19):
     took_us: int
     log: str = ""
     rss_bytes: int = 0
-    replace: bool = False
-    """See `Failed`."""
 
 
 class Lingering(msgspec.Struct, frozen=True, array_like=True, tag=52):
-    """An attempt whose threads still run. Its outcome is sent again when they have ended."""
+    """An attempt has left work running. Its outcome is sent again when that work has ended."""
 
-    outcome: Failed | Stopped
+    outcome: Finished | Failed | Snoozed | Stopped
+    kill_after_ms: int | None
+    """When the worker must kill the child; None if the child limits the wait itself."""
+
+
+class ProgramMark(msgspec.Struct, frozen=True, array_like=True, tag=53):
+    """Whether the programs with this mark belong to an attempt, and must end if the child dies."""
+
+    mark: str
+    is_owned: bool
+
+
+class Spoiled(msgspec.Struct, frozen=True, array_like=True, tag=54):
+    """The child has ended a program that later jobs may need, so it must be replaced."""
 
 
 class Checkpoint(msgspec.Struct, frozen=True, array_like=True, tag=20):
@@ -392,7 +407,8 @@ Outcome = Finished | Failed | Snoozed | Stopped
 JobEvent = Started | ProgressReport | Checkpoint | LogChunk | FromFlow | Stack
 FromChild = (
     Loaded | NotLoaded | JobEvent | Outcome | Lingering | Recalled | Probed | Forked | Exited
-)
+    | ProgramMark | Spoiled
+)  # fmt: skip
 
 _encoder = msgspec.msgpack.Encoder()
 to_child: msgspec.msgpack.Decoder[ToChild] = msgspec.msgpack.Decoder(ToChild)
@@ -471,6 +487,33 @@ class ProgramPipe(Protocol):
         ...
 
 
+class OwnedWork(Protocol):
+    """The threads, tasks, pool calls and programs of an attempt; see `child.started_work`.
+
+    The methods that wait yield the seconds to sleep, so that threads and coroutines can use them.
+    """
+
+    def is_running(self) -> bool:
+        """Return whether any of the work is still running."""
+        ...
+
+    def wait_after_job(self, outcome: Outcome, members: Sequence[Outcome]) -> Iterator[float]:
+        """Wait until the outcome may be sent; `members` are the outcomes within a batch call."""
+        ...
+
+    def wait_for_grace(self, *, is_snooze: bool) -> Iterator[float]:
+        """Wait until the work has ended, but no longer than the grace period."""
+        ...
+
+    def kill_programs(self) -> None:
+        """Kill the programs immediately."""
+        ...
+
+    def release(self) -> None:
+        """Let the remaining work belong to the process."""
+        ...
+
+
 class Tail:
     """The end of the output of any number of threads; one listener can follow it."""
 
@@ -478,8 +521,11 @@ class Tail:
     _listen: LogListener | None = None
     _asked: int | None = None
     programs: ProgramPipe | None = None
+    work: OwnedWork | None = None
+    """What its job or step has started, if anything."""
+    is_released = False
     terminated: tuple[tuple[float, float], ...] = ()
-    """From when to when the last programs of its job or step ran that have died of TERM."""
+    """From when to when the last programs of its job or step ran that have failed."""
     fields: Callable[[], dict[str, object]] = dict
     """Returns what names the job whose output this is."""
 
@@ -535,6 +581,12 @@ class Tail:
                 self._asked = None
                 self._deliver(self._delivered, is_last=True)
                 self._listen = None
+
+    def release_work(self) -> None:
+        """Stop owning work, because the attempt of its job or step is over."""
+        self.is_released = True
+        if self.work is not None:
+            self.work.release()
 
     def forget(self) -> None:
         """Leave the output so far out of `text`; a listener is not affected."""

@@ -9,6 +9,7 @@ stacks                  where a job stands, before it is killed
 channel                 the pipes to the worker
 capture, log_lines      what jobs print and log
 process, programs       the state of the process, and the programs that jobs start
-threads                 what jobs leave running in threads
+work_tracking           records the threads, tasks, pool calls and programs of each attempt
+started_work            waits for that work when an attempt does not succeed
 loggers                 the settings of its loggers, which are part of its state
 """

@@ -54,8 +54,9 @@ from coord.workers.child.programs import (
     terminate_programs,
 )
 from coord.workers.child.sequential import ReusedLoop, SequentialRunner
+from coord.workers.child.started_work import Host
 from coord.workers.child.template import serve_as_template
-from coord.workers.child.threads import track_threads
+from coord.workers.child.work_tracking import WorkTracker
 from coord.workers.child_protocol import PROGRAM_INDEX, Configure, NotLoaded, sendable
 from coord.workers.facade.app import App
 from coord.workers.facade.load import load_app
@@ -107,7 +108,10 @@ def main(arguments: list[str]) -> None:
             state.keep_what_imports_do()
             capture_programs(logs)
             note_terminated_programs(logs)
-            track_threads(app.partition(":")[0])
+            host = Host(channel.send, wanted.grace_ms, lambda: len(logs.running()) == 1)
+            tracker = WorkTracker(app.partition(":")[0], host)
+            tracker.install()
+            loop.prepare = tracker.track_tasks
             if wanted.concurrent:
                 serve_concurrently(functions, channel, wanted, state, loop.get())
             else:

@@ -9,7 +9,7 @@ import math
 import sys
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Protocol
 
@@ -493,6 +493,11 @@ def loaded(functions: Functions) -> Loaded:
             name for name, each in found.items() if not getattr(each, "restartable", True)
         ),
         exclusive=frozenset(name for name, it in found.items() if getattr(it, "exclusive", False)),
+        progress_timeouts_ms={
+            name: timeout_ms
+            for name, function in found.items()
+            if (timeout_ms := getattr(function, "progress_timeout_ms", 0))
+        },
         subscriptions=getattr(functions, "subscriptions", ()),
         batches={name: batch.batching for name, each in found.items() if (batch := batch_of(each))},
     )
@@ -549,6 +554,8 @@ class Execution:
     """The exception with which the worker wants it interrupted."""
     variables: contextvars.Context = field(factory=contextvars.copy_context)
     """Of a function that is not a coroutine, and of one that it returns; they end with the job."""
+    member_outcomes: Sequence[Outcome] = ()
+    """For a call of a batch function, the outcomes of its jobs."""
 
     def request_stop(self, asked: Cancel | Interrupt) -> None:
         """Tell the job through its context that it has to end."""

@@ -282,6 +282,7 @@ class BatchExecution(Execution):
         # Whichever flag the function has seen, it may have left any job undone.
         was_seen = any(each.cancelled.was_seen for each in contexts)
         stopping = next((each.stopping for each in contexts if each.stopping), None)
+        outcomes: list[Outcome] = []
         for member in self._members.values():
             attempt = member.attempt
             attempt.soft_limited = self.soft_limited
@@ -289,7 +290,9 @@ class BatchExecution(Execution):
             attempt.context.stopping = stopping or attempt.context.stopping
             attempt.context.close()
             if member.has_ended:
-                self._send(member.outcome())
+                outcomes.append(member.outcome())
+                self._send(outcomes[-1])
+        self.member_outcomes = outcomes
 
 
 def _go_on(waiting: Sequence[tuple[_Member, Steps]], outcomes: Sequence[object]) -> None:

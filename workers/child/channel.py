@@ -21,6 +21,7 @@ from coord.workers.child_protocol import (
     Failed,
     Frames,
     FromChild,
+    Lingering,
     Outcome,
     ToChild,
     pack,
@@ -50,8 +51,10 @@ class Channel:
 
     def send(self, message: FromChild) -> None:
         """Send one message; blocks while the pipe is full. Can be called from any thread."""
-        if type(message) is Failed and last_term.came_within(message.took_us / 1e6):
-            message = msgspec.structs.replace(message, got_term=True)
+        if type(message) is Failed:
+            message = _with_term(message)
+        elif type(message) is Lingering and type(message.outcome) is Failed:
+            message = msgspec.structs.replace(message, outcome=_with_term(message.outcome))
         data = pack(message)
         with self._sending:
             sent = os.write(self._answers_fd, data)
@@ -103,6 +106,13 @@ class Channel:
         if not data:
             return None
         return list(map(to_child.decode, self._frames.feed(data)))
+
+
+def _with_term(failed: Failed) -> Failed:
+    """Return a failure that says whether this process got TERM during the attempt."""
+    if last_term.came_within(failed.took_us / 1e6):
+        return msgspec.structs.replace(failed, got_term=True)
+    return failed
 
 
 class Listener:

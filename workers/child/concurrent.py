@@ -15,8 +15,7 @@ import time
 import traceback
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
-from functools import partial
+from contextlib import closing, suppress
 from operator import attrgetter
 from types import FrameType
 from typing import Any, NoReturn
@@ -25,7 +24,6 @@ import msgspec
 
 from coord.client.concurrency.loop_caller import LoopCaller
 from coord.old_names.renamed import add_old_names
-from coord.recipes.parts.threads import in_thread
 from coord.workers.child import stacks
 from coord.workers.child.attempt import (
     CancelFlag,
@@ -40,14 +38,10 @@ from coord.workers.child.capture import JobLogs, current
 from coord.workers.child.channel import Channel
 from coord.workers.child.losses import await_loss_hooks, report_loss, report_outcome
 from coord.workers.child.process import ProcessState
-from coord.workers.child.programs import ending_programs
-from coord.workers.child.threads import join_threads, left_in_threads
 from coord.workers.child_protocol import (
     Cancel,
     Configure,
-    Failed,
     Interrupt,
-    Lingering,
     Lost,
     Outcome,
     OutcomeStored,
@@ -59,7 +53,6 @@ from coord.workers.child_protocol import (
     RequestStack,
     RunJob,
     Stack,
-    Stopped,
     Stopping,
     Tail,
     ToChild,
@@ -232,6 +225,7 @@ class ConcurrentRunner:
             self._channel.send(not_runnable(run, error))
             return
         task = asyncio.get_running_loop().create_task(self._run(attempt), name=f"job {run.id}")
+        self._logs.begin(attempt.tail)
         self._running[run.run] = (attempt, task)
         task.add_done_callback(self._answer_for)
 
@@ -245,6 +239,8 @@ class ConcurrentRunner:
             self._answer(attempt, attempt.raised(error or RuntimeError("its task gave no answer")))
 
     def _answer(self, attempt: Execution, outcome: Outcome) -> None:
+        attempt.tail.release_work()
+        self._logs.end(attempt.tail)
         self._channel.answer(outcome)
         del self._running[attempt.run.run]
 
@@ -278,11 +274,11 @@ class ConcurrentRunner:
             loop = asyncio.get_running_loop()
             alarm = loop.call_later(soft_limit_ms / 1000, self._reach_soft_limit, run)
         outcome = await self._outcome(attempt)
-        if isinstance(outcome, (Failed, Stopped)) and left_in_threads(attempt.tail):
+        if attempt.tail.work is not None:
             attempt.is_awaited = False  # nothing is left that a cancellation could end
-            self._channel.send(Lingering(outcome))
-            current.set(None)  # or the wait could count as work of the job
-            await in_thread(partial(join_threads, attempt.tail))
+            for pause_s in attempt.tail.work.wait_after_job(outcome, attempt.member_outcomes):
+                with suppress(asyncio.CancelledError):  # a task of the job may cancel its parent
+                    await asyncio.sleep(pause_s)
         self._answer(attempt, outcome)
         if (task := asyncio.current_task()) is not None:
             task.remove_done_callback(self._answer_for)
@@ -291,7 +287,6 @@ class ConcurrentRunner:
 
     async def _outcome(self, attempt: Execution) -> Outcome:
         current.set(attempt.tail)
-        self._logs.begin(attempt.tail)
         try:
             if attempt.function.run_in == "loop":
                 attempt.is_awaited = True
@@ -307,15 +302,7 @@ class ConcurrentRunner:
                 result = await result
             return attempt.finished(result)
         except BaseException as error:  # noqa: BLE001 - user code may raise anything
-            return self._after_error(attempt, attempt.raised(attempt.exited or error))
-        finally:
-            self._logs.end(attempt.tail)
-
-    def _after_error(self, attempt: Execution, outcome: Outcome) -> Outcome:
-        # A young program may also be that of another job, so an ordinary failure beside other jobs
-        # does not cost the process.
-        is_suspect = attempt.context.cancelled or len(self._running) == 1
-        return ending_programs(outcome) if is_suspect else outcome
+            return attempt.raised(attempt.exited or error)
 
     async def _in_thread(self, attempt: Execution) -> object:
         loop = asyncio.get_running_loop()
@@ -337,6 +324,9 @@ class ConcurrentRunner:
         found = self._of_log(self._logs.of_caller())
         if found is not None:
             guilty, _ = found
+            for log in self._logs.running():  # their jobs may start again before this one exits
+                if log.work is not None:
+                    log.work.kill_programs()
             cause = f"it ended its process: os._exit({code})"
             lost = guilty.failed(cause, replace=True, is_lost=True)
             self._channel.answer(msgspec.structs.replace(lost, has_crashed=True))

@@ -8,11 +8,13 @@ import fcntl
 import gc
 import os
 import random
-import re
+import signal
 import socket
 import stat
 import sys
 import threading
+import time
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -22,8 +24,8 @@ from weakref import WeakValueDictionary
 from coord.process.private_apis import foreign
 
 _SEED_BITS_MAX = 96  # numpy takes 128 bits from the system, and does not record that it has
-# Pools that are not made anew in a fork. Those of OpenBLAS, jemalloc and others are.
-_POOL_THREAD = re.compile(r"polars-\d|async-executor|rayon|tokio-|grpc|event_engine|cuda")
+_THREAD_EXIT_S = 0.5  # the system still lists a thread for a moment after it was joined
+_THREAD_CHECK_S = 0.01
 
 
 class Inheritance:
@@ -70,8 +72,8 @@ class Inheritance:
         for thread in threading.enumerate():
             if thread is not threading.main_thread():
                 yield f"started the thread {thread.name}, which forks would lack"
-        for name in filter(_POOL_THREAD.match, _native_threads()):
-            yield f"started the native thread {name}, which forks would wait for in vain"
+        for name in _threads_after_fork():
+            yield f"started a native thread ({name}), as OpenMP does, which forks would lack"
         for peer in filter(None, map(_peer_of, self._sockets)):
             yield f"connected to {peer}, and forks would share the connection"
         for fd in self._files:
@@ -104,6 +106,26 @@ class Inheritance:
             bits.__setstate__(type(bits)().__getstate__())  # with the seed for its `spawn`
         if (numpy_random := sys.modules.get("numpy.random")) is not None:
             numpy_random.seed()  # as Python does for the module `random`
+
+
+def _threads_after_fork() -> list[str]:
+    """Fork once, and return the names of the other threads that remain in this process.
+
+    A library that supports forks, such as OpenBLAS, stops its threads before each fork.
+    """
+    if not list(_native_threads()):
+        return []
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # about threads
+        pid = os.fork()
+    if not pid:
+        os._exit(0)
+    with suppress(ProcessLookupError, ChildProcessError):  # the application may ignore SIGCHLD
+        os.kill(pid, signal.SIGKILL)  # it may hang in a library's fork handler
+        os.waitpid(pid, 0)
+    deadline_s = time.monotonic() + _THREAD_EXIT_S
+    while list(_native_threads()) and time.monotonic() < deadline_s:
+        time.sleep(_THREAD_CHECK_S)
+    return list(_native_threads())
 
 
 def _native_threads() -> Iterator[str]:

@@ -10,22 +10,16 @@ import time
 from types import FrameType
 from typing import Any
 
-import msgspec
-
-from coord.process.groups import has_followers, is_cleaning_up
+from coord.process.process_table import is_cleaning_up
 from coord.workers.child.capture import JobLogs
 from coord.workers.child_protocol import (
     TERM_CHECK_S,
     TERM_GRACE_S,
     TERM_SPREAD_S,
-    Failed,
-    Outcome,
-    Stopped,
     Tail,
     step_log,
 )
 
-_TERM_CODES = (-signal.SIGTERM, 128 + signal.SIGTERM)  # the second is that of shells
 _TERMINATED_MAX = 64
 
 
@@ -44,7 +38,7 @@ class LastTerm:
         return time.monotonic() - self.at_s <= seconds + TERM_GRACE_S  # for its programs to end
 
     def has_ended_program(self, log: Tail) -> bool:
-        """Tell whether a program of a job or step was running then, and has died of TERM."""
+        """Tell whether a program of a job or step was running then, and has failed."""
         return any(
             start_s <= self.at_s <= end_s + TERM_SPREAD_S for start_s, end_s in log.terminated
         )
@@ -65,14 +59,14 @@ class _ExitCode:
         # A thread without a context may work for any job.
         owners = self._logs.running() if caller is None else (caller,)
         owners, start_s = fields.setdefault("_coord_start", (owners, now_s))
-        if code in _TERM_CODES:
-            for log in owners:
+        for log in owners if code else ():  # programs choose their own exit code after TERM
+            if not last_term.has_ended_program(log):
                 log.terminated = (*log.terminated, (start_s, now_s))[-_TERMINATED_MAX:]
         fields["returncode"] = code
 
 
 def note_terminated_programs(logs: JobLogs) -> None:
-    """From now on, note those of `subprocess`, `asyncio` and `os.system` that die of TERM."""
+    """From now on, note those of `subprocess`, `asyncio` and `os.system` that fail."""
     popen: Any = subprocess.Popen
     popen.returncode = _ExitCode(logs)
 
@@ -98,17 +92,6 @@ def lead_group() -> None:
                 os.close(ends.pop())
 
         os.register_at_fork(after_in_child=close_copies)
-
-
-def ending_programs(outcome: Outcome) -> Outcome:
-    """Return an outcome that has this child replaced if an unfinished attempt left a program.
-
-    The program must not run beside the next attempt. It is not killed alone, because a module may
-    keep it for later jobs, as a pool of processes.
-    """
-    if isinstance(outcome, Failed | Stopped) and has_followers(os.getpid(), outcome.took_us / 1e6):
-        return msgspec.structs.replace(outcome, replace=True)
-    return outcome
 
 
 def terminate_programs() -> None:

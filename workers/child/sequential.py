@@ -34,14 +34,10 @@ from coord.workers.child.capture import current
 from coord.workers.child.channel import Channel, Listener
 from coord.workers.child.losses import await_loss_hooks, report_loss, report_outcome
 from coord.workers.child.process import INTERRUPT, ProcessState
-from coord.workers.child.programs import ending_programs, terminate_programs
-from coord.workers.child.threads import join_threads, left_in_threads
 from coord.workers.child_protocol import (
     Cancel,
     Configure,
-    Failed,
     Interrupt,
-    Lingering,
     Lost,
     Outcome,
     OutcomeStored,
@@ -51,7 +47,6 @@ from coord.workers.child_protocol import (
     RequestStack,
     RunJob,
     Stack,
-    Stopped,
     Stopping,
     ToChild,
     ToFlow,
@@ -263,19 +258,14 @@ class SequentialRunner:
         attempt.variables.run(current.set, attempt.tail)
         try:
             call = self._call_with_alarm if attempt.job.soft_limit_ms else self._call
-            return self._after_threads(attempt, attempt.finished(call(attempt)))
+            outcome = attempt.finished(call(attempt))
         except BaseException as error:  # noqa: BLE001 - user code may raise anything
             outcome = attempt.raised(error)
-            if (checked := ending_programs(outcome)) is not outcome:
-                terminate_programs()  # before the next attempt can start
-            return self._after_threads(attempt, checked)
-        finally:
-            self._state.logs.end(attempt.tail)
-
-    def _after_threads(self, attempt: Execution, outcome: Outcome) -> Outcome:
-        if isinstance(outcome, (Failed, Stopped)) and left_in_threads(attempt.tail):
-            self._channel.send(Lingering(outcome))
-            join_threads(attempt.tail)
+        if attempt.tail.work is not None:
+            for pause_s in attempt.tail.work.wait_after_job(outcome, attempt.member_outcomes):
+                self._loop.sleep(pause_s)
+        attempt.tail.release_work()
+        self._state.logs.end(attempt.tail)
         return outcome
 
     def _apply_requests(self, attempt: Execution) -> None:
@@ -337,10 +327,25 @@ class ReusedLoop:
         self._runner = asyncio.Runner()
         self.task: asyncio.Task[Any] | None = None
         """The task that `run` waits for."""
+        self.prepare: Callable[[asyncio.AbstractEventLoop], None] | None = None
+        """Is called once with the loop, before its next use."""
+        self._is_used = False
 
     def get(self) -> asyncio.AbstractEventLoop:
         """Return the loop, which is created on first use."""
-        return self._runner.get_loop()
+        loop = self._runner.get_loop()
+        self._is_used = True
+        if self.prepare is not None:
+            self.prepare(loop)
+            self.prepare = None
+        return loop
+
+    def sleep(self, seconds: float) -> None:
+        """Sleep, and let the remaining tasks of the loop run meanwhile."""
+        if self._is_used:
+            self.run(asyncio.sleep(seconds))
+        else:
+            time.sleep(seconds)
 
     def run(self, work: Coroutine[Any, Any, T], variables: contextvars.Context | None = None) -> T:
         """Run a coroutine until it ends, or until the soft limit, which cancels it."""

@@ -17,7 +17,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.child.attempt import Execution, Functions, loaded
 from coord.workers.child.channel import Channel
 from coord.workers.child.concurrent import ConcurrentRunner
-from coord.workers.child_protocol import Configure, FromChild, Outcome, ToChild, pack
+from coord.workers.child_protocol import Configure, FromChild, ToChild, pack
 from coord.workers.worker.children.child_pool import IN_CHILD, ChildPool, RunTimes
 from coord.workers.worker.children.child_process import ChildOwner, ChildProcess
 from coord.workers.worker.settings import PoolSettings
@@ -166,9 +166,6 @@ class InlineRunner(ConcurrentRunner):
         for attempt, task in self._running.values():
             attempt.context.link.cut()
             task.cancel()
-
-    def _after_error(self, attempt: Execution, outcome: Outcome) -> Outcome:
-        return outcome  # the programs of this process are those of the test
 
     async def _in_thread(self, attempt: Execution) -> object:
         if self._place is None:

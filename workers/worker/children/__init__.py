@@ -5,5 +5,8 @@ launcher                        starts a child as a new program, or as a fork
 fork_servers, forked_transport  the processes that fork, and a forked child for asyncio
 forked_program                  the relay, as a further fork
 edit_gate                       lets one child try the code after an edit
+candidate                       the child that tries a new release during a reload
+failure_streaks                 decides when a child with failing jobs is replaced
+owned_programs                  ends the programs of a child's unfinished attempts
 loop_watch                      decides what to do about a blocked event loop
 """

@@ -9,7 +9,7 @@ A call of a batch function is given like one job; the owner hears only of its me
 import asyncio
 import heapq
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import groupby, repeat
@@ -20,6 +20,7 @@ import structlog
 from attrs import evolve
 
 from coord.old_names.renamed import add_old_names
+from coord.process.mark_guard import MarkGuard
 from coord.process.usage import resident_bytes
 from coord.recipes.parts.timer import Timer
 from coord.workers.child_protocol import (
@@ -37,7 +38,6 @@ from coord.workers.child_protocol import (
     Recall,
     RequestLog,
     RunJob,
-    Stopped,
     Stopping,
     ToFlow,
 )
@@ -47,10 +47,11 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.worker.children.child_process import ChildProcess, last_output
 from coord.workers.worker.children.edit_gate import EditGate
+from coord.workers.worker.children.failure_streaks import ReplacementBackoff
 from coord.workers.worker.children.launcher import Launcher
 from coord.workers.worker.held_call import HeldCall, jobs_of, run_of
 from coord.workers.worker.held_job import NO_JOB, NOT_RESTARTED, WORKER_STOPPED, Answer, HeldJob
-from coord.workers.worker.settings import SLOTS_MAX, PoolSettings
+from coord.workers.worker.settings import CLEANUP_S, SLOTS_MAX, PoolSettings
 
 AHEAD_IN_CHILD_US = 4_000  # of work that waits in a child behind its running job
 AHEAD_IN_CHILD_MAX = 256
@@ -64,6 +65,7 @@ INSTANT_US = 1_000
 _WEIGHT = 0.1
 IN_CHILD = "child"
 RESTART_S = 1.0  # delay after a child that ended before it had done anything
+RESTART_S_MAX = 30.0  # the delay grows while children keep failing to start
 STUCK_S = 0.05  # from a child that runs one job for so long, the waiting jobs are taken back
 ASK_S = 5.0  # interval of checks whether a busy child still has its jobs
 LOSSES_MAX = 10_000  # that wait for a child; then the oldest are not told
@@ -180,6 +182,13 @@ class ChildPool:
         self._has_sequential_functions = self._has_concurrent_functions = False
         self.app_path = settings.app
         self.slots = settings.slots
+        self.cleanup_s = CLEANUP_S
+        """How long an interrupted job may clean up before it is killed."""
+        self.has_progress_timeouts = asyncio.Event()
+        """Set once a child has reported a function with a progress timeout."""
+        self.mark_guard = MarkGuard()
+        self._backoffs: defaultdict[str, ReplacementBackoff] = defaultdict(ReplacementBackoff)
+        self._starts_failing_since_s = 0.0
         self._failed_starts: dict[bool, str] = {}
         """Why the last child of a kind, concurrent or not, has ended before it was ready."""
         self._settings = settings
@@ -261,6 +270,7 @@ class ChildPool:
             child.kill(_STOPPED)
         await asyncio.gather(*(child.over() for child in children))
         await self._launcher.close()
+        self.mark_guard.close()
 
     @property
     def is_stopping(self) -> bool:
@@ -423,7 +433,7 @@ class ChildPool:
         return sum(map(len, given.values()))
 
     def cancel(self, held: HeldJob, reason: str) -> None:
-        """Ask a child to cancel a job; kill it if the job still runs after the grace time.
+        """Ask a child to cancel a job; after the grace time, interrupt the job and then kill it.
 
         Then `owner.on_outcomes` is called; if the job had not started, `owner.on_returned`. A call
         of a batch function is treated like this only once none of its jobs is wanted any more.
@@ -439,7 +449,41 @@ class ChildPool:
         # If the job has not started, the first message takes it back and the second has no effect.
         recall = [] if child.concurrent else [Recall()]
         child.send([*recall, Cancel(held.run, reason)])
-        self._kill_after_grace(held, f"cancelled: {reason}")
+        cause = f"cancelled: {reason}"
+        if child.concurrent:  # the request interrupts a coroutine, and nothing interrupts a thread
+            self._kill_after_grace(held, cause)
+        else:
+            grace_s = self._settings.cancel_grace_ms / 1000
+            self._later(grace_s, held, partial(self._interrupt_then_kill, held, cause))
+
+    def _interrupt_then_kill(self, held: HeldJob, cause: str, child: ChildProcess) -> None:
+        if not (held.is_overdue or held.is_interrupted):  # else it is cleaning up already
+            child.send([Interrupt(held.run)])
+        if not child.concurrent:  # an exception at an arbitrary line can leave broken state
+            self.on_spoiled(child)
+        self._later(self.cleanup_s, held, partial(self._kill_hung, held, cause))
+
+    def progress_timeouts(self) -> Iterator[tuple[HeldJob, int]]:
+        """Yield the running jobs and calls that must report progress, with their timeouts in ms."""
+        for child in self._children:
+            for run, held in child.assigned.items():
+                timeout_ms = child.application.progress_timeouts_ms.get(held.job.name)
+                is_ending = run in child.lingering or run in child.stalled or held in child.doomed
+                if timeout_ms and held.started_unix_ms and not is_ending:
+                    yield held, timeout_ms
+
+    def stop_stalled(self, held: HeldJob, cause: str) -> None:
+        """Log where a job hangs, interrupt it and then kill it. Its attempt fails with `cause`."""
+        child = self._child_of(held)
+        if child is None:
+            return
+
+        def stop() -> None:
+            log.warning("a job hangs", job=held.id, cause=cause, exception=held.stack)
+            child.stalled[held.run] = cause
+            self._interrupt_then_kill(held, cause, child)
+
+        child.note_stack(held, stop)
 
     def interrupt_some(self, is_wanted: Callable[[HeldJob], bool], reason: str) -> int:
         """Interrupt the wanted jobs and take back all that have not started; return how many."""
@@ -449,8 +493,6 @@ class ChildPool:
                 child.send([Recall()])
             for held in child.assigned.values():
                 if any(map(is_wanted, jobs_of(held))):
-                    if child not in self._interrupted:
-                        child.include_other_groups()
                     self._interrupt(child, held, reason)
                     self._interrupted.setdefault(child, []).append(held)
                     count += len(jobs_of(held))
@@ -473,11 +515,18 @@ class ChildPool:
             if child.assigned:
                 child.send([Recall(), Stopping()])
 
-    def interrupt(self) -> None:
+    def interrupt(self, spared: Container[HeldJob] = ()) -> None:
         """Interrupt jobs that still run after `announce_stop`; `owner.on_outcomes` is called."""
         for child in self._children:
             for held in child.assigned.values():
-                self._interrupt(child, held, WORKER_STOPPED)
+                if held not in spared:
+                    self._interrupt(child, held, WORKER_STOPPED)
+
+    def terminate_others(self, spared: Container[HeldJob]) -> None:
+        """After `interrupt`, end the busy children that run none of the spared jobs."""
+        for child in list(self._children):
+            if child.assigned and not any(held in spared for held in child.assigned.values()):
+                child.terminate(_STOPPED)
 
     def _interrupt(self, child: ChildProcess, held: HeldJob, reason: str) -> None:
         if not (held.is_overdue or held.is_interrupted):  # else it is cleaning up already
@@ -726,17 +775,24 @@ class ChildPool:
         guilty = next((held.id for held in child.doomed), "the programs of another job")
         cause = next(iter(child.doomed.values()), "a job has left programs running")
         for run, held in child.assigned.items():
-            if run in child.lingering:  # it has its outcome, and must not simply run again
+            if run in child.lingering or run in child.stalled:  # its attempt must count
                 child.doomed.setdefault(held, cause)
-        others = [other for other in child.assigned.values() if other not in child.doomed]
-        child.assigned = {run: each for run, each in child.assigned.items() if each in child.doomed}
+        # They keep their claims until the child and its programs have ended.
+        child.bystanders = {
+            held: guilty for held in child.assigned.values() if held not in child.doomed
+        }
         (end or type(child).terminate)(child, cause)
-        for other in [each for each in others if each.started_unix_ms and not each.may_restart]:
-            others.remove(other)
-            other.stop_clocks()
-            why = NOT_RESTARTED.format(f"its process was killed for {guilty}")
-            self._notify_ended([(other, Failed(other.run, 0, why, is_lost=True))])
-        self._return(others)
+
+    def _return_bystanders(self, child: ChildProcess, jobs: Sequence[HeldJob]) -> None:
+        returned = []
+        for held in jobs:
+            if held.started_unix_ms and not held.may_restart:
+                held.stop_clocks()
+                why = NOT_RESTARTED.format(f"its process was killed for {child.bystanders[held]}")
+                self._notify_ended([(held, Failed(held.run, 0, why, is_lost=True))])
+            else:
+                returned.append(held)
+        self._return(returned)
 
     def _child_of(self, held: HeldJob) -> ChildProcess | None:
         for child in self._children:
@@ -756,6 +812,9 @@ class ChildPool:
         self.edits.on_loaded()
         self.functions = child.functions
         self.application = child.application
+        child.record.ready_s = asyncio.get_running_loop().time()
+        if child.application.progress_timeouts_ms:
+            self.has_progress_timeouts.set()
         if self.application.parameters != self.known.functions:
             self.known = KnownFunctions(functions=self.application.parameters)
         self._note_kinds()
@@ -782,7 +841,7 @@ class ChildPool:
         now_unix_ms = self._timer.now_unix_ms()
         if not child.concurrent and (head := child.head) is not None:
             self._start_clock(head, now_unix_ms)
-        if child.doomed or child.lingering:
+        if child.doomed or child.lingering or child.stalled:
             answers = [(held, _as_if_killed(child, held, outcome)) for held, outcome in answers]
         outdated: list[HeldJob] = []
         for held, outcome in answers:
@@ -795,8 +854,9 @@ class ChildPool:
                 child.is_spoiled |= outcome.replace
                 if outcome.is_misfit and self._is_outdated(child, held.job):
                     outdated.append(held)
-            elif type(outcome) is Stopped:
-                child.is_spoiled |= outcome.replace
+            has_failed = _has_failed(held, outcome)
+            if has_failed is not None and child.record.add(held.job.name, has_failed=has_failed):
+                self._replace_failing(child, held.job.name)
         self._pace.record_all(answers)
         # An interrupted job may have left a transaction open, which ends with its process.
         is_unclean = child in self._interrupted and any(held.is_interrupted for held, _ in answers)
@@ -812,6 +872,24 @@ class ChildPool:
             self._return(outdated)
         else:
             self._notify_ended(answers)
+
+    def _replace_failing(self, child: ChildProcess, function: str) -> None:
+        """Replace a child in which a function keeps failing, unless it is too early for that."""
+        if child.retiring or child.pid is None:  # the test kit has no process to replace
+            return
+        # One at a time: if a hook fails during an outage, the other children keep working.
+        is_replacing = any(not (other.is_ready or other.assigned) for other in self._children)
+        if is_replacing or self._starting_indexes or self._failed_starts:
+            return
+        if self._backoffs[function].request(child.record, asyncio.get_running_loop().time()):
+            log.warning("replacing a child in which a function keeps failing", name=function)
+            self.on_spoiled(child)
+
+    def on_spoiled(self, child: ChildProcess) -> None:
+        """See ChildOwner."""
+        if not child.concurrent:
+            child.send([Recall()])
+        self._retire(child)
 
     def _is_outdated(self, child: ChildProcess, job: Job) -> bool:
         """Whether a later child has imported another declaration of the job's function."""
@@ -841,14 +919,14 @@ class ChildPool:
             for each in jobs_of(held):
                 self.owner.on_progress(each, report)
 
-    def on_lingering(self, held: HeldJob) -> None:
+    def on_lingering(self, held: HeldJob, kill_after_ms: int) -> None:
         """See ChildOwner."""
 
         def kill(child: ChildProcess) -> None:
-            log.warning("the threads of an attempt go on, and its child is killed", job=held.id)
-            self._kill_for(child, held, "its threads did not end")
+            log.warning("an attempt has left work running, so its child is killed", job=held.id)
+            self._kill_for(child, held, "the work that it started did not end")
 
-        self._later(self._settings.cancel_grace_ms / 1000, held, kill)
+        self._later(kill_after_ms / 1000, held, kill)
 
     def on_advanced(self, held: HeldJob) -> None:
         """See ChildOwner."""
@@ -878,11 +956,28 @@ class ChildPool:
             return
         if child.functions is None and child.killed_for != _STOPPED:
             log.error("a child ended before it was ready", cause=cause)
+            if not self._failed_starts:
+                self._starts_failing_since_s = asyncio.get_running_loop().time()
             self._failed_starts[child.concurrent] = cause
             if child.not_loaded:
                 self.edits.on_failed()
             else:
                 self.edits.on_lost()
+        self._fail_running(child, [held for held in jobs if held not in child.bystanders], cause)
+        self._return_bystanders(child, [held for held in jobs if held in child.bystanders])
+        if not self._stopping and self._missing(concurrent=child.concurrent) > 0:
+            self._spawn_child(child.concurrent, self._restart_delay_s(child, had_jobs=bool(jobs)))
+
+    def _restart_delay_s(self, child: ChildProcess, *, had_jobs: bool) -> float:
+        if child.functions is None:
+            failing_s = asyncio.get_running_loop().time() - self._starts_failing_since_s
+            # After an edit, `edits` holds children back, and the next edit must apply promptly.
+            backoff_s = 0.0 if self.edits.is_untried else failing_s / 2
+            return min(max(RESTART_S, backoff_s), RESTART_S_MAX)
+        # A new child that dies without a job has a cause that will also end the next one.
+        return 0.0 if child.ended or had_jobs or child.killed_for else RESTART_S
+
+    def _fail_running(self, child: ChildProcess, jobs: list[HeldJob], cause: str) -> None:
         guilty = jobs if child.concurrent else jobs[:1]
         log_text = last_output(child)
         has_crashed = child.is_overgrown or not child.killed_for
@@ -900,15 +995,10 @@ class ChildPool:
                 has_crashed=has_crashed,
                 is_shared=is_shared,
             )
-            self._notify_ended([(held, child.lingering.pop(held.run, lost))])
+            outcome = _as_if_killed(child, held, lost) if held.run in child.lingering else lost
+            self._notify_ended([(held, outcome)])
         if not child.concurrent:
             self._return(jobs[1:])
-        if not self._stopping:
-            # A new child that dies without a job has a cause that will also end the next one.
-            is_hopeless = not (child.ended or jobs or child.killed_for)
-            delay_s = RESTART_S if child.functions is None or is_hopeless else 0.0
-            if self._missing(concurrent=child.concurrent) > 0:
-                self._spawn_child(child.concurrent, delay_s)
 
     def _return(self, given: Sequence[HeldJob]) -> None:
         for call in given:
@@ -961,8 +1051,11 @@ class ChildPool:
         return len([task for task in self._tasks if task.get_name() == _task_name(concurrent)])
 
     def _begin(self, concurrent: bool) -> Configure:
-        tell_rss = bool(self._settings.child_memory_bytes_max)
-        return Configure(concurrent, self._settings.slots, tell_rss, self._settings.job_log_bytes)
+        settings = self._settings
+        tell_rss = bool(settings.child_memory_bytes_max)
+        return Configure(
+            concurrent, settings.slots, tell_rss, settings.job_log_bytes, settings.cancel_grace_ms
+        )
 
     def _spawn_child(
         self, concurrent: bool, delay_s: float = 0.0, after: ChildProcess | None = None
@@ -1005,12 +1098,33 @@ class ChildPool:
 
 def _as_if_killed(child: ChildProcess, held: HeldJob, outcome: Outcome) -> Outcome:
     """Return the outcome that counts for a job which may have outlived the time of its kill."""
+    is_stalled = held.run in child.stalled
+    cause = child.stalled.pop(held.run, "")
     if held.run in child.lingering:
-        return child.lingering.pop(held.run)
-    if held not in child.doomed or (held.cancel_reason is not None and type(outcome) is Finished):
+        outcome = child.lingering.pop(held.run)
+    elif held in child.doomed:
+        cause = child.doomed[held]
+    may_succeed = held.cancel_reason is not None or held not in child.doomed
+    if not cause or (may_succeed and type(outcome) is Finished and type(held) is not HeldCall):
         return outcome
+    if isinstance(held, HeldCall) and is_stalled:  # interrupted members would not be counted
+        held.outcomes = {run: own for run, own in held.outcomes.items() if type(own) is Finished}
     text = _with_stack(outcome.log, child, held)
-    return Failed(held.run, outcome.took_us, child.doomed[held], log=text, is_lost=True)
+    return Failed(held.run, outcome.took_us, cause, log=text, is_lost=True)
+
+
+def _has_failed(held: HeldJob, outcome: Outcome) -> bool | None:
+    """Return whether an attempt has failed; None if it says nothing about its process."""
+    if type(outcome) is Finished:
+        if type(held) is HeldCall:
+            return all(type(own) is Failed and own.again for own in held.outcomes.values())
+        return False
+    if held.flow is not None and held.flow.left.sleep is not None:
+        return held.flow.left.sleep.failed_step is not None
+    was_stopped = held.is_interrupted or held.cancel_reason is not None
+    if type(outcome) is Failed and outcome.again and not was_stopped:
+        return True
+    return None
 
 
 def _with_stack(text: str, child: ChildProcess, held: HeldJob) -> str:

@@ -19,8 +19,9 @@ import structlog
 from coord.client.concurrency.shield import outlasting
 from coord.old_names.renamed import add_old_names
 from coord.process.echo import Echo
-from coord.process.groups import descendant_groups, is_cleaning_up
+from coord.process.mark_guard import MarkGuard
 from coord.process.parent_death import Guard
+from coord.process.process_table import is_cleaning_up
 from coord.process.terminal import escaped_for
 from coord.workers.child_protocol import (
     PROCESS_INDEX,
@@ -40,9 +41,11 @@ from coord.workers.child_protocol import (
     Outcome,
     Probe,
     Probed,
+    ProgramMark,
     ProgressReport,
     Recalled,
     RequestStack,
+    Spoiled,
     Stack,
     Started,
     Tail,
@@ -51,7 +54,9 @@ from coord.workers.child_protocol import (
     pack,
 )
 from coord.workers.jobs.job import WAITS_FOR
+from coord.workers.worker.children.failure_streaks import ChildRecord
 from coord.workers.worker.children.loop_watch import LoopAction, LoopWatch
+from coord.workers.worker.children.owned_programs import OwnedPrograms
 from coord.workers.worker.held_call import HeldCall
 from coord.workers.worker.held_job import Answer, HeldJob
 
@@ -65,6 +70,7 @@ _ANSWERS, _OUTPUT = 1, 2  # file descriptors of the child
 EXIT_S = 30.0  # for the hooks and threads of a child that is replaced; then it is killed
 STACK_S = 0.3  # for a child to tell where a job hangs; then it has to write all its stacks
 DUMP_S = 0.1  # for that
+KILL_WAIT_S = 10.0  # for killed programs to exit; one that is stuck in the kernel may never do so
 DRAIN_S = 0.2  # after the end of a child, its pipes are closed even if others hold them open
 
 
@@ -95,6 +101,8 @@ class ReadPause:
 class ChildOwner(Protocol):
     """Is told about the events of a child."""
 
+    mark_guard: MarkGuard
+
     def on_loaded(self, child: "ChildProcess") -> None:
         """The child has imported the application and reported its functions."""
         ...
@@ -103,8 +111,12 @@ class ChildOwner(Protocol):
         """Attempts have ended, in this order."""
         ...
 
-    def on_lingering(self, held: HeldJob) -> None:
-        """A function has ended unfinished, and its threads still run."""
+    def on_lingering(self, held: HeldJob, kill_after_ms: int) -> None:
+        """An attempt has not succeeded, and the work that it has started is still running."""
+        ...
+
+    def on_spoiled(self, child: "ChildProcess") -> None:
+        """The child must get no more jobs."""
         ...
 
     def on_started(self, held: HeldJob) -> None:
@@ -169,13 +181,18 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.doomed: dict[HeldJob, str] = {}
         """The jobs for which it is killed once the others have ended, with the causes."""
         self.lingering: dict[int, Outcome] = {}
-        """The outcomes that count once the threads of their runs have ended or are killed."""
+        """The outcomes that count once the work of their runs has ended or is killed."""
+        self.stalled: dict[int, str] = {}
+        """The runs that have exceeded their progress timeout, with the causes of their failures."""
+        self.bystanders: dict[HeldJob, str] = {}
+        """The jobs that are killed with it because of another job, with the ID of that job."""
+        self.record = ChildRecord()
         self.output = Tail()
         """The last output since its last answer."""
         self.loop_watch = LoopWatch()
         self.is_spoiled = False
         """Whether a job has left something running in it, which ends only with it."""
-        self._other_groups: set[int] = set()
+        self._programs = OwnedPrograms(owner.mark_guard)
         self._after_stack: dict[int, Callable[[], None]] = {}
         self._owner = owner
         self._echo = echo
@@ -277,13 +294,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
         elif step is LoopAction.DUMP_STACKS:
             self.ask_for_stacks()
 
-    def include_other_groups(self) -> None:
-        """Let those programs end with it too that are now in other groups, as under `timeout`."""
-        if self.pid is not None:
-            self._other_groups = descendant_groups(self.pid)
-
     def kill(self, reason: str) -> None:
-        """Kill the child and all processes of its process group, such as those its jobs started.
+        """Kill the child with its process group, and the programs of its unfinished attempts.
 
         `owner.on_died` is called afterwards.
         """
@@ -293,22 +305,25 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self._signal_group(self.pid, signal.SIGKILL)
             with suppress(ProcessLookupError):  # it has ended, but its pipes are still open
                 self._transport.kill()
+            self._programs.kill()
 
     def terminate(self, reason: str) -> None:
         """Like `kill`, but programs that its jobs have started first get TERM and some time."""
         if self.killed_for:
             return
-        if (pid := self.pid) is None or not is_cleaning_up(pid):
+        if (pid := self.pid) is None:
             self.kill(reason)
             return
         self.retiring, self.killed_for, loop = True, reason, asyncio.get_running_loop()
         with suppress(ProcessLookupError):  # its end would take the whole group along
             os.kill(pid, signal.SIGSTOP)
+        self._programs.terminate(except_group=pid)
         self._signal_group(pid, signal.SIGTERM)
         until_s = loop.time() + TERM_GRACE_S
 
         def check() -> None:
-            if self.pid is not None and loop.time() < until_s and is_cleaning_up(pid):
+            may_wait = self.pid is not None and loop.time() < until_s
+            if may_wait and (self._programs.are_cleaning_up() or is_cleaning_up(pid)):
                 loop.call_later(TERM_CHECK_S, check)
             else:
                 self.kill(reason)
@@ -318,9 +333,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
     def _signal_group(self, pid: int, number: int) -> None:
         """Signal the processes started by its jobs, whether the child itself is alive or not."""
         # None is left, or the group does not exist yet; macOS refuses one that has only zombies.
-        for group in (pid, *self._other_groups):
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(group, number)
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(pid, number)
 
     def ask_for_stacks(self) -> None:
         """Have the child write the stacks of its threads to its standard error."""
@@ -416,12 +430,23 @@ class ChildProcess(asyncio.SubprocessProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio.SubprocessProtocol. The process has ended and its pipes are empty."""
+        self.retiring = True
+        self._report_death(asyncio.get_running_loop().time() + KILL_WAIT_S)
+
+    def _report_death(self, deadline_s: float) -> None:
+        """Tell the owner once the programs have exited, because the jobs may then start again."""
         if self._over.done():
-            return  # uvloop calls this twice if the transport is closed before its pipes
+            return  # uvloop reports the end twice if the transport is closed before its pipes
+        loop = asyncio.get_running_loop()
+        if pids := self._programs.kill():
+            if loop.time() < deadline_s:
+                loop.call_later(TERM_CHECK_S, self._report_death, deadline_s)
+                return
+            log.warning("killed programs have not exited; their jobs may start again", pids=pids)
+        self._programs.forget()
         assert self._transport is not None
         code = self._transport.get_returncode()
         self._transport.close()
-        self.retiring = True
         self._imported.set()
         self._over.set_result(None)
         jobs = list(self.assigned.values())
@@ -462,9 +487,11 @@ class ChildProcess(asyncio.SubprocessProtocol):
             elif (call := self.call_of(message.run)) and (member := call.member(message.run)):
                 self._on_job_event(member, message)
         elif isinstance(message, Lingering):
-            if (held := self.assigned.get(message.outcome.run)) and held not in self.doomed:
-                self.lingering[held.run] = message.outcome
-                self._owner.on_lingering(held)
+            self._on_lingering(message)
+        elif isinstance(message, ProgramMark):
+            self._programs.update(message.mark, is_owned=message.is_owned)
+        elif isinstance(message, Spoiled):
+            self._owner.on_spoiled(self)
         elif isinstance(message, Probed):
             self.loop_watch.answered(self.assigned.get(message.run), message.line)
         elif isinstance(message, Recalled):
@@ -477,6 +504,13 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self._owner.on_loaded(self)
         elif isinstance(message, NotLoaded):
             self.not_loaded = message.why
+
+    def _on_lingering(self, message: Lingering) -> None:
+        held = self.assigned.get(message.outcome.run)
+        if held is not None and held not in self.doomed:
+            self.lingering[held.run] = message.outcome
+            if message.kill_after_ms is not None:
+                self._owner.on_lingering(held, message.kill_after_ms)
 
     def _on_job_event(self, held: HeldJob, event: JobEvent) -> None:
         is_waiting = isinstance(event, ProgressReport) and event.message.startswith(WAITS_FOR)

@@ -1,0 +1,133 @@
+"""Finds running processes by their process group, or by a mark in their environment.
+
+A program inherits the mark from its parent, so it is found even after it has left the group and
+its parent has exited. Linux has this information in /proc; other systems need psutil.
+"""
+
+import os
+import signal
+import sys
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from typing import NamedTuple
+
+MARK_VARIABLE = "COORD_ATTEMPT_MARK"
+
+# The fields of /proc/PID/stat, counted after the name; see proc(5).
+_STATE = 0
+_PARENT = 1
+_GROUP = 2
+_START_TIME = 19
+_IGNORED_SIGNALS = 30
+
+
+class Process(NamedTuple):
+    """A process; `started` distinguishes it from a later one with the same ID."""
+
+    pid: int
+    started: float
+    parent: int
+    group: int
+    ignores_term: bool = False
+
+    def is_running(self) -> bool:
+        """Return whether the process has not exited yet."""
+        current = read_process(self.pid)
+        return current is not None and current.started == self.started
+
+    def send_signal(self, number: int) -> bool:
+        """Send a signal; return False if the process has exited or belongs to another user."""
+        with suppress(ProcessLookupError, PermissionError):
+            if self.is_running():
+                os.kill(self.pid, number)
+                return True
+        return False
+
+
+def read_process(pid: int) -> Process | None:
+    """Return the process with an ID, or None if it has exited."""
+    if sys.platform == "linux":
+        try:
+            with open(f"/proc/{pid}/stat", "rb") as stat:
+                fields = stat.read().rpartition(b")")[2].split()
+        except OSError:
+            return None
+        if not fields or fields[_STATE] == b"Z":
+            return None
+        ignores_term = bool(int(fields[_IGNORED_SIGNALS]) >> (signal.SIGTERM - 1) & 1)
+        started = int(fields[_START_TIME])
+        return Process(pid, started, int(fields[_PARENT]), int(fields[_GROUP]), ignores_term)
+    else:
+        import psutil
+
+        with suppress(psutil.Error, OSError):
+            found = psutil.Process(pid)
+            if found.status() != psutil.STATUS_ZOMBIE:
+                return Process(pid, found.create_time(), found.ppid(), os.getpgid(pid))
+        return None
+
+
+def is_cleaning_up(leader: int) -> bool:
+    """Return whether the group of a leader has another process that does not ignore TERM."""
+    members = (pid for pid in _all_pids() if pid != leader and _group_of(pid) == leader)
+    return any(not process.ignores_term for process in filter(None, map(read_process, members)))
+
+
+def find_marked(marks: Collection[str], known: Iterable[Process] = ()) -> list[Process]:
+    """Return the running processes that have one of the marks or are known, with descendants."""
+    if not marks:
+        return []
+    identities = {(process.pid, process.started) for process in known}
+    found: list[Process] = []
+    others_by_parent: defaultdict[int, list[Process]] = defaultdict(list)
+    for process in filter(None, map(read_process, _all_pids())):
+        if (process.pid, process.started) in identities or _mark_of(process.pid) in marks:
+            found.append(process)
+        else:
+            others_by_parent[process.parent].append(process)
+    unvisited = list(found)
+    while unvisited:
+        children = others_by_parent.pop(unvisited.pop().pid, [])
+        found += children
+        unvisited += children
+    return found
+
+
+def kill_marked(marks: Collection[str], known: Iterable[Process] = ()) -> list[Process]:
+    """Kill and return the processes of `find_marked`. Repeat the call until it returns none."""
+    return [process for process in find_marked(marks, known) if process.send_signal(signal.SIGKILL)]
+
+
+def _all_pids() -> list[int]:
+    try:
+        if sys.platform == "linux":
+            return [int(name) for name in os.listdir("/proc") if name.isdecimal()]
+        else:
+            import psutil
+
+            # macOS lists its kernel as process 0, but to system calls, 0 means the caller.
+            return [pid for pid in psutil.pids() if pid != 0]
+    except OSError:  # there is no /proc, or no free file descriptor
+        return []
+
+
+def _group_of(pid: int) -> int | None:
+    try:
+        return os.getpgid(pid)
+    except OSError:  # it has just exited
+        return None
+
+
+def _mark_of(pid: int) -> str:
+    """Return the mark of a process, or "" if it has none or its environment is not readable."""
+    if sys.platform == "linux":
+        with suppress(OSError), open(f"/proc/{pid}/environ", "rb") as environment:
+            _, _, rest = (b"\0" + environment.read()).partition(f"\0{MARK_VARIABLE}=".encode())
+            return rest.partition(b"\0")[0].decode(errors="replace")
+    else:
+        import psutil
+
+        with suppress(psutil.Error, OSError):
+            return str(psutil.Process(pid).environ().get(MARK_VARIABLE, ""))
+    return ""
