@@ -67,11 +67,12 @@ services:
     # If your jobs need other packages, build an image FROM coord that has them, or pull it yourself.
     image: ${APP_IMAGE:-coord}
     entrypoint: [coord, worker, start, --app, "${APP:?name the module of your App}", --queues, "*", --grace, "60", --preload]
-    # TERM goes to the worker alone. This is more than --grace, twice --cleanup and --ttl together.
-    stop_grace_period: 90s
+    # TERM goes to the worker alone. After --grace, it waits this long for jobs that cannot run again.
+    stop_grace_period: 3600s
     working_dir: /srv/app
     environment:
       COORD_ENDPOINTS: /secrets/worker/worker.conn
+      COORD_FINISH_UNRESTARTABLE: "1"
       HOME: /home/coord
       STATE_DIRECTORY: /home/coord
     volumes:

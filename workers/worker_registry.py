@@ -43,7 +43,7 @@ class CurrentJob(msgspec.Struct, frozen=True):
     started_unix_ms: int = 0
     """When it was started; 0 while it waits for a child process."""
     progressed_unix_ms: int = 0
-    """The minute of its last report of progress, checkpoint or durable call; 0 for none."""
+    """The second of its last report of progress, checkpoint or durable call; 0 for none."""
 
 
 class WorkerEntry(msgspec.Struct, frozen=True):
@@ -122,6 +122,15 @@ class WorkerCommand(Enum):
     DRAIN = "drain"  #: claim no more jobs, let running ones finish, then exit
     STOP = "stop"  #: the same within its grace time
     STACKS = "stacks"  #: write the stacks of the jobs' threads
+
+
+async def current_job(
+    client: KeyStore, places: Places, worker: str, job_id: str
+) -> CurrentJob | None:
+    """Return a job as the entry of its worker lists it, or None if it is not listed."""
+    reply = await client.get(places.workers + worker.encode())
+    entries = filter(None, (read_entry(kv.value) for kv in reply.kvs))
+    return next((job for entry in entries for job in entry.jobs if job.id == job_id), None)
 
 
 async def living_workers(client: KeyStore, places: Places) -> list[WorkerEntry]:

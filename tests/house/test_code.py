@@ -13,6 +13,7 @@ SLEEPS = {
     "tests/recipes/test_live.py": "a read and a close take several ticks of a view's clock",
     "tests/workers/console/shop_runs.py": "sample jobs take time, so that screenshots have bars",
     "tests/workers/worker/hanging_app.py": "a hook that is slow to free its device",
+    "tests/workers/worker/running/test_hangs_and_stops.py": "jobs take virtual time",
 }
 
 

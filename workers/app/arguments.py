@@ -24,7 +24,8 @@ from uuid import UUID
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
-from coord.workers.app.context import Context, DurableContext
+from coord.workers.app.call import ReplayedArguments
+from coord.workers.app.context import Context, DurableContext, body_here
 from coord.workers.app.pydantic_types import is_of_pydantic, plain_form, validator_of
 from coord.workers.app.rounding import leaves
 from coord.workers.errors import BadArguments
@@ -76,23 +77,20 @@ def _plain(found: object) -> object:
     return number
 
 
-def _sort_sets(value: Any, plain: Any) -> bool:
-    """Sort the lists in a plain form that stand for sets, so that all processes make one key of it.
-
-    A set whose order has no seed keeps it, because stored keys and journals rely on that.
-    Return whether there is such a set.
-    """
+def _sort_sets(value: Any, plain: Any, *, sorts_numbers: bool) -> None:
+    """Sort the lists in a plain form that stand for sets, so that equal sets give equal keys."""
     if type(plain) not in _NESTING:
-        return False
-    parts, is_left = plain.values() if type(plain) is dict else plain, False
+        return
+    parts = plain.values() if type(plain) is dict else plain
     if not _NESTING.isdisjoint(map(type, parts)):
         for given, part in zip(_parts_of(value, plain), parts, strict=False):
-            is_left |= _sort_sets(given, part)
-    if type(value) in (set, frozenset) and type(plain) is list:
-        if not _has_seed(value):
-            return is_left or len(plain) > 1
+            _sort_sets(given, part, sorts_numbers=sorts_numbers)
+    if type(value) not in (set, frozenset) or type(plain) is not list:
+        return
+    if _has_seed(value):
         plain.sort(key=lambda item: (str(item), type(item).__name__))
-    return is_left
+    elif sorts_numbers:  # by value, which is the order that most small sets have always had
+        plain.sort(key=lambda item: (0, item) if isinstance(item, int | float) else (1, str(item)))
 
 
 def _parts_of(value: Any, plain: Any) -> Iterable[object]:
@@ -208,8 +206,6 @@ class Signature:
         self._required = {each.name for each in parameters if each.default is _Kind.empty}
         self._extra = next((p.name for p in parameters if p.kind is _Kind.VAR_KEYWORD), "")
         self._warned: set[str] = set()
-        self.unsorted: dict[str, bool] = {}
-        """The arguments that have had a set that is not sorted, and whether that was logged."""
 
     @property
     def returns(self) -> Any:
@@ -250,7 +246,13 @@ class Signature:
                 unchecked.append(each)
         for each in unchecked:
             self._real(each, plain[each])
-        return plain
+        if not unchecked or body_here.get() is None:
+            return plain
+        replayed = ReplayedArguments(plain)
+        replayed.for_keys = plain
+        for name in unchecked:
+            replayed[name] = self._plain(name, given[name], sorts_numbers=False)
+        return plain if replayed == plain else replayed
 
     def check(self, plain: Mapping[str, object], unseen: Collection[str] = ()) -> None:
         """Check arguments in plain form, and the names of some whose values are not known yet.
@@ -391,13 +393,12 @@ class Signature:
                 f"{self._name}: argument {each!r}: {text!r} is no {_type_name(wanted)}"
             ) from None
 
-    def _plain(self, each: str, value: object) -> object:
+    def _plain(self, each: str, value: object, *, sorts_numbers: bool = True) -> object:
         if type(value) in _PLAIN:
             return value
         try:
             plain = to_plain(value)
-            if _sort_sets(value, plain):
-                self.unsorted.setdefault(each, False)
+            _sort_sets(value, plain, sorts_numbers=sorts_numbers)
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
             raise BadArguments(f"{self._name}: argument {each!r}: {error}") from None
         if not self._hints.is_written(self._named(each)) and each not in self._warned:

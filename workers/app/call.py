@@ -27,6 +27,13 @@ HASH_CHARS = 32
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 
+class ReplayedArguments(dict[str, object]):
+    """Arguments from a durable function. Sets of numbers keep the order that journals record."""
+
+    for_keys: dict[str, object]
+    """The same arguments with all sets sorted, as any other caller would pass them."""
+
+
 def new_job(
     name: str,
     options: JobOptions,
@@ -91,8 +98,10 @@ def _job_builder(
         quota_wait_ms=options.quota_wait_ms,
     )
 
-    def build(args: dict[str, object]) -> NewJob:
-        own = replace(job, args=args if codecs is None else codecs.encode_args(name, args))
+    def build(given: dict[str, object]) -> NewJob:
+        args = given.for_keys if type(given) is ReplayedArguments else given
+        stored = given if args is given else dict(given)
+        own = replace(job, args=stored if codecs is None else codecs.encode_args(name, stored))
         if unique:
             key = unique_hash(name, options.queue, unique, args, codecs)
             own = replace(own, unique=key, key_filling=key_filling(unique, args, codecs))

@@ -2,7 +2,6 @@
 
 import functools
 import inspect
-import logging
 import os
 from collections.abc import Callable, Coroutine
 from types import CodeType
@@ -37,7 +36,6 @@ from coord.workers.jobs.queries.queue_patterns import best_match
 if TYPE_CHECKING:
     from coord.workers.jobs.store import JobStore
 
-log = logging.getLogger("coord.workers")
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -140,19 +138,6 @@ class JobType(Generic[P, R]):
         if fault := queue_fault(self.name, self._queues, queue):
             raise Misuse(fault, ErrorCode.INVALID_OPTION)
 
-    def _warn_of_sets(self) -> None:
-        """Log once that a key is made of a set whose order depends on how it was built."""
-        unique, order = self.default_options.unique, self.default_options.order
-        templates = "".join(it.key for it in (unique, order) if it and isinstance(it.key, str))
-        for each, is_logged in list(self.signature.unsorted.items()):
-            if not is_logged and ((unique and unique.key == ARGS) or f"{{{each}}}" in templates):
-                self.signature.unsorted[each] = True
-                log.warning(
-                    "job %s: equal sets of numbers or UUIDs in argument %r can give different "
-                    "unique or order keys; pass a sorted list",
-                    *(self.name, each),
-                )
-
     def call(self, *args: P.args, **kwargs: P.kwargs) -> Call[R]:
         """Return a checked call, to be enqueued with others or spawned.
 
@@ -160,8 +145,6 @@ class JobType(Generic[P, R]):
             BadArguments: an argument does not match the function; the message names it.
         """
         plain = self.signature.bind(args, kwargs)
-        if self.signature.unsorted:
-            self._warn_of_sets()
         returns, codecs = self.signature.returns, self._app.codecs
         return Call(
             self.name, plain, self.default_options, returns, True, codecs, 0, self._module,

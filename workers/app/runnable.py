@@ -82,7 +82,7 @@ class Runnable:
         options: the options it is declared with.
         queues: the queues or patterns from which it runs; () for all.
         handles_events: whether its jobs come from the steward, which cannot seal them.
-        restartable, exclusive: see `App.job`.
+        restartable, exclusive, progress_timeout_ms: see `App.job`.
         unprotected: the protections that are off in its application.
         module: the module of the function; "" if it was given its name.
     """
@@ -108,6 +108,7 @@ class Runnable:
     exclusive: bool = False
     module: str = ""
     _store: Callable[[], Awaitable["JobStore"]] | None = None
+    progress_timeout_ms: int = 0
 
     @property
     def parameters(self) -> Parameters:

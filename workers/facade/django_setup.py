@@ -22,7 +22,9 @@ from coord.workers.facade.base import AppBase
 
 LAUNCH = "COORD_DJANGO_LAUNCH"
 """The variable in which a management command passes on its `sys.path`, and how to run manage.py."""
-_POSTGRESQL_IN_TRANSACTION = (2, 3)  # idle within one, or in error
+_POSTGRESQL_IN_TRANSACTION = 2
+_POSTGRESQL_IN_FAILED_TRANSACTION = 3
+_MYSQL_TRANSACTION_IN_PROGRESS = 1568
 
 
 def set_up_django() -> bool:
@@ -113,13 +115,37 @@ def _depths() -> dict[str, int]:
 
 
 def _depth(connection: Any) -> int:
-    """Return the number of open `atomic` blocks, or 1 after a plain BEGIN."""
-    driver = connection.connection
-    if connection.in_atomic_block or driver is None or not connection.autocommit:
+    """Return the number of open `atomic` blocks, or 1 within any other transaction."""
+    if connection.in_atomic_block or connection.connection is None:
         return len(connection.atomic_blocks)
     if connection.vendor == "postgresql":
-        return int(driver.info.transaction_status in _POSTGRESQL_IN_TRANSACTION)
-    return int(connection.vendor == "sqlite" and driver.in_transaction)
+        return int(_is_open_in_postgresql(connection))
+    if connection.vendor == "mysql":
+        return int(_is_open_in_mysql(connection))
+    return int(connection.vendor == "sqlite" and connection.connection.in_transaction)
+
+
+def _is_open_in_postgresql(connection: Any) -> bool:
+    status = connection.connection.info.transaction_status
+    if status == _POSTGRESQL_IN_TRANSACTION and not connection.autocommit:
+        # Without autocommit, every read begins a transaction. Only one that has written has an ID.
+        with connection.connection.cursor() as cursor:
+            cursor.execute("SELECT txid_current_if_assigned()")
+            return cursor.fetchone()[0] is not None
+    return status in (_POSTGRESQL_IN_TRANSACTION, _POSTGRESQL_IN_FAILED_TRANSACTION)
+
+
+def _is_open_in_mysql(connection: Any) -> bool:
+    if not connection.settings_dict["AUTOCOMMIT"]:  # every job that only reads would fail
+        return False
+    try:
+        # Not every driver reports the state, but the server rejects this within a transaction.
+        with connection.connection.cursor() as cursor:
+            cursor.execute("SET TRANSACTION READ WRITE")
+            cursor.execute("ROLLBACK")  # discards that setting
+    except connection.Database.Error as error:
+        return _MYSQL_TRANSACTION_IN_PROGRESS in error.args
+    return False
 
 
 def _refuse_in_atomic(outer: Mapping[str, int]) -> None:
@@ -144,6 +170,10 @@ def _ending_transactions(what: str) -> Iterator[None]:
     finally:
         used = connections.all(initialized_only=True)
         left = [each.alias for each in used if _roll_back(each, outer.get(each.alias, 0))]
+    _refuse_open(what, left)
+
+
+def _refuse_open(what: str, left: list[str]) -> None:
     if left:
         detail = f"the {what} has left a transaction of the database {left[0]!r} open"
         raise Misuse(f"{detail}, which is now rolled back", ErrorCode.INVALID_OPTION)
@@ -164,7 +194,6 @@ def _roll_back(connection: Any, depth: int) -> bool:
 @asynccontextmanager
 async def _around_coroutine() -> AsyncIterator[None]:
     from asgiref.sync import ThreadSensitiveContext, sync_to_async
-    from django.db import connections
 
     # As for a request under ASGI: the job's queries get their own thread and connection.
     async with ThreadSensitiveContext():
@@ -173,7 +202,23 @@ async def _around_coroutine() -> AsyncIterator[None]:
         try:
             yield
         finally:
-            await sync_to_async(connections.close_all)()
+            left = await sync_to_async(_close_all)()
+        _refuse_open("job", left)
+
+
+def _close_all() -> list[str]:
+    """Close this thread's connections; return those with a transaction outside of `atomic`."""
+    from django.db import connections
+
+    try:
+        used = connections.all(initialized_only=True)
+        return [
+            connection.alias
+            for connection in used
+            if not connection.in_atomic_block and _roll_back(connection, 0)
+        ]
+    finally:
+        connections.close_all()
 
 
 def _begin() -> None:
@@ -186,7 +231,7 @@ def _begin() -> None:
             continue
         if not each.is_usable():  # a worker may be idle for hours, and the server ends it
             each.close()
-        elif each.vendor not in ("postgresql", "sqlite"):  # `_depth` sees no plain BEGIN there
+        elif each.vendor not in ("postgresql", "sqlite"):  # `_depth` may miss a transaction there
             each.rollback()
     _check_pools()
 

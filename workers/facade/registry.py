@@ -21,7 +21,7 @@ from typing import (
 
 from attrs import evolve
 
-from coord.aliases import Duration, required, to_ms
+from coord.aliases import Duration, milliseconds, required, to_ms
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Signature
 from coord.workers.app.batch_function import DeclaringBatch, batch_function, checked_batching
@@ -40,6 +40,7 @@ from coord.workers.app.runnable import Runnable, conducted
 from coord.workers.errors import UnknownFunction
 from coord.workers.facade.importing import import_all, imported
 from coord.workers.facade.producer import Producer
+from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import JobOptions
 
@@ -125,6 +126,7 @@ class Registry(Producer):
         plain_result: bool = False,
         restartable: bool = True,
         exclusive: bool = False,
+        progress_timeout: Duration | None = None,
         **options: Unpack[OptionChanges],
     ) -> Declaring: ...
 
@@ -143,6 +145,7 @@ class Registry(Producer):
         plain_result: bool = False,
         restartable: bool = True,
         exclusive: bool = False,
+        progress_timeout: Duration | None = None,
         **options: Any,
     ) -> Any:
         """Declare a job function: `@app.job` or `@app.job(queue="mail")`.
@@ -168,6 +171,8 @@ class Registry(Producer):
                 if it is interrupted, as by the stop of its worker, it is dead.
             exclusive: a job never runs beside its own next attempt: it is interrupted before the
                 lease of a worker that hears nothing from the cluster can end.
+            progress_timeout: stop and retry an attempt that reports no new progress and no
+                checkpoint for this long, in seconds or as a `timedelta`. None or 0 turns it off.
             options: see JobOptions.
 
         Raises:
@@ -217,6 +222,7 @@ class Registry(Producer):
                 wait=self.wait,
                 restartable=restartable,
                 exclusive=exclusive,
+                progress_timeout_ms=_progress_timeout_ms(progress_timeout),
                 store=self.store,
             )
             return self._add(job_name, function, signature, given, runnable, name is None)
@@ -236,6 +242,7 @@ class Registry(Producer):
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
         plain_result: bool = False,
+        progress_timeout: Duration | None = None,
         **options: Unpack[OptionChanges],
     ) -> DeclaringBatch[P, T]: ...
 
@@ -252,6 +259,7 @@ class Registry(Producer):
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
         plain_result: bool = False,
+        progress_timeout: Duration | None = None,
         **options: Unpack[OptionChanges],
     ) -> DeclaringBatch[P, T]: ...
 
@@ -267,6 +275,7 @@ class Registry(Producer):
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
         plain_result: bool = False,
+        progress_timeout: Duration | None = None,
         **options: Any,
     ) -> Any:
         """Declare a function that takes many jobs in one call: `@app.batch(Row, size=100, ...)`.
@@ -287,6 +296,7 @@ class Registry(Producer):
             run_in: as for `job`.
             no_retry_for: as for `job`.
             plain_result: as for `job`.
+            progress_timeout: as for `job`, for the whole call.
             options: see JobOptions. The soft and hard limits apply to the whole call.
 
         Raises:
@@ -319,6 +329,7 @@ class Registry(Producer):
                 plain_result=plain_result,
                 wait=self.wait,
                 batch=batch,
+                progress_timeout_ms=_progress_timeout_ms(progress_timeout),
                 store=self.store,
             )
             return self._add(job_name, function, batch.signature, given, runnable, name is None)
@@ -403,6 +414,14 @@ def _flow_class(name: str) -> type[DurableContext]:
     from coord.workers.flows.flow import Flow
 
     return AsyncFlow if name == "AsyncFlow" else Flow
+
+
+def _progress_timeout_ms(timeout: Duration | None) -> int:
+    timeout_ms = 0 if timeout is None else milliseconds("progress_timeout", timeout)
+    if not 0 <= timeout_ms <= TIME_MS_MAX:
+        detail = f"progress_timeout {timeout!r}: must be from 0 to {TIME_MS_MAX // 1000} seconds"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return timeout_ms
 
 
 def _error_types(given: object, option: str = "no_retry_for") -> tuple[type[BaseException], ...]:

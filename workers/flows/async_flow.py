@@ -46,6 +46,7 @@ from coord.workers.flows.replay.effects import (
 )
 from coord.workers.flows.replay.first import Winner
 from coord.workers.flows.scheduler import Scheduler
+from coord.workers.flows.step_work import wait_after_error
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
 from coord.workers.flows.tasks import Activity, task_here
 from coord.workers.jobs.calls.new_job import NewJob
@@ -295,6 +296,16 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
             scheduler.reading -= is_read
 
     async def _invoke(self, invoke: Invoke) -> object:
+        try:
+            result = await self._call_with_hooks(invoke)
+        except Exception as error:
+            for pause_s in wait_after_error(invoke, error):
+                await asyncio.sleep(pause_s)
+            raise
+        invoke.log.release_work()
+        return result
+
+    async def _call_with_hooks(self, invoke: Invoke) -> object:
         with self._in_step(invoke):
             if not self._step_hooks:
                 return await self._call_step(invoke.step)

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import ExitStack, nullcontext
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, Unpack, cast, overload
@@ -34,6 +35,7 @@ from coord.workers.flows.replay.effects import (
 )
 from coord.workers.flows.replay.first import Winner
 from coord.workers.flows.replay.step_attempts import too_long
+from coord.workers.flows.step_work import wait_after_error
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import JobId
@@ -281,6 +283,16 @@ class Flow(FlowBase[None, Winner]):
             self._last_write = self._send(write)
 
     def _invoke(self, invoke: Invoke) -> object:
+        try:
+            result = self._call_with_hooks(invoke)
+        except Exception as error:
+            for pause_s in wait_after_error(invoke, error):
+                time.sleep(pause_s)
+            raise
+        invoke.log.release_work()
+        return result
+
+    def _call_with_hooks(self, invoke: Invoke) -> object:
         with self._in_step(invoke):
             if not self._step_hooks:
                 return self._call_step(invoke.step)

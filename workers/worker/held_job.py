@@ -105,6 +105,7 @@ class HeldJob(msgspec.Struct, eq=False):
         stack: the calls in which it stood when it was to be killed at a time limit.
         progressed_unix_ms: see `CurrentJob`.
         last_report: the last report of its progress.
+        progress_count: how often it has shown progress.
     """
 
     id: JobId
@@ -137,10 +138,12 @@ class HeldJob(msgspec.Struct, eq=False):
     stack: str = ""
     progressed_unix_ms: int = 0
     last_report: ProgressReport | None = None
+    progress_count: int = 0
 
     def note_progress(self, now_unix_ms: int) -> None:
-        """Note a sign of progress, to the minute, so that its worker's entry seldom changes."""
-        self.progressed_unix_ms = now_unix_ms - now_unix_ms % 60_000
+        """Note a sign of progress. Its time is kept to the second, for the worker's entry."""
+        self.progress_count += 1
+        self.progressed_unix_ms = now_unix_ms - now_unix_ms % 1_000
 
     def record_progress(self) -> None:
         """Put its first start and last checkpoint into a job that may run again.

@@ -66,11 +66,15 @@ def _share(folder: Path) -> float | None:
         return None
 
 
+class _DefaultSeconds(float):
+    """A default, which differs from the same number that a user has chosen."""
+
+
 APP_PATTERN = r"[\w.]+(:\w+)?"
 SLOTS_MAX = 100_000
 PROCESSES_MAX = 1024
 JOB_LOG_BYTES_MAX = 256 * 1024  # an ending has two such logs, and is one value
-GRACE_S = 5.0  # service managers and container engines kill after 10 s
+GRACE_S: float = _DefaultSeconds(5.0)  # container engines kill after 10 s
 CLEANUP_S = 2.0
 QUEUES_MAX = 1000
 PLACES_OF_APP = Places()
@@ -99,7 +103,8 @@ class PoolSettings(_PoolSettingsAliases):
         child_memory_bytes_max: a child that uses more memory than this after a job is replaced; 0
             for never.
         child_memory_bytes_hard: limit for the address space of a child; 0 for none.
-        cancel_grace: how long a job may continue after it was asked to end; then it is killed.
+        cancel_grace: how long a job may continue after it was asked to end, and how long the work
+            that an attempt has started may continue after that attempt has failed.
         include: more modules with jobs, besides those that the application includes.
         logs_json: whether the output of jobs goes to the worker's log as lines of JSON.
         preload: whether children are forked from a process that has imported the application. If
@@ -197,7 +202,8 @@ class WorkerSettings(_WorkerSettingsAliases):
             from those of one pattern.
         ttl: time to live of its session: after so long without a renewal, its jobs go to other
             workers; at least 100 ms.
-        grace: how long running jobs may continue when the worker is told to stop.
+        grace: how long running jobs may continue when the worker is told to stop. The default
+            is five seconds, but no limit for jobs that cannot run again.
         tags: labels for people.
         places: the keys of its space. Default: the space of the application.
         steward: whether it may become the steward.
@@ -215,6 +221,7 @@ class WorkerSettings(_WorkerSettingsAliases):
             pattern of `queues`. Among all of both, the longest match decides.
         max_jobs: it exits after so many attempts; 0 for never.
         max_idle: it exits once it has had no job for so long; 0 for never.
+        finish_unrestartable: wait for jobs that cannot run again even if `grace` is given.
     """
 
     name: str = field(validator=_name)
@@ -235,6 +242,12 @@ class WorkerSettings(_WorkerSettingsAliases):
     excluded_queues: tuple[str, ...] = field(default=(), validator=_excluded)
     max_jobs: int = field(default=0, validator=ge(0))
     max_idle: float = field(default=0.0, converter=_idle_seconds, validator=ge(0))
+    finish_unrestartable: bool = False
+
+    @property
+    def waits_for_unrestartable(self) -> bool:
+        """Whether a stopping worker waits without limit for jobs that cannot run again."""
+        return self.finish_unrestartable or isinstance(self.grace_s, _DefaultSeconds)
 
     def serves(self, queue: str) -> bool:
         """Tell whether the worker takes the jobs of a queue."""

@@ -18,12 +18,14 @@ from coord.cli.jobs.parts.confirmation import FORCE_RETRY, YES, announce, confir
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_json, print_table, write_out
+from coord.durations import span_text
 from coord.errors import Refused
 from coord.workers.app.handle import AsyncJobHandle
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.purge import end_each
 from coord.workers.jobs.queries.lookup import JobStatus, find_moved
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.job_explanation import reasons_of
@@ -36,6 +38,7 @@ from coord.workers.views.job_text import (
     job_lines,
     job_row,
 )
+from coord.workers.worker_registry import current_job
 
 
 @click.group(name="job")
@@ -86,9 +89,11 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
     """
     view = await flows_of(store).view((await find_moved(store.site, job_id)).id)
     found = decoded(view.found, app)
+    progressed_unix_ms = await _last_progress_unix_ms(store, found)
     if form is Format.JSON:
         journal = journal_json(view)
-        print_json(job_json(found) | ({"journal": journal} if journal else {}))
+        progressed = {"progressed_unix_ms": progressed_unix_ms} if progressed_unix_ms else {}
+        print_json(job_json(found) | progressed | ({"journal": journal} if journal else {}))
         return
     if form is Format.TABLE:
         print_table(JOB_COLUMNS, [job_row(found)])
@@ -97,6 +102,18 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
         click.echo(line)
     async for line in reasons(store, found):
         click.echo(line)
+    if progressed_unix_ms:
+        age_ms = store.site.timer.now_unix_ms() - progressed_unix_ms
+        click.echo(f"reported  {span_text(age_ms)} ago")
+
+
+async def _last_progress_unix_ms(store: JobStore, found: JobStatus) -> int:
+    """Return when a running job last reported progress or a checkpoint; 0 if that is unknown."""
+    if found.state is State.HELD:
+        with if_permitted():
+            if listed := await current_job(store.client, store.places, found.worker, found.id):
+                return listed.progressed_unix_ms
+    return 0
 
 
 @job.command(name="cancel")

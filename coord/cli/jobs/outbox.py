@@ -135,6 +135,8 @@ def relay_(relays: list[Relay], once: bool, parent_pid: int | None) -> int:
     if parent_pid is not None:
         die_with_parent(parent_pid, signal.SIGKILL)
     logging.basicConfig(handlers=[_log_handler()])
+    # The application's `dictConfig` disables all existing loggers, unless it says otherwise.
+    logging.getLogger("coord.workers").disabled = False
     if once:
         for each in relays:
             each._retry_postponed()

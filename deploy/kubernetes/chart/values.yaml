@@ -72,6 +72,8 @@ workerDefaults:
   replicas: 1
   # For running jobs to finish when a pod is stopped; then they return to their queue.
   graceSeconds: 25
+  # For jobs that cannot run again, such as Django tasks. With 0, they only get graceSeconds.
+  stopWaitSeconds: 3600
   autoscaling:  # needs KEDA; it aims at one pod for each `slots` jobs that are ready or running
     enabled: false
     minReplicas: 0

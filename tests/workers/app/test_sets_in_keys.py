@@ -1,11 +1,15 @@
 """The keys that are made of a set do not depend on the hash seed of the process."""
 
+from contextvars import Context
 from dataclasses import dataclass
 from string import ascii_lowercase
+from unittest.mock import Mock
+from uuid import UUID
 
 import pytest
 
 from coord.workers import App, Unique
+from coord.workers.app.context import body_here
 
 app = App()
 
@@ -26,26 +30,24 @@ def test_a_set_of_texts_gives_the_keys_of_its_sorted_items(kind, within):
     assert of_set.new_job(0) == of_list.new_job(0)
 
 
-def test_other_arguments_keep_the_order_that_stored_keys_were_made_of():
-    numbers = {8, 1, 20}
-    plain = deliver.call({"z": ["b", "a"], "n": numbers}).args["to"]
+def test_lists_and_dictionaries_keep_their_order():
+    plain = deliver.call({"z": ["b", "a"], "n": [8, 1]}).args["to"]
     assert isinstance(plain, dict)
-    assert list(plain.items()) == [("z", ["b", "a"]), ("n", list(numbers))]
+    assert list(plain.items()) == [("z", ["b", "a"]), ("n", [8, 1])]
 
 
-@pytest.mark.parametrize(
-    ("options", "warnings"),
-    [
-        ({"unique": Unique()}, 1),
-        ({"order": "to.{to}"}, 1),
-        ({"unique": Unique(key="x")}, 0),
-        ({}, 0),
-    ],
-)
-def test_a_set_of_numbers_in_a_key_warns_once(options, warnings, caplog):
-    @App().job(**options)
-    def notify(to: object): ...
+@pytest.mark.parametrize("items", [[0, 8], [0.0, 8], [UUID(int=0), UUID(int=8)]])
+def test_equal_sets_of_numbers_give_equal_keys(items):
+    assert list(set(items)) != list(set(reversed(items)))
+    first = deliver.call(Audience(set(items))).new_job(0)
+    assert deliver.call(Audience(set(reversed(items)))).new_job(0) == first
 
-    for _ in range(2):
-        notify.call(Audience({0, 8}))
-    assert caplog.text.count("pass a sorted list") == warnings
+
+def test_a_durable_function_gets_the_same_keys_and_the_arguments_that_its_journal_has():
+    numbers = {8, 1, 20}
+    in_body = Context()
+    in_body.run(body_here.set, Mock())
+    inside = in_body.run(deliver.call, numbers).new_job(0).job
+    outside = deliver.call(numbers).new_job(0).job
+    assert inside.args["to"] == list(numbers) != outside.args["to"]
+    assert (inside.unique, inside.limits) == (outside.unique, outside.limits)

@@ -46,7 +46,7 @@ from coord.workers.schedules.changes.retries import objection, replay_unseen
 from coord.workers.views.job_text import attempts_of, job_json
 from coord.workers.views.pipeline_text import explanation_json
 from coord.workers.views.redaction import redacted, redacted_pipeline
-from coord.workers.worker_registry import read_entry
+from coord.workers.worker_registry import current_job
 
 PAGE_JOBS = 50
 PAGE_JOBS_MAX = 100
@@ -77,6 +77,7 @@ CHANGED = {"done": int, "refused": [{"id": str, "error": str}], "warnings": list
 _DETAILS = {
     **{"id": str, "state": str, "job": JsonObject | None, "ending": JsonObject | None},
     **{"attempts": list[JsonObject], "progress": JsonObject | None, "started_unix_ms": int},
+    "progressed_unix_ms": int,
     **{"waits_for": list[JsonObject], "journal": JsonObject | None, "is_cut": bool},
     **{"stage": str, "pipeline": JsonObject | None, "can": list[Action], "objection": str},
 }
@@ -195,9 +196,10 @@ async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, An
             complete = redacted(details[part][value], full=True)
             details[part][value] = complete if full else redacted(details[part][value])
             is_cut |= details[part][value] != complete
-    progress, started_unix_ms = None, 0
+    progress = None
+    listed = None
     if found.state is State.HELD:
-        started_unix_ms = await running_since(console, found)
+        listed = await current_job(console.jobs.client, console.jobs.places, found.worker, found.id)
         progress = await AsyncJobHandle[object](console.jobs, job_id).progress()
     waits = await explain_job(console.pipelines, job_id)
     is_dead = found.state is State.DEAD
@@ -205,7 +207,8 @@ async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, An
         **details,
         "attempts": as_json(attempts_of(found)),
         "progress": as_json(progress),
-        "started_unix_ms": started_unix_ms,
+        "started_unix_ms": listed.started_unix_ms if listed else 0,
+        "progressed_unix_ms": listed.progressed_unix_ms if listed else 0,
         "waits_for": as_json(waits.reasons),
         "journal": await journal_of(console, job_id, full=full),
         "is_cut": is_cut,
@@ -373,11 +376,8 @@ async def _newest(console: Console, match: Match, limit: int, after: str) -> Sea
 
 async def running_since(console: Console, found: JobStatus) -> int:
     """Return the start of a running job; 0 unless its worker's entry lists it."""
-    reply = await console.jobs.client.get(console.jobs.places.workers + found.worker.encode())
-    entries = filter(None, (read_entry(kv.value) for kv in reply.kvs))
-    return next(
-        (job.started_unix_ms for each in entries for job in each.jobs if job.id == found.id), 0
-    )
+    listed = await current_job(console.jobs.client, console.jobs.places, found.worker, found.id)
+    return listed.started_unix_ms if listed else 0
 
 
 async def _search(

@@ -147,6 +147,7 @@ function currentState(job) {
           job.started_unix_ms > 0 && [absoluteTime(job.started_unix_ms), ", ", elapsedTime(job.started_unix_ms)],
         ],
         ["Progress", progressText(job.progress)],
+        ["Last progress", job.progressed_unix_ms > 0 && [elapsedTime(job.progressed_unix_ms), " ago"]],
       ),
       cancelled,
     );

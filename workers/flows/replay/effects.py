@@ -105,6 +105,7 @@ class Invoke:
         is_cleanup: whether it starts although the job is known to be cancelled, or has failed.
         checkpoint: its last one, as JSON.
         is_over: whether this attempt has ended; a thread may outlive it.
+        has_left_work: whether it has failed, and work that it started outlived the grace period.
         log: receives what it prints and logs.
         emitted: how many items it has added to each stream.
     """
@@ -117,6 +118,7 @@ class Invoke:
     is_cleanup: bool
     checkpoint: str
     is_over: bool = False
+    has_left_work: bool = False
     log: Tail = Factory(lambda: Tail(STEP_LOG_BYTES_MAX))
     emitted: dict[str, int] = Factory(dict)
 

@@ -216,7 +216,11 @@ class StepAttempts:
                 yield from run.hand_over()  # its program has probably died of that TERM
             record = self._with_mutation(call, step, self._with_log(record, invoke))
             record = _with_checkpoint(record, invoke.checkpoint)
-            return self._raised(call, step, record, error)
+            record = self._raised(call, step, record, error)
+            if invoke.has_left_work:  # it ends with this process, and a new one continues the job
+                run.suspend([Wait(run.now_unix_ms())])
+                raise Suspended from None
+            return record
         if run.link.has_seen_interruption:  # so the step may be half done
             run.check()
         if run.link.has_lost_program(invoke.log):

@@ -9,7 +9,7 @@ A call of a batch function is given like one job; the owner hears only of its me
 import asyncio
 import heapq
 from collections import defaultdict, deque
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import groupby, repeat
@@ -45,6 +45,7 @@ from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
+from coord.workers.worker.children.candidate import Candidate
 from coord.workers.worker.children.child_process import ChildProcess, last_output
 from coord.workers.worker.children.edit_gate import EditGate
 from coord.workers.worker.children.failure_streaks import ReplacementBackoff
@@ -72,6 +73,7 @@ LOSSES_MAX = 10_000  # that wait for a child; then the oldest are not told
 REPORT_S = 10.0  # how long a stopping worker waits for a child to tell its hooks
 RETIRE_S_MAX = 600.0  # how long a job that is to be killed waits for its neighbours
 _STOPPED = "the worker stopped"
+_RELOADED = "the worker reloaded"
 
 log = structlog.get_logger("workers")
 
@@ -278,12 +280,56 @@ class ChildPool:
         return self._stopping
 
     def restart(self) -> None:
-        """Replace each child once it has finished its jobs, as when the application changed."""
+        """Replace each child once it has finished its jobs, even if the new code does not start."""
         self._restarts += 1
         self.edits.on_edit()
         self._launcher.reload()
         for child in list(self._children):
             self._retire(child)
+
+    async def reload(self, prepare: Callable[[Loaded], Awaitable[None]]) -> None:
+        """Start a child from the code on disk, and retire the others once it is ready.
+
+        After any error, including one of `prepare`, the old children keep running.
+
+        Args:
+            prepare: is called with the new application, before that gets a job.
+
+        Raises:
+            AppNotLoaded: the import or a hook has failed in the new child.
+        """
+        # A hook may hold a device under its number, so the old children keep theirs until they end.
+        has_hook = self.application.has_process_hook
+        regular_count = self._processes * self._has_sequential_functions
+        index = self._free_index(regular_count + self._has_concurrent_functions) if has_hook else 0
+        candidate = Candidate()
+        try:
+            child = await self._launcher.start_candidate(candidate, index)
+            await child.imported()
+            if child.is_ready:
+                await prepare(child.application)
+            if not child.is_ready or self._stopping:
+                raise AppNotLoaded(
+                    child.cause_of_death or "the new child or its worker has stopped"
+                )
+        except BaseException:
+            await candidate.discard()
+            raise
+        self._restarts += 1
+        self._launcher.accept(candidate)
+        for old in list(self._children):
+            if old.functions is None:  # it must not report the old release later
+                old.kill(_RELOADED)
+            elif has_hook:  # the candidate is spare once all of them have their successors
+                self._retire(old)
+            else:
+                old.retire()
+        kinds = child.application.functions.values()
+        child.concurrent = bool(kinds) and IN_CHILD not in kinds
+        child.index = index
+        child.is_candidate = False
+        self._children.append(child)
+        self.on_loaded(child)
 
     def resize(self, slots: int) -> None:
         """Run so many jobs at a time from now on; running ones are not disturbed."""
@@ -312,6 +358,9 @@ class ChildPool:
 
     def _drop_spare_children(self) -> None:
         for child in sorted(self._sequential(), key=attrgetter("index"))[self._processes :]:
+            child.retire()
+        shared = [child for child in self._children if child.concurrent and child.is_ready]
+        for child in sorted(shared, key=attrgetter("index"))[1:]:
             child.retire()
 
     @property
@@ -807,6 +856,9 @@ class ChildPool:
     def on_loaded(self, child: ChildProcess) -> None:
         """See ChildOwner. Each child reports which kinds of children are needed."""
         assert child.functions is not None
+        if child.retiring and self._is_started:  # it may have imported the previous release
+            self.edits.on_lost()
+            return
         first = not self._is_loaded.is_set()
         self._failed_starts.pop(child.concurrent, None)
         self.edits.on_loaded()
@@ -954,7 +1006,7 @@ class ChildPool:
             self._not_loaded = cause
             self._is_loaded.set()
             return
-        if child.functions is None and child.killed_for != _STOPPED:
+        if child.functions is None and child.killed_for not in (_STOPPED, _RELOADED):
             log.error("a child ended before it was ready", cause=cause)
             if not self._failed_starts:
                 self._starts_failing_since_s = asyncio.get_running_loop().time()
@@ -972,7 +1024,7 @@ class ChildPool:
         if child.functions is None:
             failing_s = asyncio.get_running_loop().time() - self._starts_failing_since_s
             # After an edit, `edits` holds children back, and the next edit must apply promptly.
-            backoff_s = 0.0 if self.edits.is_untried else failing_s / 2
+            backoff_s = failing_s / 2 if self._failed_starts and not self.edits.is_untried else 0.0
             return min(max(RESTART_S, backoff_s), RESTART_S_MAX)
         # A new child that dies without a job has a cause that will also end the next one.
         return 0.0 if child.ended or had_jobs or child.killed_for else RESTART_S
@@ -1012,6 +1064,7 @@ class ChildPool:
                 held.record_progress()
             held.was_aborted |= held.started_unix_ms > 0
             held.is_interrupted = False
+            held.last_report = None
             held.run = 0
             held.started_unix_ms = 0
         if jobs and self.owner is not None:
@@ -1078,10 +1131,8 @@ class ChildPool:
 
     async def _start_child(self, *, concurrent: bool) -> None:
         restarts = self._restarts
-        is_hooked = self.application.has_process_hook
-        holding = (each for each in self._children if is_hooked or not each.retiring)
-        used = self._starting_indexes | {each.index for each in holding}
-        self._starting_indexes.add(index := min(set(range(len(used) + 1)) - used))
+        index = self._free_index()
+        self._starting_indexes.add(index)
         try:
             child = await self._launcher.start(concurrent=concurrent, index=index)
         finally:
@@ -1090,6 +1141,12 @@ class ChildPool:
         self._children.append(child)
         if restarts != self._restarts:  # it may have been forked from the old application
             self._retire(child)
+
+    def _free_index(self, lowest: int = 0) -> int:
+        has_hook = self.application.has_process_hook
+        holding = (child for child in self._children if has_hook or not child.retiring)
+        used = self._starting_indexes | {child.index for child in holding}
+        return min(set(range(lowest, lowest + len(used) + 1)) - used)
 
     def _notify_capacity(self) -> None:
         if self.owner is not None:

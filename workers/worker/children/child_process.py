@@ -53,6 +53,7 @@ from coord.workers.child_protocol import (
     from_child,
     pack,
 )
+from coord.workers.flows.messages import Collect, Peek, decode_question
 from coord.workers.jobs.job import WAITS_FOR
 from coord.workers.worker.children.failure_streaks import ChildRecord
 from coord.workers.worker.children.loop_watch import LoopAction, LoopWatch
@@ -164,7 +165,9 @@ class ChildProcess(asyncio.SubprocessProtocol):
         not_loaded: why it could not import the application; "" if it could.
     """
 
-    def __init__(self, owner: ChildOwner, echo: Echo, *, concurrent: bool) -> None:
+    def __init__(
+        self, owner: ChildOwner, echo: Echo, *, concurrent: bool, is_candidate: bool = False
+    ) -> None:
         self.concurrent = concurrent
         self.assigned: dict[int, HeldJob] = {}
         self.busy_since_s = 0.0
@@ -176,6 +179,9 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.killed_for = ""
         self.not_loaded = ""
         self.index = 0
+        self.is_candidate = is_candidate
+        """Whether it tries a new release; its owner is then not told of its start or its end."""
+        self.cause_of_death = ""
         self.is_overgrown = False
         """Whether it was killed for its memory, which any of its jobs may have taken."""
         self.doomed: dict[HeldJob, str] = {}
@@ -216,11 +222,12 @@ class ChildProcess(asyncio.SubprocessProtocol):
         memory_bytes_max: int = 0,
         logs_json: bool = False,
         index: int = 0,
+        is_candidate: bool = False,
     ) -> "ChildProcess":
         """Start a child; `owner.on_loaded` is called once it has imported the application."""
         loop = asyncio.get_running_loop()
         _, protocol = await loop.subprocess_exec(
-            lambda: cls(owner, echo, concurrent=concurrent),
+            lambda: cls(owner, echo, concurrent=concurrent, is_candidate=is_candidate),
             *child_command(app, include, memory_bytes_max, logs_json),
             stdin=PIPE,
             stdout=PIPE,
@@ -451,7 +458,9 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self._over.set_result(None)
         jobs = list(self.assigned.values())
         self.assigned.clear()
-        self._owner.on_died(self, jobs, self._autopsy(code))
+        self.cause_of_death = self._autopsy(code)
+        if not self.is_candidate:
+            self._owner.on_died(self, jobs, self.cause_of_death)
 
     def _receive(self, data: bytes) -> None:
         """Handle messages in order; outcomes in a row are passed on together."""
@@ -501,7 +510,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
         elif isinstance(message, Loaded):
             self.functions, self.application = message.functions, message
             self._imported.set()
-            self._owner.on_loaded(self)
+            if not self.is_candidate:
+                self._owner.on_loaded(self)
         elif isinstance(message, NotLoaded):
             self.not_loaded = message.why
 
@@ -515,6 +525,9 @@ class ChildProcess(asyncio.SubprocessProtocol):
     def _on_job_event(self, held: HeldJob, event: JobEvent) -> None:
         is_waiting = isinstance(event, ProgressReport) and event.message.startswith(WAITS_FOR)
         is_repeated = event == held.last_report  # as by a loop that polls something that hangs
+        if isinstance(event, FromFlow) and held.job.name in self.application.progress_timeouts_ms:
+            # While one step hangs, other tasks keep polling for their signals and jobs.
+            is_waiting = isinstance(decode_question(event.body).request, Peek | Collect)
         if not (is_waiting or is_repeated or isinstance(event, Started | LogChunk | Stack)):
             self._owner.on_advanced(held)
         if isinstance(event, FromFlow):

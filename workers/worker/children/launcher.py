@@ -13,6 +13,7 @@ from contextlib import asynccontextmanager
 from coord.client.concurrency.shield import outlasting
 from coord.process.echo import Echo
 from coord.workers.child_protocol import PROGRAM_INDEX
+from coord.workers.worker.children.candidate import Candidate
 from coord.workers.worker.children.child_process import ChildOwner, ChildProcess
 from coord.workers.worker.children.fork_servers import (
     ForkServer,
@@ -63,6 +64,29 @@ class Launcher:
                 child = ChildProcess(self._owner, self._echo, concurrent=concurrent)
                 if await server.fork(child, index):
                     return child
+        return await self._start_program(concurrent=concurrent, index=index)
+
+    async def start_candidate(self, candidate: Candidate, index: int) -> ChildProcess:
+        """Start a child from the code on disk, without affecting how other children are started."""
+        if self._preloads:
+            candidate.server = await Preloader.start(self._settings, self._echo)
+            child = ChildProcess(self._owner, self._echo, concurrent=False, is_candidate=True)
+            if await candidate.server.fork(child, index):
+                candidate.child = child
+        if candidate.child is None:
+            candidate.child = await self._start_program(
+                concurrent=False, index=index, is_candidate=True
+            )
+        return candidate.child
+
+    def accept(self, candidate: Candidate) -> None:
+        """Start later children from the release of a candidate."""
+        if candidate.server is not None:
+            self._use(candidate.server)
+
+    async def _start_program(
+        self, *, concurrent: bool, index: int, is_candidate: bool = False
+    ) -> ChildProcess:
         return await ChildProcess.start(
             self._owner,
             self._echo,
@@ -72,6 +96,7 @@ class Launcher:
             memory_bytes_max=self._settings.child_memory_bytes_hard,
             logs_json=self._settings.logs_json,
             index=index,
+            is_candidate=is_candidate,
         )
 
     async def fork_program(
@@ -106,8 +131,10 @@ class Launcher:
     async def _preloader(self) -> Preloader:
         if self._is_outdated or self._servers[-1].was_lost:
             self._is_outdated = False
-            for old in self._servers:
-                old.retire()
-            server = await Preloader.start(self._settings, self._echo)
-            self._servers = [*(old for old in self._servers if not old.over.done()), server]
+            self._use(await Preloader.start(self._settings, self._echo))
         return self._servers[-1]
+
+    def _use(self, server: Preloader) -> None:
+        for old in self._servers:
+            old.retire()
+        self._servers = [*(old for old in self._servers if not old.over.done()), server]

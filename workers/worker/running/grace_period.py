@@ -1,15 +1,19 @@
 """Waits for the running jobs of a worker that shuts down, as long as the urgency allows."""
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
 
 import structlog
 
 from coord.client.concurrency.tasks import first_of
 from coord.workers.worker.children.child_pool import ChildPool
+from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency
 from coord.workers.worker_registry import JOBS_LISTED_MAX
+
+CHECK_S = 0.25
+REMINDER_S = 30.0
 
 log = structlog.get_logger("workers")
 
@@ -23,7 +27,8 @@ async def wait_for_jobs(
     """Return with `all_ended`, or when the remaining jobs must be killed.
 
     A drain waits without limit. A stop waits for the grace time, interrupts the jobs, and waits for
-    their clean-up. The urgency can rise meanwhile.
+    their cleanup. By default, it spares jobs that cannot run again. The urgency can rise
+    meanwhile.
     """
     if shutdown.urgency is Urgency.DRAIN:
         _log_running("told to drain", pool, settings.name, for_s="as long as they take")
@@ -33,16 +38,47 @@ async def wait_for_jobs(
 async def _grace_over(shutdown: Shutdown, pool: ChildPool, settings: WorkerSettings) -> None:
     await shutdown.at_least(Urgency.STOP)
     if shutdown.urgency is Urgency.STOP:
-        _log_running("told to stop", pool, settings.name, for_s=settings.grace_s)
+        _log_running("told to stop", pool, settings.name, for_s=float(settings.grace_s))
     pool.announce_stop()
     await asyncio.sleep(settings.grace_s)
-    if pool.assigned:
-        pool.interrupt()
-        await asyncio.sleep(settings.cleanup_s)
+    if not pool.assigned:
+        return
+    spared: set[HeldJob] = set()
+    if settings.waits_for_unrestartable:
+        spared = {held for held in pool.assigned if held.started_unix_ms and not held.may_restart}
+    await asyncio.gather(
+        _stop_others(pool, spared, settings.cleanup_s), _wait_for(pool, spared, settings.name)
+    )
+
+
+async def _stop_others(pool: ChildPool, spared: set[HeldJob], cleanup_s: float) -> None:
+    pool.interrupt(spared)
+    await asyncio.sleep(cleanup_s)
+    if spared:  # otherwise, the session now ends all jobs
+        pool.terminate_others(spared)
+
+
+async def _wait_for(pool: ChildPool, spared: set[HeldJob], worker: str) -> None:
+    loop = asyncio.get_running_loop()
+    remind_at_s = loop.time()
+    while running := [held for held in pool.assigned if held in spared]:
+        if loop.time() >= remind_at_s:
+            remind_at_s = loop.time() + REMINDER_S
+            log.warning(
+                "waiting for jobs that cannot run again",
+                worker=worker,
+                jobs=_listed(running),
+                hint="a second TERM or Ctrl-C kills them, and they fail permanently",
+            )
+        await asyncio.sleep(CHECK_S)
 
 
 def _log_running(event: str, pool: ChildPool, worker: str, for_s: float | str) -> None:
-    running = [f"{held.id} {held.job.name}" for held in pool.assigned]
-    more = ["…"] if len(running) > JOBS_LISTED_MAX else []
-    jobs = ", ".join(running[:JOBS_LISTED_MAX] + more) or "none"
-    log.info(event, worker=worker, running=len(running), may_go_on_s=for_s, jobs=jobs)
+    running = pool.assigned
+    log.info(event, worker=worker, running=len(running), may_go_on_s=for_s, jobs=_listed(running))
+
+
+def _listed(jobs: Sequence[HeldJob]) -> str:
+    names = [f"{held.id} {held.job.name}" for held in jobs[:JOBS_LISTED_MAX]]
+    more = ["…"] if len(jobs) > JOBS_LISTED_MAX else []
+    return ", ".join(names + more) or "none"

@@ -20,6 +20,7 @@ from coord.workers.worker.running.gatherer import Gatherer
 from coord.workers.worker.running.job_requests import CancelRequests, LogFeeds
 from coord.workers.worker.running.outage import OutageGuard
 from coord.workers.worker.running.pipeline_stops import PipelineStops
+from coord.workers.worker.running.progress_watch import watch_progress
 from coord.workers.worker.running.start_reports import StartReports
 from coord.workers.worker.session_context import SessionContext
 
@@ -95,7 +96,11 @@ class Runner:
             self.records.scan(),
             self.outages.run(on_lease_confirmed),
             self.outages.follow_rules(),
+            watch_progress(self._pool, self._ask_cluster),
         )
+
+    async def _ask_cluster(self) -> None:
+        await self._context.client.get(self._context.places.workers)
 
     def resume(self, held: HeldJob) -> None:
         """Go on with a job that an earlier session has started."""

@@ -17,6 +17,7 @@ from coord.cli.exits import ExitCode
 from coord.client.retrying import until_answered
 from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.protocol.requests import SortOrder, SortTarget
+from coord.workers.child_protocol import Loaded
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
@@ -71,6 +72,8 @@ class DeclarationKeeper:
         self._pool = pool
         self._options = options
         self._ttl_ms = ttl_ms
+        self._application = pool.application
+        self._lock = asyncio.Lock()
         self._release: Release | None = None
         self._lease = 0
         self._announced = 0
@@ -113,8 +116,28 @@ class DeclarationKeeper:
             self._release = None
         self._checked_lease = lease
 
+    async def prepare(self, application: Loaded) -> None:
+        """Store the declarations of a new release, before the worker switches to it.
+
+        Raises:
+            CoordError: the cluster has not answered. `run` then returns to the running release.
+        """
+        if not (self._options and application.digest):
+            return
+        async with self._lock:
+            try:
+                await self._follow(application)
+            except BaseException:
+                self._release = None
+                raise
+
     async def _step(self) -> None:
-        loaded, now_s = self._pool.application, asyncio.get_running_loop().time
+        async with self._lock:
+            await self._follow(self._pool.application)
+
+    async def _follow(self, loaded: Loaded) -> None:
+        self._application = loaded
+        now_s = asyncio.get_running_loop().time
         release = Release(self._client, self._places, loaded.source, loaded.digest)
         if release != self._release:
             await self.leave()
@@ -163,7 +186,7 @@ class DeclarationKeeper:
             self._failed = await self._declared()
 
     async def _obstacle(self, release: Release) -> str:
-        return await release.obstacle(self._worker.entry().name, self._pool.functions)
+        return await release.obstacle(self._worker.entry().name, self._application.functions)
 
     def _note_outage(self, error: CoordError) -> None:
         if self._held_up_s is not None:  # afterwards, workers need time to register again

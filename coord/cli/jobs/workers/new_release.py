@@ -1,54 +1,175 @@
-"""`systemctl reload`: a running worker changes to the release that is on disk.
+"""`systemctl reload`: a running worker switches to the release that is on disk.
 
-Unlike a restart, this leaves no time without a worker. New jobs go to new children at once, and
-running ones finish in the old.
+Unlike a restart, this leaves no time without a worker. The worker starts one new child, and retires
+the old ones only when that child is ready. Running jobs finish in the old children.
+
+The command sends its current folder to an abstract Unix socket of the worker (Linux), and receives
+the result. Each is a line of JSON. Only root and the worker's user may ask. HUP also starts a
+reload, but then only the log has the result.
 """
 
+import asyncio
+import json
 import os
 import signal
+import socket
+import struct
 import sys
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from typing import Any, NamedTuple
 
 import click
+import structlog
 
-from coord.cli.exits import ExitCode
-from coord.cli.jobs.workers.store_declarations import store_declarations
-from coord.errors import NotDone
-from coord.process.supervisor import named_folder
-from coord.workers.child.exception_text import import_failure
-from coord.workers.facade.load import load_app
+from coord.client.concurrency.tasks import unless
+from coord.errors import CoordError, MaybeDone, NotDone
+from coord.workers.errors import AppNotLoaded
+
+_CREDENTIALS = struct.Struct("iII")  # process, user and group; see unix(7)
+_KEPT = "the worker keeps its release"
+
+log = structlog.get_logger("workers")
 
 
-def hand_release_to(pid: int, app: str, include: Sequence[str], applying: Sequence[str]) -> None:
-    """Import an application, store its declarations, and let the worker `pid` import it too.
+class Result(NamedTuple):
+    """Why a reload has failed ("" if it has succeeded), and whether repeating it may help."""
 
-    Args:
-        pid: a worker that runs under a service manager, and so takes HUP as that order.
-        app: the application.
-        include: its further modules.
-        applying: the options of `store_declarations`; none if it is not to run.
+    cause: str = ""
+    is_temporary: bool = False
+
+
+def request_reload(pid: int) -> None:
+    """Ask a worker that runs under a service manager to reload, and wait for the result.
 
     Raises:
-        UsageError: it cannot be imported, or the worker would not find it. After any error, the
-            worker keeps its release.
-        NotDone: the cluster has not answered.
+        UsageError: the new release does not start, or the worker accepts no reloads. The worker
+            keeps its release.
+        NotDone: the worker keeps its release for another reason, such as an outage of the cluster.
+        MaybeDone: the worker has not answered.
     """
-    theirs = f"/proc/{pid}/cwd"
-    if not named_folder() and os.path.exists(theirs) and not os.path.samefile(theirs, os.curdir):
-        raise click.UsageError(
-            "the worker keeps its release, since it runs in another folder. Set PWD in its unit "
-            "to the WorkingDirectory, and restart it"
+    with socket.socket(socket.AF_UNIX) as connection:
+        if connection.connect_ex(_address(pid)) or _peer_of(connection)[0] != pid:
+            raise click.UsageError(
+                f"process {pid} does not accept reloads. If coord was upgraded after the worker "
+                "started, restart the worker"
+            )
+        answer = b""
+        with suppress(ConnectionError), connection.makefile("rb") as answers:
+            connection.sendall(_line(os.getcwd()))
+            answer = answers.readline()
+    if not answer:
+        raise MaybeDone(
+            "the worker has not answered: it is stopping, runs as another user, or has begun a "
+            "later reload. See its log"
         )
-    sys.path.insert(0, "")  # as in a child
-    try:
-        _, digest = load_app(app, include)._release
-    except Exception as error:  # importing user code may raise anything
-        why, trace = import_failure(error)
-        sys.stderr.write(trace)
-        raise click.UsageError(f"the worker keeps its release, since {why}") from error
-    if applying and digest:  # as at a start: no job of the release runs before its gate or limit
-        words = [*applying, f"--digest={digest}", "--worker=", "--announce"]
-        code = store_declarations(words, standalone_mode=False)
-        if code in (ExitCode.MAYBE_DONE, ExitCode.UNAVAILABLE):
-            raise NotDone("the worker keeps its release, since the cluster has not answered")
-    os.kill(pid, signal.SIGHUP)
+    result = Result(*json.loads(answer))
+    if result.cause:
+        error_type = NotDone if result.is_temporary else click.UsageError
+        raise error_type(f"{_KEPT}: {result.cause}")
+
+
+class Reloader:
+    """The worker's side of reloads. A new reload cancels one that is still in progress."""
+
+    def __init__(self, folder: str | None, switch: Callable[[], Awaitable[None]]) -> None:
+        """Prepare to reload.
+
+        Args:
+            folder: the path of the application, which may lead to another folder at each reload.
+            switch: switches to the release in the current folder, or raises an error.
+        """
+        self._folder = folder
+        self._switch = switch
+        self._lock = asyncio.Lock()
+        self._tasks: set[asyncio.Task[Result]] = set()
+
+    @asynccontextmanager
+    async def listening(self) -> AsyncIterator[None]:
+        """Accept HUP and `request_reload` within this block."""
+        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, self.start)
+        with ExitStack() as stack:
+            listener = stack.enter_context(socket.socket(socket.AF_UNIX))
+            try:
+                listener.bind(_address(os.getpid()))
+            except OSError as error:
+                log.warning("cannot listen for reloads; only HUP starts one", cause=str(error))
+            else:
+                server = await asyncio.start_unix_server(self._answer, sock=listener)
+                stack.callback(server.close)
+            try:
+                yield
+            finally:
+                self._cancel()
+                await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def start(self) -> asyncio.Task[Result]:
+        """Start a reload."""
+        self._cancel()
+        task = asyncio.create_task(self._reload(), name="reload")
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def _cancel(self) -> None:
+        for task in self._tasks:
+            if not task.cancelling():
+                task.cancel()
+
+    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        # The caller may disconnect at any time, or may not be `request_reload`.
+        with closing(writer), suppress(ConnectionError, ValueError):
+            _, user = _peer_of(writer.get_extra_info("socket"))
+            if user not in (0, os.geteuid()):
+                return
+            folder = json.loads(await reader.readline())
+            if self._folder is None and folder != os.readlink("/proc/self/cwd"):
+                advice = "Set PWD in its unit to the WorkingDirectory, and restart it"
+                writer.write(_line(Result(f"it runs in another folder. {advice}")))
+                return
+            task = self.start()
+            await unless(reader.read(), asyncio.wait([task]), None)
+            if not task.done():  # the command has failed, so the reload must not happen later
+                task.cancel()
+            elif not task.cancelled():
+                writer.write(_line(task.result()))
+
+    async def _reload(self) -> Result:
+        async with self._lock:
+            log.info("reloading the application")
+            try:
+                await self._switch_in_folder()
+            except (AppNotLoaded, CoordError, OSError) as error:
+                log.error(_KEPT, cause=str(error))
+                return Result(str(error), is_temporary=isinstance(error, CoordError))
+            log.info("the new release is running")
+            return Result()
+
+    async def _switch_in_folder(self) -> None:
+        previous = os.open(os.curdir, getattr(os, "O_PATH", os.O_RDONLY))
+        try:
+            os.chdir(self._folder or os.curdir)  # running children stay in their folder
+            await self._switch()
+        except BaseException:
+            os.fchdir(previous)
+            raise
+        finally:
+            os.close(previous)
+
+
+def _address(pid: int) -> str:
+    return f"\0coord-worker-reload-{pid}"
+
+
+def _line(value: object) -> bytes:
+    return json.dumps(value).encode() + b"\n"
+
+
+def _peer_of(connection: Any) -> tuple[int, int]:
+    """Return the process ID and user ID at the other end of a Unix socket; -1 if unknown."""
+    if sys.platform == "linux":
+        packed = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        pid, user, _ = _CREDENTIALS.unpack(packed)
+        return pid, user
+    else:
+        return -1, -1

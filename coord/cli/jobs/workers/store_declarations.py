@@ -31,7 +31,6 @@ log = structlog.get_logger("workers")
 @click.option("--log-level")
 @click.option("--log-format")
 @click.option("--parent-pid", type=int)
-@click.option("--announce", is_flag=True)
 @with_job_store
 async def store_declarations(
     store: JobStore,
@@ -40,7 +39,6 @@ async def store_declarations(
     log_level: str,
     log_format: str,
     parent_pid: int | None,
-    announce: bool,
 ) -> None:
     """Store them unless another release is in the way, and log each change."""
     if parent_pid is not None:
@@ -51,8 +49,6 @@ async def store_declarations(
     # The worker's digest, because it is the one that was announced.
     release = Release(store.client, store.places, app._release[0], digest)
     try:
-        if announce:
-            await release.announce()
         async with release.locked():
             if await release.obstacle(worker, app.names):
                 raise click.exceptions.Exit(HELD_UP)

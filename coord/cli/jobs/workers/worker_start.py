@@ -10,8 +10,9 @@ import secrets
 import signal
 import socket
 import sys
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +26,7 @@ from coord.cli.exits import ExitCode
 from coord.cli.jobs.parts.app_name import checked_app_name
 from coord.cli.jobs.workers.declaration_keeper import DeclarationKeeper, TaggedWorker
 from coord.cli.jobs.workers.init_process import stay_as_init
+from coord.cli.jobs.workers.new_release import Reloader, request_reload
 from coord.cli.jobs.workers.relay_process import NAMED, RelayProcess
 from coord.cli.jobs.workers.reload import call_on_change, times
 from coord.cli.jobs.workers.ruleless_limits import warn_of_limits
@@ -92,6 +94,10 @@ def _in_s(context: click.Context, parameter: click.Parameter, value: float) -> f
     if not math.isfinite(value):
         raise click.BadParameter(f"{value} is not a number of seconds", context, parameter)
     return value
+
+
+def _grace(context: click.Context, parameter: click.Parameter, value: float | None) -> float:
+    return GRACE_S if value is None else _in_s(context, parameter, value)
 
 
 def _in_ms(context: click.Context, parameter: click.Parameter, value: float) -> int:
@@ -191,10 +197,15 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "--grace",
     "grace_s",
     type=click.FloatRange(0, SECONDS_MAX),
-    default=GRACE_S,
-    show_default=True,
-    callback=_in_s,
-    help="Seconds for running jobs to finish after TERM; then they are interrupted.",
+    callback=_grace,
+    help="Seconds for running jobs to finish after TERM; then they are interrupted. Default: "
+    f"{GRACE_S:g}, but no limit for jobs that cannot run again.",
+)
+@click.option(
+    "--finish-unrestartable",
+    is_flag=True,
+    envvar="COORD_FINISH_UNRESTARTABLE",
+    help="Even with --grace, wait for jobs that cannot run again, such as Django tasks.",
 )
 @click.option(
     "--cleanup",
@@ -212,7 +223,8 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     default=5.0,
     show_default=True,
     callback=_in_ms,
-    help="Seconds for a cancelled job to stop before it is killed.",
+    help="Seconds for a cancelled job to stop before it is interrupted, and for the work that "
+    "a failed attempt has started to end before it is killed.",
 )
 @click.option(
     "--jobs-per-child-max",
@@ -352,7 +364,8 @@ def start(**options: Any) -> int:
     """Run the jobs of some queues with the functions of an application.
 
     After TERM or Ctrl-C, running jobs have the grace period to finish; the others are interrupted,
-    clean up, and return to the queue. A second TERM, or QUIT, kills and returns them at once.
+    clean up, and return to the queue. By default, the worker waits for jobs that cannot run again.
+    A second TERM, or QUIT, kills all jobs immediately.
 
     \b
     Example:
@@ -387,10 +400,7 @@ def run_worker(options: dict[str, Any], beside: Beside | None = None) -> int:
     except ValueError as error:
         raise click.UsageError(str(error)) from error
     if options.get("reload_pid"):
-        from coord.cli.jobs.workers.new_release import hand_release_to  # no worker imports an App
-
-        crew = settings.crew
-        hand_release_to(options["reload_pid"], crew.app, crew.include, _applying(options))
+        request_reload(options["reload_pid"])
         return ExitCode.OK
     try:
         names = ("read_from", "reload", "until_empty", "expect_space")
@@ -444,6 +454,7 @@ def _settings(
         fair=options["fair"],
         ttl_ms=options["ttl_ms"],
         grace_s=options["grace_s"],
+        finish_unrestartable=options["finish_unrestartable"],
         cleanup_s=options["cleanup_s"],
         tags=tuple(tags),
         places=PLACES_OF_APP if space is None else Places(key_bytes(space)),
@@ -543,8 +554,8 @@ async def _work(
         file = pool.application.declared_in
         if takes_embedded_jobs and (shared := claim_space(places.space, file)):
             structlog.get_logger("workers").warning(shared)
-        _become_ready(supervisor, worker, relays)  # an outage of the cluster is no failed start
         keeper = DeclarationKeeper(client, places, worker, pool, applying, settings.ttl_ms)
+        await _become_ready(stack, supervisor, partial(_switch_release, pool, keeper, relays))
         if applying:
             stack.push_async_callback(keeper.leave)
             await unless(shutdown.at_least(Urgency.DRAIN), keeper.start(), None)
@@ -621,22 +632,26 @@ async def _served(
         server.close()
 
 
-def _become_ready(supervisor: Supervisor, worker: Worker, relays: Sequence[RelayProcess]) -> None:
+async def _become_ready(
+    stack: contextlib.AsyncExitStack, supervisor: Supervisor, switch: Callable[[], Awaitable[None]]
+) -> None:
+    """Report the start before using the cluster, because an outage is no failed start."""
     if supervisor.is_present:  # elsewhere, HUP means that the terminal is gone
-        loop = asyncio.get_running_loop()
-        loop.add_signal_handler(signal.SIGHUP, _restart, worker, relays, supervisor.folder)
+        await stack.enter_async_context(Reloader(supervisor.folder, switch).listening())
         supervisor.tell_ready()
 
 
-def _restart(worker: Worker, relays: Sequence[RelayProcess], folder: str | None = None) -> None:
-    log = structlog.get_logger("workers")
-    if folder is not None:
-        try:
-            os.chdir(folder)  # for new children; the running ones stay in their release
-        except OSError as error:
-            log.error("the worker keeps its release", cause=str(error))
-            return
-    log.info("reloading the application")
+async def _switch_release(
+    pool: ChildPool, keeper: DeclarationKeeper, relays: Sequence[RelayProcess]
+) -> None:
+    await pool.reload(keeper.prepare)
+    for relay in relays:
+        relay.restart()
+
+
+def _restart(worker: Worker, relays: Sequence[RelayProcess]) -> None:
+    """Apply an edit during development, where old code must not run even if the new code fails."""
+    structlog.get_logger("workers").info("reloading the application")
     worker.restart_children()
     for each in relays:
         each.restart()

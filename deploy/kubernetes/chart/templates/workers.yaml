@@ -34,7 +34,8 @@ spec:
     spec:
       {{- include "coord.pod" (list $ $worker) | nindent 6 }}
       # After the grace time, jobs and hooks clean up, and unfinished jobs are handed back.
-      terminationGracePeriodSeconds: {{ add $worker.graceSeconds 15 }}
+      # The worker then exits, unless it still has jobs that cannot run again.
+      terminationGracePeriodSeconds: {{ max (add $worker.graceSeconds 15) (dig "stopWaitSeconds" 3600 $worker) }}
       containers:
         - name: worker
           {{- include "coord.container" (list $ $worker) | nindent 10 }}
@@ -62,6 +63,9 @@ spec:
             {{- /* Not --space, which would part the worker from the jobs that its application enqueues. Older images ignore a variable. */}}
             {{- if and $worker.checkSpace (or $scaling.enabled (ne $.Values.space "coord/")) }}
             - {name: COORD_EXPECT_SPACE, value: {{ quote $.Values.space }}}
+            {{- end }}
+            {{- if dig "stopWaitSeconds" 3600 $worker }}
+            - {name: COORD_FINISH_UNRESTARTABLE, value: "1"}
             {{- end }}
             {{- with $worker.extraEnv }}
             {{- toYaml . | nindent 12 }}

@@ -1,60 +1,109 @@
-"""A reload finds the release that has taken the place of the worker's folder."""
+"""A reload switches to the release on disk only if a child of that release starts."""
 
+import asyncio
 import os
 import re
-import signal
-import subprocess
 import sys
 from importlib import resources
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import AsyncMock
 
 import click
 import pytest
 
-from coord.cli.jobs.workers import worker_start
-from coord.cli.jobs.workers.new_release import hand_release_to
-from coord.process.supervisor import Supervisor
+from coord.cli.jobs.workers.new_release import Reloader, request_reload
+from coord.errors import NotDone, Unavailable
+from coord.testing.local import LocalCluster, in_loop
+from coord.workers import Job, JobStore
+from coord.workers.testing.running_worker import ended, result, working
+from tests.waiting import until_async
+
+on_linux = pytest.mark.skipif(sys.platform != "linux", reason="this machine has no Linux")
+SOURCE = """
+from contextlib import contextmanager
+from coord.workers import App, Hooks
+app = App()
+class Model(Hooks):
+    @contextmanager
+    def around_process(self):
+        {hook}
+        yield
+if {hook!r}:
+    app.add_hooks(Model())
+@app.job
+{kind} release(): return {name!r}
+"""
 
 
-@pytest.fixture
-def start(monkeypatch):
-    """Start a service in a folder; its reload returns where children have been started."""
-
-    def started(folder):
-        monkeypatch.chdir(folder)
-        monkeypatch.setenv("PWD", str(folder))
-        monkeypatch.setenv("NOTIFY_SOCKET", str(folder / "manager"))
-        monkeypatch.setattr(Supervisor, "tell_ready", Mock())
-        monkeypatch.setattr(worker_start, "structlog", Mock())
-        monkeypatch.setattr(worker_start, "asyncio", loops := Mock())
-        folders = []
-        worker = Mock(restart_children=lambda: folders.append(Path.cwd().name))
-        worker_start._become_ready(Supervisor(), worker, [])
-        number, handler, *args = loops.get_running_loop().add_signal_handler.call_args.args
-        assert number == signal.SIGHUP
-        return lambda: handler(*args) or folders
-
-    return started
+def deploy(link, name, hook, kind):
+    link.with_name(name).mkdir()
+    link.unlink(missing_ok=True)
+    link.symlink_to(name)
+    (link / "shop.py").write_text(SOURCE.format(name=name, hook=hook, kind=kind))
 
 
-def test_a_link_is_followed_anew(tmp_path, start):
-    for release in ("one", "two"):
-        (tmp_path / release).mkdir()
-    (link := tmp_path / "app").symlink_to("one")
-    reload = start(link)
-    link.unlink()
-    link.symlink_to("two")
-    assert reload() == ["two"]
+async def reload():
+    await asyncio.to_thread(request_reload, os.getpid())
 
 
-def test_children_stay_until_a_deleted_folder_is_replaced(tmp_path, start):
-    (folder := tmp_path / "app").mkdir()
-    reload = start(folder)
-    folder.rmdir()
-    assert reload() == []
+@on_linux
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("preload", "hook", "kind"),
+    [(True, "pass", "def"), (True, "pass", "async def"), (False, "", "def")],
+)
+@in_loop
+async def test_old_children_work_until_a_new_one_is_ready(
+    tmp_path, monkeypatch, preload, hook, kind
+):
+    link = tmp_path / "app"
+    deploy(link, "one", hook, kind)
+    monkeypatch.chdir(link)
+    store = JobStore(LocalCluster().client())
+    prepare = AsyncMock(side_effect=[Unavailable("no leader"), None])
+    async with (
+        working(store.client, "shop:app", crew={"preload": preload}) as worker,
+        Reloader(str(link), lambda: worker._pool.reload(prepare)).listening(),
+    ):
+        assert result(await ended(store, Job("release"))) == "one"
+        pids = worker.pids
+        deploy(link, "broken", "open('model.bin')", kind)
+        with pytest.raises(click.UsageError, match=r"around_process failed.*model\.bin"):
+            await reload()
+        deploy(link, "two", hook, kind)
+        with pytest.raises(NotDone, match="no leader"):
+            await reload()
+        assert (worker.pids, worker.fault) == (pids, "")
+        worker._pool._children[0].kill("its successor must have the old release too")
+        assert result(await ended(store, Job("release"))) == "one"
+        await reload()
+        assert result(await ended(store, Job("release"))) == "two"
+        await until_async(lambda: [child.index for child in worker._pool._children] == [0])
+        assert result(await ended(store, Job("release"))) == "two"
+
+
+@in_loop
+async def test_children_stay_until_a_deleted_folder_is_replaced(tmp_path, monkeypatch):
+    folder = tmp_path / "app"
     folder.mkdir()
-    assert reload() == ["app"]
+    monkeypatch.chdir(folder)
+    switch = AsyncMock()
+    reloader = Reloader(str(folder), switch)
+    folder.rmdir()
+    assert "No such file" in (await reloader.start()).cause
+    folder.mkdir()
+    assert not (await reloader.start()).cause
+    assert (switch.await_count, Path.cwd().name) == (1, "app")
+
+
+@in_loop
+async def test_a_later_reload_cancels_one_that_hangs():
+    switches = [AsyncMock(), asyncio.Event().wait]
+    reloader = Reloader(None, lambda: switches.pop()())
+    hanging = reloader.start()
+    await until_async(lambda: len(switches) == 1)
+    assert not (await reloader.start()).cause
+    assert hanging.cancelled()
 
 
 def test_the_unit_tells_the_worker_the_path_of_its_folder():
@@ -62,13 +111,14 @@ def test_the_unit_tells_the_worker_the_path_of_its_folder():
     assert re.findall(r"(?m)^(?:WorkingDirectory|Environment=PWD)=(.*)", unit) == ["/srv/app"] * 2
 
 
+@on_linux
 @pytest.mark.integration
-@pytest.mark.skipif(not os.path.exists("/proc/self/cwd"), reason="this machine has no /proc")
-def test_a_worker_that_would_stay_in_another_folder_is_not_reloaded(tmp_path, monkeypatch):
-    monkeypatch.delenv("PWD", raising=False)
-    waiting = [sys.executable, "-c", "import sys; sys.stdin.read()"]
-    with (
-        subprocess.Popen(waiting, cwd=tmp_path, stdin=subprocess.PIPE) as worker,
-        pytest.raises(click.UsageError, match="runs in another folder"),
-    ):
-        hand_release_to(worker.pid, "shop", (), ())
+@in_loop
+async def test_a_worker_that_would_stay_in_another_folder_is_not_reloaded(tmp_path, monkeypatch):
+    with pytest.raises(click.UsageError, match="does not accept reloads"):
+        await reload()
+    async with Reloader(None, AsyncMock()).listening():
+        await reload()
+        monkeypatch.setattr(os, "getcwd", lambda: str(tmp_path))
+        with pytest.raises(click.UsageError, match="runs in another folder"):
+            await reload()

@@ -1,0 +1,54 @@
+"""A program: jobs leave transactions open in Django. The arguments are an engine and a port."""
+
+import sys
+
+import django
+import pymysql
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.db import connection, transaction
+
+from coord.workers import App, State
+from coord.workers.facade.django_setup import DjangoConnections
+from coord.workers.testing import Kit
+
+app = App()
+app.add_hooks(DjangoConnections())
+
+
+@app.job(max_attempts=1)
+def write(begins: bool, commits: bool) -> None:
+    with connection.cursor() as cursor:
+        cursor.execute("CREATE TABLE IF NOT EXISTS left_open (number int)")
+        if begins:
+            cursor.execute("BEGIN")
+        else:
+            transaction.set_autocommit(False)
+        cursor.execute("INSERT INTO left_open VALUES (1)")
+        if commits:
+            cursor.execute("COMMIT")
+
+
+@app.job(max_attempts=1)
+async def write_async(begins: bool, commits: bool) -> None:
+    await sync_to_async(write.function)(begins, commits)
+
+
+def main(engine, port):
+    pymysql.install_as_MySQLdb()
+    name, user = ("postgres", "test") if engine == "postgresql" else ("test", "root")
+    database = {"NAME": name, "USER": user, "HOST": "127.0.0.1", "PORT": port}
+    settings.configure(DATABASES={"default": {"ENGINE": f"django.db.backends.{engine}", **database}})
+    django.setup()
+    with Kit(app):
+        for job in (write, write_async):
+            for begins in (False, True):
+                assert "'default' open" in job.enqueue(begins, False).wait().cause
+                assert job.enqueue(begins, True).wait().state is State.DONE
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT count(*) FROM left_open")
+        assert cursor.fetchone() == (4,)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,113 @@
+"""Each kind of work against each way in which its attempt can end."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from coord.testing.local import in_loop
+from coord.workers import Backoff, Job, State
+from coord.workers.testing.running_worker import ended, result, working
+from coord.workers.worker.children import child_process
+from coord.workers.worker.shutdown import Urgency
+from tests.violations import guaranteed
+from tests.waiting import TIMEOUT_S, until, until_async
+from tests.workers.worker.owning_app import KINDS, SERVERS, command, is_working
+
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("app")]
+
+APP = "owning_app:app"
+CREW = {"cancel_grace_ms": 100}
+NO_WAIT = Backoff(base_ms=0)
+FUNCTIONS = ("plain", "coroutine", "decorated", "plain_step", "async_step", "batch")
+ENDINGS = ("error", "snooze", "success", "crash", "kill", "stall", "cancel", "stop")
+TABLE = [
+    (function, kind, ending)
+    for function in FUNCTIONS
+    for kind in KINDS
+    for ending in ENDINGS
+    if kind not in ("task", "gather") or function in ("coroutine", "decorated", "async_step")
+    if not (ending == "cancel" and function.endswith("step"))  # a step is allowed to finish
+]
+
+
+async def check(store, path, function, kind, ending):
+    job = Job(function, {"path": str(path), "kind": kind, "ending": ending}, backoff=NO_WAIT)
+    job_id = await store.enqueue("default", job)
+    async with working(store.client, APP, crew=CREW, grace=0, cleanup=0.2) as worker:
+        await until_async(Path(f"{path}.started").exists)
+        pool = worker._pool
+        if ending == "cancel":
+            await store.cancel(job_id)
+        elif ending == "stop":
+            worker.shutdown.request(Urgency.STOP)
+        elif ending in ("kill", "stall"):  # as at the time limits, but without racing a timer
+            stop = pool.kill_for if ending == "kill" else pool.stop_stalled
+            stop((pool.calls or pool.assigned)[0], "too long")
+        tally = worker.tally
+        await until_async(lambda: tally.done or tally.cancelled or tally.dead or tally.handed_back)
+        overlaps = result(await store.wait(job_id)) if tally.done else is_working(path)
+        assert bool(tally.done) is (ending not in ("cancel", "stop"))
+    with guaranteed():
+        assert overlaps is (ending == "success" or (ending == "snooze" and kind in SERVERS))
+
+
+@pytest.fixture
+def path(tmp_path, monkeypatch):
+    monkeypatch.setattr(child_process, "TERM_GRACE_S", 0.1)
+    yield tmp_path / "lock"
+    (tmp_path / "lock").unlink(missing_ok=True)  # which ends a detached program that may survive
+
+
+@pytest.mark.parametrize(("function", "kind", "ending"), TABLE[::23])
+@in_loop
+async def test_work_ends_before_its_job_is_released(store, path, function, kind, ending):
+    await check(store, path, function, kind, ending)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(("function", "kind", "ending"), TABLE)
+@in_loop
+async def test_the_whole_table(store, path, function, kind, ending):
+    await check(store, path, function, kind, ending)
+
+
+def test_the_guard_kills_owned_programs_when_its_worker_dies(path):
+    worker = (
+        "import os; from coord.process.mark_guard import MarkGuard; guard = MarkGuard();"
+        f" guard.update({str(path)!r}, is_guarded=True); os._exit(1)"
+    )
+    path.touch()
+    with subprocess.Popen(command(path), env={"COORD_ATTEMPT_MARK": str(path)}) as program:
+        until(lambda: is_working(path))
+        subprocess.run([sys.executable, "-c", worker], check=False)
+        assert program.wait(TIMEOUT_S) == -9
+
+
+@in_loop
+async def test_a_cancelled_job_runs_its_finally_blocks(store, path):
+    async with working(store.client, APP, crew=CREW, cleanup=TIMEOUT_S):
+        job_id = await store.enqueue("default", Job("block", {"path": str(path)}))
+        await until_async(path.with_suffix(".started").exists)
+        await store.cancel(job_id)
+        assert (await store.wait(job_id)).state is State.CANCELLED
+        assert path.with_suffix(".cleaned").exists()
+
+
+@in_loop
+async def test_a_hung_job_cleans_up_and_continues_from_its_checkpoint(store, path):
+    async with working(store.client, APP, cleanup=TIMEOUT_S):
+        ending = await ended(store, Job("hang", {"path": str(path)}, backoff=NO_WAIT))
+    assert result(ending) == 7
+    assert ending.history[0].cause == "progress timeout of 1000 ms exceeded"
+    assert path.with_suffix(".cleaned").exists()
+
+
+@in_loop
+async def test_a_child_with_broken_state_is_replaced(store):
+    async with working(store.client, APP):
+        broken = result(await ended(store, Job("use_connection", {"breaks": True})))
+        ending = await ended(store, Job("use_connection", backoff=NO_WAIT, attempts_max=1000))
+    assert ending.state is State.DONE
+    assert result(ending) != broken

@@ -1,0 +1,132 @@
+"""Progress timeouts and the default grace period, on the virtual clock."""
+
+import asyncio
+import functools
+from contextlib import asynccontextmanager, closing
+from types import SimpleNamespace
+
+import pytest
+
+from coord.errors import Misuse
+from coord.simulation.cluster.virtual_loop import VirtualLoop
+from coord.simulation.jobs.schedule_programs import LoopTimer
+from coord.workers import App, AsyncFlow, Context, Job, JobStore, State
+from coord.workers.testing.inline_children import InlineChildPool
+from coord.workers.worker.running.runner import Runner
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
+from coord.workers.worker.shutdown import Urgency
+from coord.workers.worker.worker import Worker
+from tests.waiting import until_async
+
+app = App()
+
+
+async def take(seconds: float) -> None:
+    await asyncio.sleep(seconds)
+
+
+def on_virtual_clock(test):
+    @functools.wraps(test)
+    def run(**fixtures):
+        clock = SimpleNamespace(now_s=0.0)
+        with closing(VirtualLoop(lambda: clock.now_s, lambda: None)) as loop:
+            task = loop.create_task(test(**fixtures))
+            while not task.done():
+                clock.now_s += loop.turn() or 0
+            task.result()
+
+    return run
+
+
+@app.job(progress_timeout=5)
+async def convert(ctx: Context, how: str) -> None:
+    for page in range(10):
+        if how == "checkpoint":
+            ctx.checkpoint(page)
+        elif how != "silent":
+            ctx.progress(0, message=how)
+        await take(4)
+
+
+@app.job(progress_timeout=5)
+async def order(flow: AsyncFlow, hangs: bool) -> None:
+    if hangs:
+        await asyncio.gather(flow.step(take, 60), flow.wait("approved", bool))
+    for _ in range(5):
+        await flow.step(take, 4)
+
+
+@app.job(restartable=False)
+async def import_rows() -> None:
+    await take(60)
+
+
+@asynccontextmanager
+async def working(cluster, **settings):
+    crew = PoolSettings("inline:app", slots=2)
+    timer = LoopTimer()
+    pool = InlineChildPool(crew, timer, app, None)
+    worker = Worker(cluster.client(), WorkerSettings("w", crew, **settings), timer, crew=pool)
+    running = asyncio.create_task(worker.run())
+    try:
+        async with asyncio.timeout(600):
+            yield worker, JobStore(cluster.client(), timer=timer)
+    finally:
+        worker.shutdown.request(Urgency.NOW)
+        await running
+
+
+@pytest.mark.parametrize(
+    ("name", "args", "hangs"),
+    [
+        ("convert", {"how": "silent"}, True),
+        ("convert", {"how": "the same report"}, True),
+        ("convert", {"how": "checkpoint"}, False),
+        ("convert", {"how": "waits for job mail:1"}, False),
+        ("order", {"hangs": True}, True),
+        ("order", {"hangs": False}, False),
+    ],
+)
+@on_virtual_clock
+async def test_only_an_attempt_without_progress_is_stopped(cluster, name, args, hangs):
+    async with working(cluster) as (_, store):
+        ending = await store.wait(await store.enqueue("default", Job(name, args, attempts_max=1)))
+    assert ending.cause == ("progress timeout of 5000 ms exceeded" if hangs else "")
+
+
+@on_virtual_clock
+async def test_an_outage_of_the_cluster_does_not_count(cluster, monkeypatch):
+    monkeypatch.setattr(Runner, "_ask_cluster", lambda _: take(38))
+    async with working(cluster) as (_, store):
+        job_id = await store.enqueue("default", Job("convert", {"how": "silent"}, attempts_max=1))
+        assert (await store.wait(job_id)).state is State.DONE
+
+
+@pytest.mark.parametrize("timeout", [-1, "soon", True, float("inf")])
+def test_an_invalid_progress_timeout_is_rejected(timeout):
+    with pytest.raises(Misuse, match="progress_timeout"):
+        App().job(progress_timeout=timeout)(convert.function)
+
+
+@pytest.mark.parametrize(
+    ("settings", "second_signal", "state"),
+    [
+        ({}, Urgency.NONE, State.DONE),
+        ({}, Urgency.NOW, State.DEAD),
+        ({"grace": 5}, Urgency.NONE, State.DEAD),
+        ({"grace": 5, "finish_unrestartable": True}, Urgency.NONE, State.DONE),
+    ],
+)
+@on_virtual_clock
+async def test_a_stopping_worker_waits_for_jobs_that_cannot_run_again(
+    cluster, settings, second_signal, state
+):
+    async with working(cluster, **settings) as (worker, store):
+        once = await store.enqueue("default", Job("import_rows", attempts_max=1))
+        repeatable = await store.enqueue("default", Job("import_rows"))
+        await until_async(lambda: worker.running_count == 2)
+        worker.shutdown.request(Urgency.STOP)
+        await until_async(lambda: worker.tally.handed_back)
+        worker.shutdown.request(second_signal)
+        assert (await store.wait(once)).state is state
+        assert list(worker.tally.handed_back) == [repeatable]

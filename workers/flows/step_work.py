@@ -1,0 +1,19 @@
+"""Waits for the work that a failed attempt of a step has started; see `child.started_work`."""
+
+from collections.abc import Iterator
+
+from coord.workers.app.context import Snooze
+from coord.workers.flows.replay.effects import Invoke
+
+
+def wait_after_error(invoke: Invoke, error: Exception) -> Iterator[float]:
+    """Yield seconds to sleep until the work has ended, or the grace period is over.
+
+    Work that is still running then remains with the job, whose run must end next.
+    """
+    work = invoke.log.work
+    if work is not None:
+        yield from work.wait_for_grace(is_snooze=isinstance(error, Snooze))
+        invoke.has_left_work = work.is_running()
+    if not invoke.has_left_work:
+        invoke.log.release_work()
