@@ -13,7 +13,7 @@ from typing import Any, TypeVar, Unpack
 import attrs
 from django.utils import timezone
 
-from coord.aliases import aliased
+from coord.aliases import Duration, aliased
 from coord.django.framework import MAIN, Framework, is_task
 from coord.errors import Misuse
 from coord.workers.jobs.calls.option_types import OptionChanges
@@ -26,7 +26,7 @@ _PRIORITY_STEP = 20  # of Django's -100 to 100
 _OF_DJANGO = ("queue", "priority", "delay_ms", "at")  # queue_name, priority and run_after
 _OWN = tuple(name for name in OPTIONS if name not in _OF_DJANGO)
 
-OF_FUNCTION = {"no_retry_for": (), "restartable": False}
+OF_FUNCTION = {"no_retry_for": (), "restartable": False, "progress_timeout": None}
 """The options that stay with the job function, and their defaults."""
 
 
@@ -55,6 +55,7 @@ def job_options(
     *,
     no_retry_for: Iterable[type[BaseException]] | None = None,
     restartable: bool | None = None,
+    progress_timeout: Duration | None = None,
     **options: Unpack[OptionChanges],
 ) -> Callable[[F], F]:
     """Give a task options of coord, with any version of Django and any backend; below `@task`.
@@ -62,6 +63,7 @@ def job_options(
     Args:
         no_retry_for: exception types after which the task is not retried.
         restartable: let a task with one attempt begin again if its worker stops, instead of fail.
+        progress_timeout: stop an attempt that reports no progress for this long; see `App.job`.
         options: see JobOptions.
 
     Raises:
@@ -73,7 +75,12 @@ def job_options(
     def note(function: F) -> F:
         if is_task(function):
             raise Misuse("write @job_options below @task")
-        noted, own = vars(function), {"no_retry_for": no_retry_for, "restartable": restartable}
+        noted = vars(function)
+        own = {
+            "no_retry_for": no_retry_for,
+            "restartable": restartable,
+            "progress_timeout": progress_timeout,
+        }
         noted["job_options"] = noted.get("job_options", {}) | resolve_options(options)
         noted.update({name: value for name, value in own.items() if value is not None})
         return function

@@ -8,9 +8,8 @@ from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.db import connection, transaction
 
-from coord.workers import App, State
+from coord.workers import App, Kit, State
 from coord.workers.facade.django_setup import DjangoConnections
-from coord.workers.testing import Kit
 
 app = App()
 app.add_hooks(DjangoConnections())
@@ -38,7 +37,9 @@ def main(engine, port):
     pymysql.install_as_MySQLdb()
     name, user = ("postgres", "test") if engine == "postgresql" else ("test", "root")
     database = {"NAME": name, "USER": user, "HOST": "127.0.0.1", "PORT": port}
-    settings.configure(DATABASES={"default": {"ENGINE": f"django.db.backends.{engine}", **database}})
+    settings.configure(
+        DATABASES={"default": {"ENGINE": f"django.db.backends.{engine}", **database}}
+    )
     django.setup()
     with Kit(app):
         for job in (write, write_async):

@@ -8,6 +8,7 @@ Python has no hooks for these events, so this module wraps functions of the stan
 """
 
 import asyncio
+import ctypes
 import functools
 import inspect
 import multiprocessing.pool
@@ -17,11 +18,13 @@ import sys
 import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from itertools import takewhile
 from multiprocessing.process import BaseProcess
 from types import FrameType
 from typing import Any, cast
 from weakref import WeakSet
 
+from coord.client.config import embedded
 from coord.process.process_table import MARK_VARIABLE
 from coord.workers.child.capture import current
 from coord.workers.child.started_work import Host, StartedWork
@@ -32,6 +35,7 @@ _INTERMEDIARIES = ("asyncio.", "coord.workers.flows.asyncio_hooks", "sentry_sdk.
 """The modules that start threads and tasks on behalf of their callers."""
 _LOOP_CALLBACK = asyncio.Handle._run.__code__
 _GATHER = asyncio.gather.__code__
+_C_ENVIRONMENT: Any = ctypes.POINTER(ctypes.c_char_p).in_dll(ctypes.CDLL(None), "environ")
 # The position of `env` among the arguments after `self`.
 _ENV_POSITION = list(inspect.signature(subprocess.Popen.__init__).parameters).index("env") - 1
 
@@ -133,7 +137,8 @@ class WorkTracker:
     # --- programs ---
 
     def _start_program(self, create: Original, program: Any, /, *args: Any, **kwargs: Any) -> None:
-        owner = self._owner()
+        is_shared = _module_of(sys._getframe(2)) == embedded.__name__  # all programs use that store
+        owner = None if is_shared else self._owner()
         arguments = list(args)
         if owner and len(arguments) > _ENV_POSITION:
             arguments[_ENV_POSITION] = _marked(arguments[_ENV_POSITION], owner)
@@ -210,7 +215,18 @@ def _module_of(frame: FrameType) -> str:
 
 
 def _marked(environment: Mapping[Any, Any] | None, owner: StartedWork) -> dict[Any, Any]:
-    return {**(os.environ if environment is None else environment), MARK_VARIABLE: owner.mark()}
+    variables = _inherited_environment() if environment is None else environment
+    return {**variables, MARK_VARIABLE: owner.mark()}
+
+
+def _inherited_environment() -> dict[str, str]:
+    """Return what a program inherits. `os.environ` lacks what `putenv` and native code have set."""
+    variables = {}
+    for entry in takewhile(lambda entry: entry is not None, _C_ENVIRONMENT):
+        name, _, value = os.fsdecode(entry).partition("=")
+        if name:
+            variables[name] = value
+    return variables
 
 
 def _is_pending(future: Any) -> bool:

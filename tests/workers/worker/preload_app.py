@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import ctypes
 import os
 import random
 import signal
@@ -24,6 +25,9 @@ elif os.environ.get("AT_IMPORT") == "database":
     database = sqlite3.connect(os.environ["TMPDIR"] + "/shop.db")
 elif os.environ.get("AT_IMPORT") == "folder":
     folder = tempfile.TemporaryDirectory(prefix="scratch")
+elif os.environ.get("AT_IMPORT") == "native":  # without a name of its own, like those of OpenMP
+    libc = ctypes.CDLL(None)
+    libc.pthread_create(ctypes.byref(ctypes.c_ulong()), None, libc.pause, None)
 with contextlib.suppress(KeyError, FileNotFoundError):
     os.unlink(os.environ["KILLED_ONCE_IF"])
     os.kill(IMPORTED_IN, signal.SIGKILL)

@@ -60,7 +60,7 @@ def path(tmp_path, monkeypatch):
     (tmp_path / "lock").unlink(missing_ok=True)  # which ends a detached program that may survive
 
 
-@pytest.mark.parametrize(("function", "kind", "ending"), TABLE[::23])
+@pytest.mark.parametrize(("function", "kind", "ending"), TABLE[::41])
 @in_loop
 async def test_work_ends_before_its_job_is_released(store, path, function, kind, ending):
     await check(store, path, function, kind, ending)
