@@ -1,7 +1,6 @@
 """What jobs start beside themselves: forked copies, other programs, handlers of signals."""
 
 import asyncio
-import os
 import signal
 from pathlib import Path
 from unittest.mock import Mock
@@ -54,8 +53,7 @@ async def test_programs_a_job_has_started_die_with_it_and_hold_nobody_up(
         after = await ended(store, Job("double", {"number": 1}))
     near, far = (int((tmp_path / name).read_text()) for name in ("near", "far"))
     until(lambda: is_gone(near), lambda: f"process {near} goes on")
-    assert not is_gone(far)
-    os.kill(far, signal.SIGKILL)
+    until(lambda: is_gone(far), lambda: f"the detached process {far} is still running")
     assert ending.cause == "hard limit of 1000 ms exceeded"
     assert after.state is State.DONE
 

@@ -44,7 +44,7 @@ def test_a_restore_to_before_the_release_is_made_up_for(monkeypatch, follows_rel
     monkeypatch.setattr(DeclarationKeeper, "_run_program", store)
     worker: Any = SimpleNamespace(lease=0, entry=lambda: SimpleNamespace(name="w"))
     pool: Any = SimpleNamespace(
-        application=SimpleNamespace(source="shop", digest="new"), functions=()
+        application=SimpleNamespace(functions={}, source="shop", digest="new")
     )
     asyncio.run(live())
 
@@ -76,6 +76,7 @@ def test_a_worker_that_may_not_store_warns_until_an_operator_has(monkeypatch):
     monkeypatch.setattr(DeclarationKeeper, "_run_program", store)
     worker: Any = SimpleNamespace(lease=0, entry=lambda: SimpleNamespace(name="w"))
     pool: Any = SimpleNamespace(
-        application=SimpleNamespace(source="shop", digest="new"), functions=(), app_path="shop"
+        application=SimpleNamespace(functions={}, source="shop", digest="new"),
+        app_path="shop",
     )
     asyncio.run(live())
