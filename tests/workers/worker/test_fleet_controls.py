@@ -14,8 +14,9 @@ from coord.workers.testing.running_worker import shows, working
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker_registry import send_slots
+from tests.waiting import until_async
 from tests.workers.worker.test_lost_workers import Shop
-from tests.workers.worker.test_neighbours import APP, until
+from tests.workers.worker.test_neighbours import APP
 
 
 @in_loop
@@ -47,10 +48,10 @@ async def test_the_processes_of_a_worker_follow_its_slots(store: JobStore, tmp_p
         await send_slots(store.client, store.places, "w", 3)
         await shows(store, "beating", times=3)
         await send_slots(store.client, store.places, "w", 1)
-        await until(lambda: worker.entry().slots == 1)
+        await until_async(lambda: worker.entry().slots == 1)
         (tmp_path / "end").touch()
         assert {(await store.wait(job)).state for job in jobs} == {State.DONE}
-        await until(lambda: len(worker.pids) == 2)  # and the shared child
+        await until_async(lambda: len(worker.pids) == 2)  # and the shared child
 
 
 @pytest.mark.parametrize("fair", [False, True])

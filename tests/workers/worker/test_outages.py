@@ -13,7 +13,8 @@ from coord.workers import Job, JobStore, Limit, LimitStore, State
 from coord.workers.testing.running_worker import DEADLINE_S, working
 from coord.workers.worker.shutdown import Urgency
 from tests.processes import runs
-from tests.workers.worker.test_neighbours import APP, until
+from tests.waiting import until_async
+from tests.workers.worker.test_neighbours import APP
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.usefixtures("app")]
 
@@ -40,13 +41,13 @@ async def test_only_exclusive_jobs_are_interrupted_unless_all_are_to_stop(
                 args: dict[str, object] = {"log": str(log), "until": str(end)}
                 job = Job(name, args, attempts_max=1, limits=(limit,) if limit else ())
                 jobs.append(await store.enqueue("default", job))
-            await until(lambda: all(log.exists() and log.read_text() for log in logs))
+            await until_async(lambda: all(log.exists() and log.read_text() for log in logs))
             free, _, *exclusive = (int(log.read_text()) for log in logs)
             assert worker._session
             known = worker._session._runner.outages
-            await until(lambda: stops or "api" in known._is_exclusive_by_limit)
+            await until_async(lambda: stops or "api" in known._is_exclusive_by_limit)
             nodes.kill("n1")
-            await until(lambda: not any(map(runs, [free] if stops else exclusive)))
+            await until_async(lambda: not any(map(runs, [free] if stops else exclusive)))
             end.touch()
             await asyncio.to_thread(nodes.start_again, "n1")
             endings = [await store.wait(job) for job in jobs]
@@ -90,8 +91,8 @@ async def test_a_worker_stops_although_a_step_cannot_be_recorded(
             working(client, "stepping:app", urgency=Urgency.STOP, **times) as worker,
         ):
             await JobStore(client).enqueue("default", Job("bill", {"folder": str(tmp_path)}))
-            await until((tmp_path / "began").exists)
+            await until_async((tmp_path / "began").exists)
             nodes.kill("n1")
             (tmp_path / "end").touch()
-            await until((tmp_path / "ended").exists)
+            await until_async((tmp_path / "ended").exists)
     assert (worker.pids, worker.tally.done) == ((), 0)
