@@ -67,7 +67,7 @@ def test_an_outage_and_a_holiday_are_one_action_each(served, page, count, failed
         page.open(f"{served.address}/schedules?view=day&zone=UTC&day={day}")
 
     page.open(f"{served.address}/errors")
-    page.click("button", f"Retry {failed}")
+    page.click("button", f"Retry these {failed}")
     page.wait_for("dialog", "No job would be retried")
     open_day(0)
     page.click(".outcomes a", f"{failed} failed")
