@@ -46,6 +46,7 @@ from coord.workers.schedules.changes.history import (
     settings_versions,
     version_before,
 )
+from coord.workers.schedules.changes.manual_runs import RepairLine
 from coord.workers.schedules.checks import as_meant, check_schedule
 from coord.workers.schedules.lists.listing import PAGE_SCHEDULES, SortBy, last_run, missed_since
 from coord.workers.schedules.message import details_of, text_of
@@ -235,12 +236,14 @@ class StartedRun(msgspec.Struct, omit_defaults=True):
     """The id of the job or pipeline that the schedule has started.
 
     After a `dry_run`, the id is empty, and `plan` says what would run and what would be repeated.
+    If it would `repair` an occurrence, pass `due` back, so that it runs nothing else.
     """
 
     name: str
     id: str
     warnings: list[str]
     plan: tuple[str, ...] = ()
+    due: str = ""
 
 
 class TryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -532,7 +535,9 @@ async def run_schedule(
     store, warnings = schedules_with_app(request), rounding_warnings(request)
     asked = msgspec.structs.asdict(body)
     if asked.pop("dry_run"):
-        return StartedRun(name, "", warnings, await store.plan_run(name, **asked))
+        plan = await store.plan_run(name, **asked)
+        due = plan[0].due if isinstance(plan[0], RepairLine) else ""
+        return StartedRun(name, "", warnings, tuple(map(str, plan)), due)
     key = idempotency_key or None
     started = await store.run(name, **asked, idempotency_key=key, warn=warnings.append)
     return StartedRun(name, str(started), warnings)

@@ -123,9 +123,14 @@ export function runButton(schedule, onDone, style = "", remark = "") {
   const path = `${apiPath(schedule)}/run`;
   const body = { revision: schedule.revision, repair: true };
   const details = async () => {
-    const [purpose, ...warnings] = (await post(path, { ...body, dry_run: true })).plan;
+    const { plan, due } = await post(path, { ...body, dry_run: true });
+    const [purpose, ...warnings] = plan;
     const effect = `It ${sends(schedule)} now${isPaused(schedule) ? ", although it is paused" : ""}. ${sentence(purpose)}.`;
-    return [beforeAndAfter([["Starts", schedule.runs], ...rows], effect, remark), warningLines(warnings)];
+    return [
+      beforeAndAfter([["Starts", schedule.runs], ...rows], effect, remark),
+      warningLines(warnings),
+      due && h("input", { type: "hidden", name: "due", value: due }), // a colleague may resend it first
+    ];
   };
   return actionButton("Run now", path, body, {
     question: `Run ${nameOf(schedule)} now?`,

@@ -197,6 +197,12 @@ class _Decided:
     guards: Sequence[Compare] = ()
 
 
+class RepairLine(str):
+    """The line of a plan that names the occurrence which a run would repair."""
+
+    due = ""
+
+
 async def plan_run(context: EditContext, name: str, options: RunOptions) -> list[str]:
     """Return what `run` would do, and then its warnings; see `ScheduleStore.plan_run`."""
     decided = await _decide(context, name, options)
@@ -209,10 +215,9 @@ async def plan_run(context: EditContext, name: str, options: RunOptions) -> list
         return [f"run {decided.fire.continues} goes on", *decided.warnings]
     if options.due is None and decided.fire and (due := decided.fire.occurrence_unix_ms):
         when = iso(due, decided.known.schedule.rule.zone)
-        return [
-            f"the run is for the occurrence of {when}, which did not succeed",
-            *decided.warnings,
-        ]
+        line = RepairLine(f"the run is for the occurrence of {when}, which did not succeed")
+        line.due = when if decided.fire.is_decisive else ""
+        return [line, *decided.warnings]
     if options.repair and options.due is None:
         return ["this run is in addition to its due times", *decided.warnings]
     what = f"stage {options.stage}" if options.stage else "all its jobs"
@@ -244,6 +249,9 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
     known, site = await known_schedule(context, name, options.revision), site_of(context)
     schedule, now, overlap = known.schedule, context.timer.now_unix_ms(), options.overlap
     given = _overrides(schedule, options.params or {}, context.codecs)
+    if options.repair and options.due is not None:
+        exact, _ = span(options.due, schedule.rule.zone)
+        options = evolve(options, due=None, occurrence_unix_ms=exact)
     if options.due is None and not options.occurrence_unix_ms:
         return await _decide_for_now(
             context, known, options, Interval(now, Cause.RUN, params=given)
@@ -254,8 +262,8 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
     warnings: list[str] = []
     if options.due is None:
         due = options.occurrence_unix_ms
-        if not series.exists(due):
-            raise Refused("the occurrence has just been moved; nothing was started")
+        if due > series.now_unix_ms or not series.exists(due):
+            raise Refused(f"no past occurrence is scheduled at {iso(due)}; nothing was started")
         status = await read_status(site, series, due)
         status.check_open(again=options.again)
         guards = status.guards

@@ -75,10 +75,10 @@ def _recorded(history: Sequence[Version], run: Fired | None) -> list[Edit]:
         old = before.schedule
         new = edit.schedule
         records = edit.occurrences
-        if run and old and new and not records and edit.at_unix_ms >= run.firing.fired_unix_ms:
+        is_unrecorded = run and not records and edit.at_unix_ms >= run.firing.fired_unix_ms
+        if run and is_unrecorded and old and new and changes_times(old.rule, new.rule):
             series = Series(old, ScheduleState(edit.at_unix_ms), edits, [run], edit.at_unix_ms)
-            if changes_times(old.rule, new.rule):
-                records = reschedule(series, new, next_period=False).records
+            records = reschedule(series, new, next_period=False).records
         edits.append(replace(edit, occurrences=records))
     return edits
 

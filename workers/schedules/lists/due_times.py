@@ -208,11 +208,12 @@ def entries(past: Past, period: Period, times: dict[int, Settings]) -> list[Entr
     """Return the runs that were due or started in a period, and those `times` that have none."""
     found, served, (after_unix_ms, until_unix_ms) = list[Entry](), dict[int, int](), period
     for run in past.runs:
-        due = run.interval.stands_for_unix_ms or run.interval.due_unix_ms
+        stands_for = run.interval.stands_for_unix_ms
+        due = stands_for or run.interval.due_unix_ms
         at = due if after_unix_ms < due <= until_unix_ms else run.interval.fired_unix_ms
         if after_unix_ms < at <= until_unix_ms and (settings := _settings_of(past, run)):
             found.append(Entry(at, past.name, run.number, settings, "unknown", "", run))
-            if run.interval.occurrence_unix_ms:
+            if stands_for or run.interval.is_decisive:
                 served[due] = max(run.number, served.get(due, 0))
     for each in found if len(found) > len(served) else ():
         if each.due_unix_ms:

@@ -76,6 +76,7 @@ class ScheduleRuns(ScheduleReads):
                 all return its id.
             stage: run only this stage for `due`, by the current definition.
             repair: in that case, also give the run the due time and interval of that occurrence.
+                With an exact time as `due`, refuse to run if its occurrence has succeeded.
             warn: gets the warnings, which are otherwise logged.
 
         Returns:

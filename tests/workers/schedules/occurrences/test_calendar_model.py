@@ -218,7 +218,7 @@ class Office:
         is_undoable = is_upcoming or reminder.outcome(self.now) == "failed"
         if result.action and is_undoable and self.random.random() < 0.25:
             undone = await self.store.undo_action(result.action)
-            assert undone.done == ("s",)
+            assert undone.left == undone.failed == {}
         elif action == "skip" or (action == "restore" and reminder.is_skipped):
             reminder.is_skipped = action == "skip"
         elif action != "send" or is_upcoming:

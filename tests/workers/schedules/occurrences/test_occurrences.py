@@ -116,6 +116,14 @@ def test_a_success_is_only_repeated_on_request(kit, dead):
     assert sent == ["03 09:00"] * 2
 
 
+def test_a_confirmed_repair_is_refused_if_a_colleague_was_faster(kit, dead):
+    (line,) = kit.schedules.plan_run("s", repair=True)
+    kit.schedules.run("s", warn=len)
+    kit.advance(minutes=1)
+    with pytest.raises(Refused, match="already succeeded"):
+        kit.schedules.run("s", repair=True, due=line.due)
+
+
 def test_what_is_not_sent_stays_listed_with_the_reason(kit):
     act("move", TODAY, to="2031-03-04T07:00", by="ann", why="holiday")
     act("skip", TOMORROW, by="bob", why="sold out")
