@@ -23,7 +23,7 @@ from coord.recipes.builds.copies import Copies, Copy
 from coord.recipes.builds.file_locks import FileLock
 from coord.recipes.builds.load_records import LoadRecords
 from coord.recipes.builds.publications import Publication
-from coord.recipes.builds.targets import mode_of
+from coord.recipes.builds.targets import has_content, mode_of
 from coord.recipes.builds.transfers import on_disk
 from coord.recipes.builds.turns import Turn, lock_of
 from coord.recipes.builds.versions import Built, Load, Versions
@@ -115,10 +115,11 @@ class Loader:
         """Load the last good copy, if there is one and its SHA-256 is not `unless_digest`."""
         await self._adopt_target()
         copy = self._copies.last_good()
-        if copy is None:
-            log.warning("%s has no local copy to start with, or that was withdrawn", self._target)
-            return None
-        if copy.manifest.digest == unless_digest:
+        if copy is None and has_content(self._target) and not self._records.is_any_running():
+            log.warning(
+                "the copy in %s was withdrawn or never loaded; it is not used", self._target
+            )
+        if copy is None or copy.manifest.digest == unless_digest:
             return None
         await on_disk(self._restore_target)
         return await self._call_load(copy, revision=0, version=0)

@@ -1,5 +1,6 @@
 """The ready-made roles of the job framework, each with real nodes and a real worker process."""
 
+import asyncio
 import json
 import os
 import re
@@ -8,6 +9,7 @@ import sys
 from collections.abc import Callable, Iterator
 from functools import partial
 
+import msgspec
 import pytest
 from click.testing import CliRunner, Result
 
@@ -19,7 +21,8 @@ from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.workers import App, roles
 from coord.workers.jobs.keys import Places
-from tests.waiting import until
+from coord.workers.overview.builds import read_builds
+from tests.waiting import TIMEOUT_S, until, until_async
 
 pytestmark = pytest.mark.integration
 
@@ -40,6 +43,11 @@ def fail() -> None:
 @app.job(queue="default", backoff=Backoff(3_600_000))
 def fail_slowly() -> None:
     raise ValueError("sold out")
+
+@app.build(blobs="unused")
+def index(ctx, folder):
+    (folder / "file").write_text(ctx.id)
+    return folder
 """
 KINDS = ("worker", "enqueuer", "operator", "viewer")
 
@@ -286,3 +294,27 @@ def test_a_role_that_cannot_read_subscriptions_logs_its_event_or_is_refused(tmp_
         with coord.connect(cluster.endpoints, user="root", password=ROOT_PASSWORD) as client:
             (event,) = client.get(at.events, prefix=True).kvs
         assert json.loads(event.value)["type"] == "job.cancelled"
+
+
+def test_an_enqueuer_follows_a_build_and_only_an_operator_rolls_it_back(run, cluster, tmp_path):
+    def servers():
+        return json.loads(run("viewer", "build show index --space shop/ -w json").stdout)["servers"]
+
+    async def serve():
+        async with app, await index.follow_async(into=tmp_path / "index", name="web") as view:
+            assert (await view.wait()).version == 3
+            expected = [{"name": "web", "version": 3, "problem": ""}]
+            await until_async(lambda: is_reported(expected))
+
+    async def is_reported(expected):
+        (build,) = (await read_builds(await app.store())).reports
+        return msgspec.to_builtins(list(build.servers)) == expected
+
+    with App(cluster.endpoints, space=SPACE, user="enqueuer", password="enqueuer") as app:
+        index = app.build(blobs="unused", name="index")(lambda ctx, folder: folder)
+        assert [index.enqueue().result(timeout=TIMEOUT_S) for _ in range(2)] == [1, 2]
+        rollback = "build rollback index --to 1 --space shop/"
+        assert "permission denied" in run("enqueuer", rollback).output
+        assert run("operator", rollback).exit_code == 0
+        asyncio.run(serve())
+    assert servers() == []
