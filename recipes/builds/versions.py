@@ -375,7 +375,7 @@ class Versions:
         digests = (*found.stamp.withdrawn, *(kept.content.digest for kept in later))
         stamp = self._stamp(content, found.stamp.took_ms, digests)
         record = Rollback(found.version + 1, target.version, tuple(kept.version for kept in later))
-        cancel_requests = [
+        cancel_requests: list[TxnOp] = [
             ops.put(self.prefix + ROLLBACK, msgspec.json.encode(record)),
             ops.delete(self.wanted_key),
         ]

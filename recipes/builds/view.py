@@ -92,7 +92,7 @@ class BuildView(View):
         self._fetch_took_ms = 0
         self._fetching_digest = ""
         self._overtaken = 0  # how many versions in a row were abandoned for a later one
-        self._unusable: set[int] = set()  # the revisions of earlier versions that failed to load
+        self._unusable: set[int] = set()  # the versions that failed since the last success
         self._retry_crashed = 0  # the revision of a version to try although it has crashed
         self._failure = ""  # the kind of the last error in receiving; its text may be data of users
         self._receiving = self._add_duty(self._receive)
@@ -312,6 +312,7 @@ class BuildView(View):
             log.error(text, self._label, failed.version, exc_info=cause)
             error = Unavailable(f"loading the newest version has failed with {cause!r}")
             error.__cause__ = cause
+            self._unusable.add(failed.version)
         pause_s = pause_after(self._receiving.failures)
         self._receiving.fails(error)
         await self._use_earlier()
@@ -332,7 +333,7 @@ class BuildView(View):
                     loaded = await self._load(earlier)
                 except Exception:
                     log.exception("%s cannot use version %d either", self._label, earlier.version)
-                    self._unusable.add(earlier.revision)
+                    self._unusable.add(earlier.version)
                     continue
                 if self._is_improvement(earlier):
                     self._use(loaded)
@@ -349,7 +350,7 @@ class BuildView(View):
         is_better = (
             in_use.version < earlier.version or in_use.digest in self._status.stamp.withdrawn
         )
-        return is_better and earlier.revision not in self._unusable
+        return is_better and earlier.version not in self._unusable
 
     async def _report_to_operators(self) -> None:
         def describe() -> Server:
