@@ -71,7 +71,7 @@ def seconds(name: str, duration: object) -> float:
         return duration.total_seconds()
     is_bool = isinstance(duration, bool)
     if is_bool or not isinstance(duration, int | float) or not -math.inf < duration < math.inf:
-        detail = f"{name} {duration!r:.100}: a timedelta or a number of seconds"
+        detail = f"{name} must be a timedelta or a number of seconds, got {duration!r:.100}"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return duration
 
@@ -134,7 +134,10 @@ def required(name: str, value: T | None) -> T:
 
 
 def _given_twice(name: str) -> Misuse:
-    return Misuse(f"{name} is given twice, in two spellings", ErrorCode.INVALID_OPTION)
+    return Misuse(
+        f"{name} is given twice, under two different argument names; pass only one",
+        ErrorCode.INVALID_OPTION,
+    )
 
 
 def warns_of_bare_ms(function: F) -> F:
@@ -322,7 +325,9 @@ def resolved_names(given: Mapping[Any, Any], fields: tuple[str, ...]) -> dict[st
         name = key if key in fields else field_name(key)
         if name not in fields and name not in aliases.fields:
             known = ", ".join(alias_of(each) or each for each in fields)
-            raise Misuse(f"unknown field `{key}`; there are {known}", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                f"unknown field `{key}`; the valid fields are {known}", ErrorCode.INVALID_OPTION
+            )
         if name in named:
             raise _given_twice(name)
         is_duration = isinstance(value, str) and unit_of(aliases.fields.get(name, ""))

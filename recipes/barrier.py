@@ -82,7 +82,7 @@ class DoubleBarrier:
     def __init__(self, client: KeyStore, name: Text, participants: int) -> None:
         if not 1 <= participants <= PARTICIPANTS_MAX:
             raise Misuse(
-                f"participants {participants}; 1 to {PARTICIPANTS_MAX} are allowed",
+                f"participants must be from 1 to {PARTICIPANTS_MAX}, got {participants}",
                 ErrorCode.INVALID_OPTION,
             )
         self._client = client

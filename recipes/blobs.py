@@ -197,7 +197,7 @@ class BlobStore:
         with self._reaching():
             if not (self._is_remote or self._objects.has(_THERE)):
                 set_up = f"if it is new, set it up once: touch {self.location(_THERE)}"
-                raise FileNotFoundError(f"it seems not to be mounted; {set_up}")
+                raise FileNotFoundError(f"it does not appear to be mounted; {set_up}")
 
     def _abort_uploads(self, start: str, is_unwanted: Callable[[str], bool]) -> None:
         """End the unfinished uploads of killed writers, which S3 keeps but does not list."""

@@ -129,7 +129,7 @@ class _BlockLock:
             if not reply.succeeded:
                 raise NotHolder
         except (TimeoutError, Unavailable, MaybeDone):
-            log.warning("%r is released when the cluster answers again", block.hold.key)
+            log.warning("%r will be released when the cluster answers again", block.hold.key)
         except (SessionLost, NotHolder):
             if not is_quiet:
                 raise

@@ -229,7 +229,7 @@ class Consumer:
         self._check_own(item)
         steps = tuple(steps)
         if not any(_ends(step, item.key) for step in steps):
-            raise Misuse("no step deletes the item's key or gives it back")
+            raise Misuse("one of the steps must delete the item's key or give it back")
         writing = partial(self._client.txn, compare=[item.guard()], success=steps)
         while True:
             try:
@@ -341,7 +341,7 @@ def _json(result: object) -> msgspec.Raw:
     try:
         return msgspec.Raw(msgspec.json.encode(result))
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
-        raise Misuse(f"the result cannot be JSON: {error}") from error
+        raise Misuse(f"the result cannot be serialized as JSON: {error}") from error
 
 
 class _Shape:

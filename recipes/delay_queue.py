@@ -84,7 +84,8 @@ class DelayQueue(Queue):
         delay_ms = to_ms("delay", delay, delay_ms, 0)
         if min(delay_ms, at_unix_ms) < 0 or (first + (delay_ms > 0) + (at_unix_ms > 0)) > 1:
             raise Misuse(
-                f"at most one of first, delay_ms {delay_ms}, at_unix_ms {at_unix_ms}; not negative",
+                f"pass at most one of first, delay_ms ({delay_ms}) and at_unix_ms "
+                f"({at_unix_ms}); times must not be negative",
                 ErrorCode.INVALID_OPTION,
             )
         now = self.timer.now_unix_ms()

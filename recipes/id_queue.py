@@ -72,7 +72,7 @@ class IdQueue(Queue):
             if item is None:
                 continue  # it was completed or removed in the meantime
             if not replace or not await self._replaced(item, value):
-                raise AlreadyQueued(f"{name!r} is in the queue as {item}")
+                raise AlreadyQueued(f"{name!r} is already in the queue as {item}")
             return item
 
     async def find(self, name: str) -> str | None:
@@ -132,7 +132,7 @@ class IdQueue(Queue):
     def _index(self, name: str) -> bytes:
         if not name or "/" in name or len(name.encode()) > NAME_BYTES_MAX:
             raise Misuse(
-                f"item name {name[:80]!r}; 1 to {NAME_BYTES_MAX} bytes without a slash",
+                f"item name {name[:80]!r} must have 1 to {NAME_BYTES_MAX} bytes and no slash",
                 ErrorCode.INVALID_OPTION,
             )
         return self.prefix + b"name/" + name.encode() + b"/"

@@ -178,6 +178,8 @@ class Latch(View):
             if self._stops_on_error:
                 self._fatal = error
                 raise Misuse(f"a callback has failed: {error!r}") from error
-            log.exception("a callback of %s has failed; it takes part again", self._label)
+            log.exception(
+                "a callback of %s has failed; the latch rejoins the election", self._label
+            )
             return False
         return True

@@ -121,7 +121,7 @@ class ObjectStore:
                 return
             before, after = after, {m: page[f"Next{m}"] for m in marks if page.get(f"Next{m}")}
             if not after or after == before:
-                raise OSError("the server has cut a listing short, and does not continue it")
+                raise OSError("the server returned a truncated listing with no way to continue it")
 
 
 def error_text(error: Exception) -> str:

@@ -161,7 +161,7 @@ class Presence:
             if self._is_entering and not self.appearances:
                 raise
             if not is_closed(error):
-                log.warning("the key %r is not written again: %s", self.key, error)
+                log.warning("stopped trying to write the key %r: %s", self.key, error)
 
     async def _under_a_session(self) -> None:
         try:
@@ -179,7 +179,9 @@ class Presence:
         if not (self.appearances or self._is_patient):
             raise error  # to the program that enters
         if self._duty.failures == 1:
-            log.warning("the key %r may be gone, and is written again: %s", self.key, error)
+            log.warning(
+                "the key %r may have been deleted and will be written again: %s", self.key, error
+            )
 
     async def _restore(self, session: KeptLease, written: int) -> None:
         """Write the key again whenever it is deleted after the revision `written`."""

@@ -114,12 +114,12 @@ class QueueSettings(_QueueSettingsAliases):
     def __attrs_post_init__(self) -> None:
         if self.done_ttl_ms is not None and self.done_ttl_ms < DONE_TTL_MS_MIN:
             raise Misuse(
-                f"done_ttl_ms {self.done_ttl_ms}; must be at least {DONE_TTL_MS_MIN}, or None",
+                f"done_ttl_ms must be at least {DONE_TTL_MS_MIN}, or None; got {self.done_ttl_ms}",
                 ErrorCode.INVALID_OPTION,
             )
         if not 1 <= self.attempts_max <= ATTEMPTS_MAX:
             raise Misuse(
-                f"max_attempts {self.attempts_max}; 1 to {ATTEMPTS_MAX} are allowed",
+                f"max_attempts must be from 1 to {ATTEMPTS_MAX}, got {self.attempts_max}",
                 ErrorCode.INVALID_OPTION,
             )
 

@@ -70,7 +70,8 @@ class Registry:
         check_address(instance.address)
         if not 1 <= instance.weight <= WEIGHT_MAX:
             raise error_from(
-                ErrorCode.INVALID_OPTION, f"weight {instance.weight}; 1 to {WEIGHT_MAX} are allowed"
+                ErrorCode.INVALID_OPTION,
+                f"weight must be from 1 to {WEIGHT_MAX}, got {instance.weight}",
             )
         key = self._service(service) + instance.address.encode()
         return Presence(self._client, key, value, ttl_ms=ttl_ms)

@@ -177,5 +177,7 @@ class RWLock:
         reading = await self._client.get(key)
         if reading.kvs:
             raise Misuse(
-                "this session already reads, so it would wait for itself", ErrorCode.INVALID_OPTION
+                "this session already holds the read lock, so it would wait for itself; release "
+                "it first",
+                ErrorCode.INVALID_OPTION,
             )

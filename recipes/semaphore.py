@@ -52,7 +52,9 @@ class Semaphore:
 
     def __init__(self, client: KeyStore, name: Text, limit: int) -> None:
         if not 1 <= limit <= LIMIT_MAX:
-            raise Misuse(f"limit {limit}; 1 to {LIMIT_MAX} are allowed", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                f"limit must be from 1 to {LIMIT_MAX}, got {limit}", ErrorCode.INVALID_OPTION
+            )
         self._client = client
         self.limit = limit
         folder = line_of(name)

@@ -43,7 +43,7 @@ class ShardedQueue(Queue):
     ) -> None:
         if not 1 <= shards <= SHARDS_MAX:
             raise Misuse(
-                f"{shards} shards; 1 to {SHARDS_MAX} are allowed", ErrorCode.INVALID_OPTION
+                f"shards must be from 1 to {SHARDS_MAX}, got {shards}", ErrorCode.INVALID_OPTION
             )
         super().__init__(client, prefix, settings)
         self.shards = shards

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from coord.client.concurrency.portal import Portal
 
 STALE_S = 5.0  # members send news every second, and an election takes about two
-_FORKED = "an asyncio view does not follow in a forked process; open a new one there"
+_FORKED = "an asyncio view is not updated in a forked process; open a new one there"
 
 log = logging.getLogger("coord")
 
@@ -213,7 +213,7 @@ class View:
                 if events:
                     self._take(events)
             except Exception:
-                log.exception("%s could not handle a change, and goes on", self._label)
+                log.exception("%s could not handle a change; continuing", self._label)
             self._following.works()
             if self._has_warned:
                 self._report()
@@ -256,7 +256,7 @@ class View:
         silent_s = self._mirror.staleness.total_seconds()
         if silent_s < STALE_S:
             return None
-        return Unavailable(f"no news from the cluster for {silent_s:.0f} s", ErrorCode.TIMED_OUT)
+        return Unavailable(f"no message from the cluster for {silent_s:.0f} s", ErrorCode.TIMED_OUT)
 
     def _report(self) -> None:
         """Log the beginning and the end of staleness, once each."""
@@ -265,7 +265,7 @@ class View:
             return
         self._has_warned = error is not None
         if error is None:
-            log.info("%s is current again", self._label)
+            log.info("%s is up to date again", self._label)
         else:
             log.warning("%s may be out of date: %s", self._label, error)
         self._wake()

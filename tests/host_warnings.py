@@ -4,7 +4,7 @@ import json
 import re
 
 HOST_WARNING = re.compile(
-    "lacks CPU time|a slow disk|stalls of its disk|its event loop was blocked"
+    "lacks CPU time|a slow disk|disk stalls|its event loop was blocked"
     "|losing packets|packets are lost|of disk space left"
 )
 

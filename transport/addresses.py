@@ -65,7 +65,7 @@ def parse(text: str) -> Address:
         raise TransportError(f"cannot use {text!r}: {_EXPECTED}")
     port = port.lstrip("0") or "0" if is_number else port
     if is_number and (len(port) > len(str(_PORT_MAX)) or int(port) > _PORT_MAX):
-        raise TransportError(f"cannot use {text!r}: a port is at most {_PORT_MAX}")
+        raise TransportError(f"cannot use {text!r}: the port must be at most {_PORT_MAX}")
     return Address(text, host, int(port) if is_number else 0, is_tls=scheme == "tls")
 
 
@@ -153,7 +153,7 @@ def begin_to_connect(family: int, target: Any) -> network.socket:
             # minute.
             made.setsockopt(network.SOL_SOCKET, network.SO_LINGER, _RESET)
             raise OSError(
-                errno.ECONNREFUSED, "nobody listens there, and the connection has reached itself"
+                errno.ECONNREFUSED, "nothing is listening there (the socket connected to itself)"
             )
     except BaseException:
         made.close()
@@ -215,9 +215,13 @@ def reason_of(error: Exception) -> str:
 
 def _listen_locally(address: Address) -> network.socket:
     if _LOCAL is None:
-        raise TransportError(f"cannot listen on {address.text!r}: no local sockets here")
+        raise TransportError(
+            f"cannot listen on {address.text!r}: this platform has no local sockets"
+        )
     if address.path.startswith("@") and not _HAS_ABSTRACT_NAMES:
-        raise TransportError(f"cannot listen on {address.text!r}: only Linux has names with @")
+        raise TransportError(
+            f"cannot listen on {address.text!r}: only Linux supports socket names that start with @"
+        )
     target = local_target(address)
     made = network.socket(_LOCAL, network.SOCK_STREAM)
     try:
@@ -240,7 +244,7 @@ def _clear_path(probe_kind: network.socket, address: Address) -> None:
     except FileNotFoundError:
         return
     if not is_socket:
-        raise OSError(errno.EADDRINUSE, "a file that is no socket")
+        raise OSError(errno.EADDRINUSE, "the file exists and is not a socket")
     with network.socket(probe_kind.family, network.SOCK_STREAM) as probe:
         probe.settimeout(1.0)
         try:

@@ -27,10 +27,10 @@ SCRATCH_BYTES = 128 * 1024
 """Recommended buffer size for recv_into()."""
 
 _TLS_BEGINS = (21, 22)  # an alert, a handshake
-_ONLY_TLS = "this port speaks TLS: use tls:// instead of tcp://"
-_NO_TLS_THERE = "that port speaks no TLS: use tcp:// instead of tls://"
-_NOT_FOR_MEMBERS = "the certificate lacks the extended key usage serverAuth, which members have"
-_NO_MEMBER_THERE = "its certificate is for a page or a gateway, not for a member"
+_ONLY_TLS = "this port requires TLS: use tls:// instead of tcp://"
+_NO_TLS_THERE = "that port does not use TLS: use tcp:// instead of tls://"
+_NOT_FOR_MEMBERS = "the certificate lacks the extended key usage serverAuth, which members need"
+_NO_MEMBER_THERE = "its certificate is for a web page or a gateway, not for a member"
 
 
 class Incomplete(BlockingIOError):
@@ -288,7 +288,7 @@ class TlsStream:
             self._tls.write(refusal(_NOT_FOR_MEMBERS))
             with contextlib.suppress(OSError):
                 self._push_all()
-            raise StreamFault(f"is no member: {_NOT_FOR_MEMBERS}")
+            raise StreamFault(f"is not a member: {_NOT_FOR_MEMBERS}")
         self.identity = common_name(checked)
 
     def _watch(self, writes: bool) -> None:

@@ -130,9 +130,10 @@ def _load_own(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
     _mode_of(cert_file, "certificate")
     if mode & _OTHERS & ~_right_of_group(key_file):
         raise TransportError(
-            f"cannot use the private key {key_file!r}: others on this machine may read it "
-            f"(mode {mode:04o}); chmod 600 {key_file}, or for a secret of Kubernetes set "
-            "defaultMode: 0400, with fsGroup unless the pod runs as root; of Docker, mode: 0400"
+            f"cannot use the private key {key_file!r}: other users on this machine can read it "
+            f"(mode {mode:04o}); run chmod 600 {key_file}. For a Kubernetes secret, set "
+            "defaultMode: 0400, with fsGroup unless the pod runs as root. For a Docker secret, "
+            "set mode: 0400"
         )
 
     def refuse_to_ask() -> str:
@@ -145,7 +146,8 @@ def _load_own(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
             raise TransportError(
-                f"cannot use the certificate {cert_file!r}: {key_file!r} is another's private key"
+                f"cannot use the certificate {cert_file!r}: the private key {key_file!r} does "
+                "not match it"
             ) from error
         raise TransportError(
             f"cannot use the certificate {cert_file!r} with the private key {key_file!r}: "
@@ -168,15 +170,17 @@ def _load_authorities(context: ssl.SSLContext, ca_file: str) -> None:
         try:
             return context.load_verify_locations(cadata=ca_file)
         except (ssl.SSLError, TypeError) as error:
-            raise TransportError("cannot use the authorities: their PEM text is damaged") from error
+            raise TransportError(
+                "cannot use the CA certificates: their PEM text is damaged"
+            ) from error
     try:
         context.load_verify_locations(ca_file)
     except ssl.SSLError as error:
         raise TransportError(
-            f"cannot use the authorities {ca_file!r}: {_fault_in((ca_file, b'CERTIFICATE'))}"
+            f"cannot use the CA certificates {ca_file!r}: {_fault_in((ca_file, b'CERTIFICATE'))}"
         ) from error
     except OSError as error:
-        raise TransportError(f"cannot read the authorities {ca_file!r}: {error}") from error
+        raise TransportError(f"cannot read the CA certificates {ca_file!r}: {error}") from error
 
 
 def _authorities_in(ca_file: str) -> frozenset[bytes]:
@@ -188,7 +192,7 @@ def _authorities_in(ca_file: str) -> frozenset[bytes]:
         with open(ca_file, "rb") as file:
             return frozenset(_CERTIFICATE.findall(file.read()))
     except OSError as error:
-        raise TransportError(f"cannot read the authorities {ca_file!r}: {error}") from error
+        raise TransportError(f"cannot read the CA certificates {ca_file!r}: {error}") from error
 
 
 def _is_any_withdrawn(before: frozenset[bytes], now: frozenset[bytes]) -> bool:
@@ -210,7 +214,7 @@ def _fault_in(*files: tuple[str, bytes]) -> str:
         with open(path, "rb") as file:
             text = file.read()
         if kind + b"-----" not in text:
-            return f"{path!r} holds no {kind.decode()} in PEM form"
+            return f"{path!r} contains no {kind.decode()} in PEM format"
     return "it is damaged, or its type is not supported by the TLS library"
 
 

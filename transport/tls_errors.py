@@ -3,7 +3,7 @@
 import re
 import ssl
 
-_NOT_SIGNED = "its certificate is not signed by an authority trusted here"
+_NOT_SIGNED = "its certificate is not signed by a trusted certificate authority"
 _NOT_ACCEPTED = {
     10: "its certificate has expired",
     18: _NOT_SIGNED,
@@ -16,21 +16,21 @@ _NOT_ACCEPTED = {
 
 _REASONS = {
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it has sent no certificate",
-    "UNSUPPORTED_PROTOCOL": "it supports no TLS version of this side",
+    "UNSUPPORTED_PROTOCOL": "the two sides have no TLS version in common",
 }
 """By OpenSSL's error name."""
 
 _ALERTS = {
     "CERTIFICATE_REQUIRED": "it requires a certificate, and this side has none",
-    "UNKNOWN_CA": "it does not trust the authority of this side's certificate",
+    "UNKNOWN_CA": "it does not trust the certificate authority that signed this side's certificate",
     "CERTIFICATE_EXPIRED": "this side's certificate has expired",
     "UNSUPPORTED_CERTIFICATE": "this side's certificate is for another purpose",
     "BAD_CERTIFICATE": "it does not accept this side's certificate",
-    "PROTOCOL_VERSION": "it supports no TLS version of this side",
+    "PROTOCOL_VERSION": "the two sides have no TLS version in common",
 }
 """Messages for alerts of the other side, by the end of OpenSSL's names."""
 
-WITHDRAWN = "an authority was removed from the trusted ones, so the handshake must be repeated"
+WITHDRAWN = "a certificate authority is no longer trusted, so the handshake must be repeated"
 
 
 class StreamFault(OSError):

@@ -75,7 +75,7 @@ def connect(joined: zmq.Socket[bytes], address: str) -> None:
     port = address.rpartition(":")[2]
     if address.startswith("tcp://") and port.isdigit() and int(port) > _PORT_MAX:
         # ZeroMQ would silently use the number's low sixteen bits.
-        raise TransportError(f"cannot connect to {address!r}: a port is at most {_PORT_MAX}")
+        raise TransportError(f"cannot connect to {address!r}: the port must be at most {_PORT_MAX}")
     try:
         joined.connect(address)
     except (zmq.ZMQError, UnicodeError) as error:

@@ -159,7 +159,10 @@ class Listener:
             connection, len(payload), monotonic_ms()
         ):
             for stalled in buffers.stalled(monotonic_ms()):
-                self._end(stalled, "it does not read its answers, whose memory others need")
+                self._end(
+                    stalled,
+                    "it is not reading its responses, and other connections need the memory",
+                )
             return False
         connection.queue(self._header, payload)
         self._unsent.add(connection)

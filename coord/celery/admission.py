@@ -57,8 +57,8 @@ class Admission:
             found = await client.get(holds, prefix=True, limit=1)
             for kv in found.kvs:
                 log.warning(
-                    "the space is held by %r; no task starts until `coord backup copy` is complete,"
-                    " or after a restore until `coord backup release --space %s`",
+                    "the space is held by %r; no task starts until `coord backup copy` finishes "
+                    "or, after a restore, until you run `coord backup release --space %s`",
                     kv.key.decode(errors="replace"),
                     self._keys.prefix.decode(),
                 )

@@ -91,7 +91,7 @@ def beat_entries(entries: Iterable[Any], address: Address, app: Any) -> list[Bea
 
 def report_entry(name: str, error: Exception) -> None:
     """Log why an entry cannot run."""
-    log.error("beat: the entry %r cannot run; the others go on: %s", name, error)
+    log.error("beat: the entry %r cannot run; other entries are not affected: %s", name, error)
 
 
 def beat_entry(entry: Any, address: Address, app: Any) -> BeatEntry:
@@ -153,7 +153,7 @@ def ask(entry: Any, last_run_unix_ms: int) -> Answer:
         is_due, wait_s = entry.schedule.is_due(last_run_at)
         next_unix_ms = now_unix_ms + max(SOON_MS, wait_s * 1000)
     except Exception:  # whatever the class of an application raises
-        log.exception("beat: %r does not say when it is due; asking again later", entry.name)
+        log.exception("beat: cannot determine when %r is due; will retry later", entry.name)
         return Answer(is_due=False, next_unix_ms=unix_ms() + LATER_MS)
     if wait_s >= 1:  # both clocks were read, a moment apart
         next_unix_ms = round(next_unix_ms / 1000) * 1000

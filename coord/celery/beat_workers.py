@@ -66,7 +66,7 @@ class BeatWorkers:
         """Raise what has ended a part of it, or else RuntimeError; any thread may call this."""
         if self._ended is not None:
             self._ended.result()
-            raise RuntimeError("the worker that sends due tasks has ended")
+            raise RuntimeError("the worker that sends scheduled tasks has stopped")
 
     async def stop(self) -> None:
         """End the workers, and leave the space."""

@@ -153,8 +153,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             scheduled = run(self._broker.purge_delayed(queue))
         elif choice is None and (kept := len(run(self._broker.delayed(queue)))):
             log.warning(
-                "%d scheduled messages of queue %r are not purged, and will be delivered. The "
-                "transport option purge_scheduled=True deletes them too.",
+                "%d scheduled messages of queue %r were not purged and will be delivered. Set "
+                "the transport option purge_scheduled=True to delete them too.",
                 kept,
                 queue,
             )

@@ -245,7 +245,7 @@ class Consumer:
                 await self.flush()
         except TimeoutError:
             log.warning(
-                "the cluster does not answer; messages acknowledged last may be delivered again"
+                "the cluster does not answer; recently acknowledged messages may be delivered again"
             )
         self._watching.cancel()
         if self._moving is not None:

@@ -54,7 +54,7 @@ class LargeValues:
         if len(value) <= limit:
             return value
         if len(value) > LARGE_BYTES_MAX:
-            why = f"{len(value)} bytes; {LARGE_BYTES_MAX} are allowed"
+            why = f"{len(value)} bytes; the maximum is {LARGE_BYTES_MAX}"
             raise error_from(ErrorCode.VALUE_TOO_LARGE, why)
         name = owner + f"/{uuid4().hex}.{len(value)}".encode()
         keys = self._parts(name)

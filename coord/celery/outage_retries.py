@@ -64,7 +64,10 @@ def outage_s(options: Any) -> float:
     except (TypeError, ValueError):
         found = math.nan
     if not found >= 0:
-        raise Misuse(f"{OPTION} {given!r:.100}: seconds, from 0", ErrorCode.INVALID_OPTION)
+        raise Misuse(
+            f"{OPTION} must be a number of seconds, 0 or more; got {given!r:.100}",
+            ErrorCode.INVALID_OPTION,
+        )
     return found
 
 
@@ -79,7 +82,7 @@ def patience_s() -> float:
 
 async def patiently(work: Coroutine[Any, Any, R], wait_s: float, *, warn: bool = True) -> R:
     """Await a coroutine whose requests through a `PatientClient` wait for so long together."""
-    text = "a task waits for the cluster, which has not answered for %g s"
+    text = "a task is waiting for the cluster, which has not answered for %g s"
     warning = asyncio.get_running_loop().call_later(WARN_S, log.warning, text, WARN_S)
     if not warn:
         warning.cancel()
@@ -111,6 +114,6 @@ async def _outlast(request: Callable[..., Awaitable[R]], /, *args: Any, **option
     def warn_or_give_up(error: CoordError) -> None:
         if time.monotonic() + RETRY_S >= _until_s.get():
             raise error
-        log.warning("a task still waits for the cluster: %s", error)
+        log.warning("a task is still waiting for the cluster: %s", error)
 
     return await until_answered(attempt, warn_or_give_up)

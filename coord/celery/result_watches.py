@@ -78,7 +78,7 @@ class ResultWatches:
                 await watch()
 
         def warn(error: CoordError) -> None:
-            log.warning("results cannot be watched; trying again: %s", error)
+            log.warning("cannot watch for results; retrying: %s", error)
 
         with suppress(CoordError):  # the client was closed
             await keep_running(step, warn, on=CoordError)

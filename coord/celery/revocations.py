@@ -52,7 +52,11 @@ def revoked_by(exchange: str, message: Mapping[str, Any]) -> list[bytes]:
     try:
         command = loads(message["body"], kind, message["content-encoding"], accept={kind})
     except KombuError as error:
-        log.warning("if this command is a revocation, only running workers keep it: %s", error)
+        log.warning(
+            "cannot decode a control command; if it revokes a task, only running workers will "
+            "know: %s",
+            error,
+        )
         return []
     if not isinstance(command, dict) or command.get("destination") or command.get("pattern"):
         return []  # other workers are meant to run it

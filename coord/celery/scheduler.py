@@ -101,7 +101,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             try:
                 cluster.run(self._entries.plan(name, at_unix_ms, only_missed=True))
             except CoordError as error:
-                log.warning("beat: the next time of %r cannot be set: %s", entry.name, error)
+                log.warning("beat: cannot set the next run time of %r: %s", entry.name, error)
 
     def _is_timed_by_celery(self, entry: Any) -> bool:
         return entry.name in self._timed_by_celery

@@ -128,7 +128,7 @@ class UnsentMessages:
             elif (await self._client.delete(key)).deleted:  # else somebody has just published it
                 log.error("the tasks of %r are lost, because their keys were deleted", key)
         except (Refused, Misuse, msgspec.DecodeError) as error:
-            log.error("the tasks of %r cannot be sent, and are tried again: %s", key, error)
+            log.error("the tasks of %r cannot be sent; will retry: %s", key, error)
 
     async def _send(self, key: bytes, reference: bytes, portion: Sequence[OutgoingMessage]) -> None:
         sent = self._large.delete_with(key, reference)

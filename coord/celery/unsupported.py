@@ -12,7 +12,7 @@ from typing import Any
 from coord.errors import ErrorCode, Misuse
 
 EXCHANGE_TYPES = frozenset({"direct", "topic", "fanout"})
-_NO_LIMIT = "queues have no limit of their own"
+_NO_LIMIT = "queues have no individual size limit"
 _QUEUE_ARGUMENTS = {
     "x-dead-letter-exchange": "use `countdown` for delays, and `link_error` for failed tasks",
     "x-delivery-limit": "a message is delivered until it is acknowledged",
@@ -49,16 +49,16 @@ def check_queue(name: str, arguments: Mapping[str, Any], *, is_temporary: bool) 
 def check_consumer(arguments: Mapping[str, Any]) -> None:
     """Warn if a consumer would not be served as it asks."""
     if arguments.get("x-priority"):
-        _warn_once("x-priority", "the consumers of a queue are served alike")
+        _warn_once("x-priority", "all consumers of a queue have the same priority")
 
 
 def check_options(options: Mapping[str, Any], space: str) -> None:
     """Raise `Misuse` if transport options are meant to keep applications apart, and would not."""
     if options.get("global_keyprefix") and not space:
-        advice = "remove it, or keep applications apart with a space: coord://HOST/SPACE"
+        advice = "remove it, or give each application its own space: coord://HOST/SPACE"
         raise _refusal("the transport option global_keyprefix", advice)
     if options.get("queue_order_strategy", "round_robin") != "round_robin":
-        advice = "queues are served in turns; for priorities, see `lowest_priority_first`"
+        advice = "queues are served round-robin; for priorities, see `lowest_priority_first`"
         _warn_once("queue_order_strategy", advice)
 
 

@@ -63,7 +63,7 @@ def _warn_of_early_acks(sender: Any, **_: Any) -> None:
         more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
         acks_log.warning(
             "without acks_late, these tasks are lost if the worker dies while they run: %s%s. "
-            "Set acks_late=True on those that may run twice.",
+            "Set acks_late=True on tasks that are safe to run twice.",
             ", ".join(names[:NAMED_MAX]),
             more,
         )

@@ -71,7 +71,7 @@ TOKENS_MAX = 1_000  # members read all of them after each change
 _STRIPPED_AT_ONCE = limits.TXN_OPS_MAX - 2  # users that lose a role in one transaction
 _ACCESS = {access.name.lower(): access for access in Access}
 
-_PROVE = "to require log-ins, you must be logged in as root; nothing has changed"
+_PROVE = "to enable authentication, you must be logged in as root; nothing was changed"
 
 Edits = list[Put | DeleteRange]
 
@@ -199,7 +199,7 @@ class Auth:
         def changed(seen: _Seen) -> Edits:
             if password is None:
                 _protect_root(
-                    seen, name == ROOT, "root needs a password while log-ins are required"
+                    seen, name == ROOT, "root needs a password while authentication is enabled"
                 )
             user = replace(_user(name, seen.first(0)), edition=new_edition())
             return [*edits, Put(user_key(name), users.encode(user))]
@@ -215,7 +215,9 @@ class Auth:
         name = normal_name("user", name)
 
         def removed(seen: _Seen) -> Edits:
-            _protect_root(seen, name == ROOT, "root cannot be deleted while log-ins are required")
+            _protect_root(
+                seen, name == ROOT, "root cannot be deleted while authentication is enabled"
+            )
             _user(name, seen.first(0))
             return [DeleteRange(user_key(name)), DeleteRange(password_key(name))]
 
@@ -249,7 +251,9 @@ class Auth:
 
         def revoked(seen: _Seen) -> Edits:
             _protect_root(
-                seen, user == role == ROOT, "root needs the role root while log-ins are required"
+                seen,
+                user == role == ROOT,
+                "root needs the role root while authentication is enabled",
             )
             found = _user(user, seen.first(0))
             if role not in found.roles:
@@ -290,7 +294,9 @@ class Auth:
             if seen.first(1) is not None:
                 raise Refused(f"token {name!r} exists; revoke it, or choose another name")
             if seen.replies[2].count >= TOKENS_MAX:
-                raise Refused(f"there are {TOKENS_MAX} tokens; revoke some")
+                raise Refused(
+                    f"the limit of {TOKENS_MAX} tokens has been reached; revoke some first"
+                )
             return [Put(token_key(name), named_tokens.encode(record))]
 
         count = ops.get(TOKENS, prefix=True, count_only=True)
@@ -388,7 +394,9 @@ class Auth:
         def removed(seen: _Seen) -> Edits:
             nonlocal left
             _protect_root(
-                seen, name == ROOT, "the role root cannot be deleted while log-ins are required"
+                seen,
+                name == ROOT,
+                "the role root cannot be deleted while authentication is enabled",
             )
             if seen.first(0) is None:
                 raise error_from(ErrorCode.ROLE_NOT_FOUND, name)
@@ -561,7 +569,7 @@ class Auth:
             request = change(revision, stamp or now, *edits)
             if await self._write(request):
                 return
-        detail = "others kept changing users and roles"
+        detail = "other clients kept changing users and roles at the same time"
         raise error_from(ErrorCode.TOO_MANY_REQUESTS, detail)
 
     async def _write(self, request: Txn) -> bool:
@@ -589,7 +597,7 @@ def permission(
     """Return a permission for `Auth.add_role`; see `Auth.grant_permission` for the arguments."""
     kind = _ACCESS.get(access.lower()) if isinstance(access, str) else access
     if not isinstance(kind, Access):
-        detail = f"access {access!r:.100}; one of {', '.join(_ACCESS)}"
+        detail = f"invalid access {access!r:.100}; use one of {', '.join(_ACCESS)}"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     start, end = ops.key_range(key, range_end, prefix, from_key)
     if start >= SYSTEM:
@@ -633,7 +641,7 @@ def new_edition() -> int:
 def _check_count(seen: _Seen) -> None:
     count = seen.replies[0].count + seen.replies[1].count
     if count >= limits.USERS_MAX:
-        detail = f"{count} users and roles; {limits.USERS_MAX} are allowed"
+        detail = f"{count} users and roles; the maximum is {limits.USERS_MAX}"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
@@ -645,7 +653,9 @@ def _check_role(name: str, kv: KeyValue | None) -> None:
 def _check_root(seen: _Seen) -> None:
     root = seen.first(0)
     if root is None:
-        raise error_from(ErrorCode.ROOT_NOT_FOUND, "create it, with the role root")
+        raise error_from(
+            ErrorCode.ROOT_NOT_FOUND, "create the user root and grant it the role root"
+        )
     if ROOT not in users.decode(root.value).roles:
         raise error_from(ErrorCode.ROOT_NOT_READY)
 

@@ -31,7 +31,7 @@ if sys.platform == "darwin":
 
         def __init__(self) -> None:
             if not hasattr(select, "kqueue"):
-                raise OSError("gevent has taken kqueue away")
+                raise OSError("kqueue is not available after gevent's monkey patching")
             self._queue = Kqueue()
             self.descriptor = self._queue.fileno()
             self.close = self._queue.close

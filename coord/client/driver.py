@@ -44,8 +44,8 @@ from coord.transport.base import LinkEvent, TransportError
 MESSAGES_PER_TURN = 16  # then other callbacks of the event loop can run
 CLOSE_TIMEOUT_MS = 250.0
 _NEEDS_SELECTOR = (
-    "this event loop cannot wait for sockets, like the default one of Windows; "
-    "use asyncio.Runner(loop_factory=asyncio.SelectorEventLoop)"
+    "this event loop cannot wait for sockets (the default loop on Windows cannot); use "
+    "asyncio.Runner(loop_factory=asyncio.SelectorEventLoop)"
 )
 _RESTART_PAUSE_S = 0.1  # interval for checking whether the embedded store must be started
 _RESTART_PAUSE_S_MAX = 10.0  # the same interval if it cannot start

@@ -64,7 +64,9 @@ def connect(
         raise TypeError(f"connect() got an unexpected keyword argument {min(unknown)!r}")
     if read_from not in get_args(ReadFrom):
         allowed = " or ".join(get_args(ReadFrom))
-        raise Misuse(f"read_from {read_from!r}; allowed: {allowed}", ErrorCode.INVALID_OPTION)
+        raise Misuse(
+            f"invalid read_from {read_from!r}; allowed: {allowed}", ErrorCode.INVALID_OPTION
+        )
     check_timeout(timeout_ms)
     check_blocked(blocked_ms_max)
     endpoints, access = unpacked(endpoints, access, os.environ)

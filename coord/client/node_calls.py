@@ -276,7 +276,7 @@ class NodeCalls:
         from coord.config import MEMBER_NAME
 
         if not MEMBER_NAME.fullmatch(str(op.name)):
-            detail = f"name {op.name!r:.100}: up to 63 letters, digits, '.', '_', '-'"
+            detail = f"invalid name {op.name!r:.100}: use up to 63 letters, digits, '.', '_', '-'"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
         try:
             return await self._ask_leader(op, timeout_ms)

@@ -69,7 +69,7 @@ def key_bytes(key: Text) -> bytes:
         raise error_from(ErrorCode.EMPTY_KEY)
     if len(encoded) > limits.KEY_BYTES_MAX:
         raise error_from(
-            ErrorCode.KEY_TOO_LARGE, f"{len(encoded)} bytes; {limits.KEY_BYTES_MAX} are allowed"
+            ErrorCode.KEY_TOO_LARGE, f"{len(encoded)} bytes; the maximum is {limits.KEY_BYTES_MAX}"
         )
     return encoded
 
@@ -148,7 +148,8 @@ def put(
         value = text_bytes(value)
     if len(value) > limits.VALUE_BYTES_MAX:
         raise error_from(
-            ErrorCode.VALUE_TOO_LARGE, f"{len(value)} bytes; {limits.VALUE_BYTES_MAX} are allowed"
+            ErrorCode.VALUE_TOO_LARGE,
+            f"{len(value)} bytes; the maximum is {limits.VALUE_BYTES_MAX}",
         )
     if lease != 0:
         natural(lease=lease)
@@ -189,10 +190,10 @@ def get(
     start, end = key_range(key, range_end, prefix, from_key)
     beginning = value_prefix if type(value_prefix) is bytes else text_bytes(value_prefix)
     if len(beginning) > limits.KEY_BYTES_MAX:
-        detail = f"value_prefix has {len(beginning)} bytes; at most {limits.KEY_BYTES_MAX}"
+        detail = f"value_prefix has {len(beginning)} bytes; the maximum is {limits.KEY_BYTES_MAX}"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     if beginning and (keys_only or count_only):
-        detail = "value_prefix excludes keys_only and count_only"
+        detail = "value_prefix cannot be combined with keys_only or count_only"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     # Most reads give no number, and the check takes as long as all the rest.
     if limit is not _NOT_GIVEN or revision is not _NOT_GIVEN:
@@ -237,7 +238,8 @@ def claim(source: Text, target: Text, lease: int, limit: int = 1) -> Claim:
         raise error_from(ErrorCode.INVALID_OPTION, f"a claim needs a lease, got {lease}")
     if not 1 <= limit <= limits.CLAIM_KEYS_MAX:
         raise error_from(
-            ErrorCode.INVALID_OPTION, f"limit {limit}; 1 to {limits.CLAIM_KEYS_MAX} are allowed"
+            ErrorCode.INVALID_OPTION,
+            f"limit must be from 1 to {limits.CLAIM_KEYS_MAX}, got {limit}",
         )
     return Claim(key_bytes(source), key_bytes(target), lease, limit)
 
@@ -268,7 +270,7 @@ def txn(
     for part in (built.compare, built.success, built.failure):
         if len(part) > limits.TXN_OPS_MAX:
             raise error_from(
-                ErrorCode.TOO_MANY_OPS, f"{len(part)}; {limits.TXN_OPS_MAX} are allowed"
+                ErrorCode.TOO_MANY_OPS, f"got {len(part)}; the maximum is {limits.TXN_OPS_MAX}"
             )
     for condition in built.compare:
         if not isinstance(condition, Compare):
@@ -286,10 +288,10 @@ def grant(
     """Build a lease grant; see `Client.grant`."""
     ttl_ms = required("ttl", to_ms("ttl", ttl, ttl_ms))
     if not ttl_ms >= 1:
-        raise error_from(ErrorCode.INVALID_OPTION, f"ttl_ms {ttl_ms}; at least 1")
+        raise error_from(ErrorCode.INVALID_OPTION, f"ttl_ms must be at least 1, got {ttl_ms}")
     if ttl_ms > limits.LEASE_TTL_MS_MAX:
         raise error_from(
-            ErrorCode.LEASE_TTL_TOO_LARGE, f"{ttl_ms} ms; {limits.LEASE_TTL_MS_MAX} are allowed"
+            ErrorCode.LEASE_TTL_TOO_LARGE, f"{ttl_ms} ms; the maximum is {limits.LEASE_TTL_MS_MAX}"
         )
     natural(lease=lease)
     return LeaseGrant(ttl_ms, lease)
@@ -308,7 +310,7 @@ def check_nesting(request: Txn) -> None:
             steps = (*each.success, *each.failure)
             parts += len(each.compare) + len(steps)
             if parts > _PARTS_MAX:
-                detail = f"more than {_PARTS_MAX} compares and operations; split it"
+                detail = f"more than {_PARTS_MAX} compares and operations; split the transaction"
                 raise error_from(ErrorCode.REQUEST_TOO_LARGE, detail)
             if Txn in map(type, steps):
                 inner += [op for op in steps if type(op) is Txn]
@@ -325,7 +327,7 @@ def check_read(request: ReadOp) -> None:
         Misuse: it cannot be encoded, or does not fit into a message.
     """
     if (encoded_bytes := encodable_bytes(request)) > _READ_BYTES_MAX:
-        detail = f"{encoded_bytes} bytes; {_READ_BYTES_MAX} are allowed in a read"
+        detail = f"{encoded_bytes} bytes; the maximum for a read is {_READ_BYTES_MAX}"
         raise error_from(ErrorCode.REQUEST_TOO_LARGE, detail)
 
 
@@ -349,7 +351,7 @@ def size_bytes(request: WriteOp) -> int:
     if type(request) is Txn and encoded_bytes > limits.REQUEST_BYTES_MAX:
         raise error_from(
             ErrorCode.REQUEST_TOO_LARGE,
-            f"{encoded_bytes} bytes; {limits.REQUEST_BYTES_MAX} are allowed",
+            f"{encoded_bytes} bytes; the maximum is {limits.REQUEST_BYTES_MAX}",
         )
     return encoded_bytes
 
@@ -426,9 +428,13 @@ def total(prefix: Text, relation: Relation, number: int) -> Compare:
 def _compare(key: Text, target: CompareTarget, relation: str, value: bytes | int) -> Compare:
     result = _RELATIONS.get(relation)
     if result is None:
-        raise error_from(ErrorCode.INVALID_OPTION, f"relation {relation!r}; one of == != < >")
+        raise error_from(
+            ErrorCode.INVALID_OPTION, f"invalid relation {relation!r}; use one of == != < >"
+        )
     if type(value) is not bytes and (not isinstance(value, int) or abs(value) > _ID_MAX):
-        detail = f"{target.name.lower()} {value!r:.100}; must be a whole number of at most 63 bits"
+        detail = (
+            f"{target.name.lower()} must be a whole number of at most 63 bits, got {value!r:.100}"
+        )
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     return Compare(key_bytes(key), target, result, value)
 
@@ -441,7 +447,7 @@ def natural(**numbers: object) -> None:
     """
     for name, number in numbers.items():
         if not isinstance(number, int) or not 0 <= number <= _ID_MAX:
-            detail = f"{name} {number!r:.100}; must be a whole number from 0 to 2**63 - 1"
+            detail = f"{name} must be a whole number from 0 to 2**63 - 1, got {number!r:.100}"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 

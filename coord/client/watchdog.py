@@ -96,7 +96,7 @@ class Watchdog:
                 refuse_eventlet()
                 self._caller = start_on_spare_loop(self._run)
             except (Misuse, RuntimeError, OSError) as error:
-                self._fault = f"there is no thread for it: {error}"
+                self._fault = f"the thread could not be started: {error}"
         elif ttl_ms / CHECK_FRACTION < self._check_ms:
             self._caller.call_soon(self._woken.set)
 

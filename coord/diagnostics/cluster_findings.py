@@ -49,7 +49,7 @@ def cluster_findings(members: Sequence[Member], facts: ClusterFacts) -> Iterator
     names = {member.name for status in ours for member in status.members}
     strangers = {foreigner.name: foreigner for foreigner in foreigners(answers)}
     for name, foreigner in strangers.items():
-        helps = "to have it here, stop it, empty its data folder"
+        helps = "to use it in this cluster, stop it, empty its data folder"
         helps += f", run coord member replace {name}" if name in names else ""
         helps += " and start it as before" if name in names else " and start it with --join"
         yield error(f"member {name}", f"{foreigner}; {helps}")
@@ -103,17 +103,19 @@ def tolerance_text(statuses: Sequence[StatusReply], listed: Sequence[MemberState
     if spare < 0:
         missing = f": start {_and(silent)}" if silent else ""
         has_peers = any(status.peers for status in statuses)
-        missing += ", or fix the network if they run" if silent and has_peers else ""
+        missing += ", or fix the network if they are running" if silent and has_peers else ""
         return f"{there} of {len(voters)} voters answer; {needed} are needed{missing}"
     if spare == 0 and len(voters) > 2:
-        return f"{down}if one more member is lost, nothing can be written"
+        return f"{down}if one more member is lost, the cluster cannot accept writes"
     if spare == 0:
         counted = "1 voter" if len(voters) == 1 else "2 voters"
-        return f"{down}with {counted} the cluster survives the loss of none"
+        return f"{down}with {counted} the cluster cannot survive the loss of any member"
     left = [name for name in voters if name not in silent and name not in cut]
     text = f"{down}the cluster survives the loss of any {spare} of {_and(left)}"
     if len(voters) % 2 == 0 and not silent and not cut:
-        text += f": no more than with {len(voters) - 1} voters, so add one or remove one"
+        text += (
+            f": {len(voters) - 1} voters would tolerate as many failures, so add one or remove one"
+        )
     return text
 
 
@@ -177,11 +179,14 @@ def _silent(
             text += _contact_text(states.get(found.name)) or _last_contact(links, found.node)
             text += _turned_away(ours, found.name)
             if ACCEPTED_ONLY in member.error:
-                text += ". Its machine answers, but not its process: restart it"
+                text += (
+                    ". Its machine accepts connections, but the process does not respond: "
+                    "restart it"
+                )
         yield error(f"member {member.endpoint}", text)
     for name, state in states.items():
         if name not in told and not 0 <= state.silent_ms < SILENT_MS:
-            text = f"is not there{_contact_text(state)}{_turned_away(ours, name)}"
+            text = f"is unreachable{_contact_text(state)}{_turned_away(ours, name)}"
             yield error(f"member {name}", text)
 
 
@@ -191,7 +196,8 @@ def _out_of_reach(member: Member, found: MemberStatus, links: Links) -> Finding:
     text = f"this machine cannot reach it at {member.endpoint}: {why}"
     if ACCEPTED_ONLY in why:
         helps = (
-            "it takes no more clients, so raise its limit of open files (LimitNOFILE, ulimit -n)"
+            "it is not accepting new clients, so raise its limit of open files (LimitNOFILE, "
+            "ulimit -n)"
         )
     else:
         helps = "check its client address and firewalls"
@@ -210,9 +216,9 @@ def _contact_text(state: MemberState | None) -> str:
     if state is None:
         return ""
     if 0 <= state.silent_ms < SILENT_MS:
-        return ", and other members hear it: check its client address"
+        return ", but other members are in contact with it: check its client address"
     since = "never" if state.silent_ms < 0 else f"{span_text(state.silent_ms)} ago"
-    return f", heard by the leader {since}"
+    return f", last contact with the leader: {since}"
 
 
 def _turned_away(ours: Iterable[StatusReply], name: str) -> str:
@@ -222,8 +228,8 @@ def _turned_away(ours: Iterable[StatusReply], name: str) -> str:
     if not calls:
         return ""
     last = min(calls, key=lambda call: (not call.is_refused, call.ago_ms))
-    what = "was turned away" if last.is_refused else "waits to be let in"
-    return f". It came {span_text(last.ago_ms)} ago and {what}: {last.answer}"
+    what = "was rejected" if last.is_refused else "is waiting to be admitted"
+    return f". It tried to join {span_text(last.ago_ms)} ago and {what}: {last.answer}"
 
 
 def _newcomers(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> Iterator[Finding]:
@@ -245,8 +251,11 @@ def _newcomers(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> It
             )
             yield warning(about, text)
         else:
-            helps = f"coord member promote {state.name} gives it one, or says why not"
-            yield warning(about, f"has caught up, and has had no vote for {since}: {helps}")
+            helps = (
+                f"run coord member promote {state.name}, which promotes it or explains why it "
+                "cannot"
+            )
+            yield warning(about, f"has caught up, but has had no vote for {since}: {helps}")
     names = {state.name for state in listed} | {each.name for s in ours for each in s.members}
     strangers: dict[str, Caller] = {}
     for call in (call for status in ours for call in status.callers):
@@ -267,8 +276,12 @@ def _agreement(members: Sequence[Member], ours: Sequence[StatusReply]) -> Iterat
         yield error("cluster", f"members do not agree: {leader_text(known)}")
     elif ours and not ours[0].leader:
         since_ms = min(status.standing_ms for status in ours)
-        since = f"nobody has led for {span_text(since_ms)}" if since_ms >= 0 else "nobody leads"
-        yield error("cluster", f"{since}: nothing is written, no read is answered")
+        since = (
+            f"there has been no leader for {span_text(since_ms)}"
+            if since_ms >= 0
+            else "there is no leader"
+        )
+        yield error("cluster", f"{since}: the cluster cannot serve writes or reads")
 
 
 def _progress(
@@ -298,7 +311,9 @@ def _progress(
             and last.applied_index == status.applied_index
             and not (is_held_up(last) or lacks_cpu(last.machine))
         ):
-            text = f"is stuck, {entries}: it answers, and applies nothing. Restart it; if that does"
+            text = (
+                f"is stuck, {entries}: it responds but applies no entries. Restart it; if that does"
+            )
             helps = f"not help, stop it, run coord member replace {status.name}, empty its data"
             yield error(about, f"{text} {helps} folder and start it again")
         else:
@@ -322,7 +337,7 @@ def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Find
     """Yield findings about members whose data differs from that of the others."""
     if facts.keys_not_compared:
         text = f"{facts.keys_not_compared} keys were not compared between members"
-        yield note("cluster", f"{text}: coord doctor --compare does")
+        yield note("cluster", f"{text}: run coord doctor --compare to compare them")
     for name, why in facts.unhashed.items():
         yield note(f"member {name}", f"its data was not compared: {why}")
     by_digest: dict[bytes, list[str]] = {}
@@ -339,13 +354,15 @@ def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Find
     revision = next(iter(facts.hashes.values())).of_revision
     if len(groups[0]) == len(groups[1]):
         sides = " than ".join(_and(group) for group in groups[:2])
-        text = f"other keys or values on {sides}, as of revision {revision}: find out which are"
+        text = f"different keys or values on {sides}, as of revision {revision}: find out which are"
         helps = "right (coord get --serializable --endpoints), and replace the others"
         yield error("cluster", f"members have diverged: {text} {helps}: coord member replace")
         return
     for group in groups[1:]:
         for name in group:
-            text = f"has diverged: its keys or values as of revision {revision} are not those of"
+            text = (
+                f"has diverged: its keys or values as of revision {revision} differ from those of"
+            )
             helps = f"stop it, run coord member replace {name}, empty its data folder, start it"
             yield error(f"member {name}", f"{text} {_and(groups[0])}. To repair it, {helps} again")
 
@@ -357,14 +374,16 @@ def _disks(ours: Sequence[StatusReply]) -> Iterator[Finding]:
     names = {member.node: member.name for status in ours for member in status.members}
     short = {node for status in ours for node in status.short_of_space}
     for node in sorted(short):
-        text = "is short of disk space: no member accepts anything that grows"
-        text += " until there is room on it; free space there, purge a queue, or delete keys"
+        text = "is short of disk space: all members reject writes that add data"
+        text += " until it has room again; free space on its disk, purge a queue, or delete keys"
         yield error(f"member {names.get(node, f'{node:x}')}", text)
     for status in ours:
         about = f"member {status.name}"
         if not status.short_of_space:
             for alarm in status.alarms:
-                yield error(about, f"raises the alarm {alarm}: nothing that grows is accepted")
+                yield error(
+                    about, f"has raised the alarm {alarm}: writes that add data are rejected"
+                )
         is_full = "no_space" in dict(status.machine.troubles)
         room = status.disk_free_bytes - status.disk_reserve_bytes
         left_s = room / status.disk_shrinks_bytes_s if status.disk_shrinks_bytes_s > 0 else None
@@ -376,7 +395,9 @@ def _disks(ours: Sequence[StatusReply]) -> Iterator[Finding]:
             yield warning(about, text)
         elif left_s is not None and left_s < FULL_SOON_S:
             free, left = _mib(status.disk_free_bytes), span_text(int(1000 * left_s))
-            yield warning(about, f"has {free} of disk space left: enough for {left} at this pace")
+            yield warning(
+                about, f"has {free} of disk space left: enough for {left} at the current rate"
+            )
         for text in member_warnings(status):
             yield (error if text.startswith(MEMORY_ALARM) else warning)(about, text)
 
@@ -410,7 +431,9 @@ def _versions(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> Ite
     addresses = [member.client for status in ours for member in status.members]
     is_local = len(addresses) == 1 and addresses[0].startswith("ipc://")
     for each in version_findings("members", versions):
-        restart = "; `coord embedded stop` lets the next program start the embedded store anew"
+        restart = (
+            "; run `coord embedded stop`, and the next program will restart the embedded store"
+        )
         yield note(each.about, each.text + restart) if is_local else each
 
 
@@ -426,7 +449,7 @@ def version_findings(who: str, versions: Mapping[str, str]) -> Iterator[Finding]
     old = [name for name, version in versions.items() if version != newest]
     late = [_and(old)] if old else []
     late += ["this program"] if newest != VERSION else []
-    text = f"{who} and this program differ: {told} and here {VERSION}"
+    text = f"{who} and this program have different versions: {told} and here {VERSION}"
     yield note("versions", f"{text}; still to be updated: {' and '.join(late)}")
 
 

@@ -111,7 +111,7 @@ class Links:
         if silent_ms is None:
             return f"this is {name}"
         since = "never" if silent_ms < 0 else f"{span_text(silent_ms)} ago"
-        return f"{name} was last heard by the others {since}"
+        return f"last contact between {name} and the other members: {since}"
 
     def silent_ms(self, node: int) -> int | None:
         """Return how long ago a member was last heard by any other; None: nobody says."""

@@ -42,9 +42,11 @@ def _cut_off(links: Links, group: set[int]) -> Finding:
     subject, verb, them = ("member", "is", "it") if len(group) == 1 else ("members", "are", "them")
     text = f"{verb} cut off from {others}{_since(across)}{_why(across)}"
     if all(link.is_one_way and link.one in main for link in across):
-        text += f", though still hearing {'it' if len(main) == 1 else 'them'}"
-    after = f"the cluster goes on without {them}" if links.leader in main else "nobody leads"
-    helps = f"check the network between {addresses} and the others, and firewalls"
+        text += f", though still receiving messages from {'it' if len(main) == 1 else 'them'}"
+    after = (
+        f"the cluster continues without {them}" if links.leader in main else "there is no leader"
+    )
+    helps = f"check the network and firewalls between {addresses} and the others"
     return error(f"{subject} {names}", f"{text}; {after}. Keep the data, and {helps}")
 
 
@@ -52,16 +54,19 @@ def _broken(links: Links, link: Link) -> Finding:
     one, other = links.name(link.one), links.name(link.other)
     since = _since([link])
     if link.is_one_way:
-        text = f"{one} has not heard {other}{since}, though {other} hears {one}"
+        text = (
+            f"{one} has received nothing from {other}{since}, though {other} receives messages "
+            f"from {one}"
+        )
     else:
-        text = f"{joined((one, other))} have not heard each other{since}"
+        text = f"{joined((one, other))} have had no contact with each other{since}"
     text += _why([link])
     fatal = [node for node in sorted(links.alive) if not links.can_lead_without(node)]
     if fatal:
         stops = " or ".join(sorted(links.name(node) for node in fatal))
-        text += f"; if {stops} stops, nothing can be written"
+        text += f"; if {stops} stops, the cluster cannot accept writes"
     ends = joined(links.members[node].peer for node in (link.one, link.other))
-    return warning("network", f"{text}. Look at the network between {ends}, and at firewalls")
+    return warning("network", f"{text}. Check the network and firewalls between {ends}")
 
 
 def _since(links: list[Link]) -> str:
@@ -89,16 +94,16 @@ def _lossy(links: Links, starved: Collection[int]) -> Iterator[Finding]:
                 first, second = sorted((links.name(node), links.name(peer.node)))
                 shares[first, second] = max(peer.resent_share, shares.get((first, second), 0.0))
     for name in sorted(map(links.name, late)):
-        text = "lacks CPU time, and answers so late that packets are sent again"
+        text = "lacks CPU time, and responds so late that packets are retransmitted"
         yield warning(f"member {name}", f"{text}: {MORE_CPU}")
     if shares:
         listed = ", ".join(
             f"{first} and {second} ({share:.0%})"
             for (first, second), share in sorted(shares.items())
         )
-        text = f"packets are lost between {listed}: writes wait until they are sent again"
+        text = f"packets are lost between {listed}: writes are delayed by retransmissions"
         hosts = {urlsplit(member.peer).hostname or node for node, member in links.members.items()}
         where = (
             "the load of their machine" if len(hosts) == 1 else "cables, switches and their load"
         )
-        yield warning("network", f"{text}. Look at {where}")
+        yield warning("network", f"{text}. Check {where}")

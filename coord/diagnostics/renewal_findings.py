@@ -41,7 +41,7 @@ def _backup(backup: BackupStatus, now_ms: int) -> Iterator[Finding]:
         text = f"{name} {state}: {helps}. If it is no longer wanted: {drop}"
         yield warning("backup", text, backup.failure)
     elif unchecked_ms > CHECK_AGE_MS:
-        text = f"{name} has had no check for {span_text(unchecked_ms)}: run {verify} every day"
+        text = f"{name} has not been verified for {span_text(unchecked_ms)}: run {verify} every day"
         yield warning("backup", text)
     if backup.pruned_unix_ms:
         covered = span_text(max(0, now_ms - backup.pruned_unix_ms))
@@ -52,7 +52,7 @@ def _backup(backup: BackupStatus, now_ms: int) -> Iterator[Finding]:
         )
         yield warning("backup", text).named("shortened")
     if backup.faults:
-        helps = "names the faults, and the step that ends them"
+        helps = "lists the problems and how to fix them"
         yield warning("backup", f"the last check of {name} has failed: {verify} {helps}")
 
 
@@ -63,9 +63,13 @@ def certificate_findings(statuses: Sequence[StatusReply]) -> Iterator[Finding]:
         for file, ends_ms in status.certificates:
             left_ms = ends_ms - status.unix_ms
             if not ends_ms:
-                yield error(about, f"cannot read {file}, and would not start again: put it back")
+                yield error(
+                    about, f"cannot read {file}, so it would fail to restart: restore the file"
+                )
             elif left_ms < CERTIFICATE_WARNING_MS:
                 span = span_text(abs(left_ms))
-                when = f"expires in {span}" if left_ms > 0 else f"has expired {span} ago"
-                text = f"a certificate in {file} {when}: renew it, as with `coord cert renew`"
+                when = f"expires in {span}" if left_ms > 0 else f"expired {span} ago"
+                text = (
+                    f"a certificate in {file} {when}: renew it, for example with `coord cert renew`"
+                )
                 yield (error if left_ms < CERTIFICATE_ERROR_MS else warning)(about, text)

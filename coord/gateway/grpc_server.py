@@ -221,7 +221,7 @@ class _GrpcStream(Stream):
 
     def _turn_away(self, is_compressed: int, size: int) -> None:
         if is_compressed:
-            words = "grpc: compressed messages are not taken"
+            words = "grpc: compressed messages are not supported"
             self._refuse(Fault(Code.UNIMPLEMENTED, words))
         else:
             words = f"grpc: received message larger than max ({size} vs. {REQUEST_BYTES_MAX})"

@@ -24,7 +24,7 @@ _REFUSALS = {ErrorCode.PERMISSION_DENIED, ErrorCode.LOG_IN_NEEDED}
 
 _GAUGES: dict[str, tuple[str, Callable[[StatusReply], float]]] = {
     "etcd_server_has_leader": ("Whether the member knows a leader.", lambda s: bool(s.leader)),
-    "etcd_server_is_leader": ("Whether the member leads.", lambda s: s.leader == s.node),
+    "etcd_server_is_leader": ("Whether the member is the leader.", lambda s: s.leader == s.node),
     "etcd_server_proposals_committed_total": (
         "Entries of the log that are committed.", lambda s: s.commit_index,
     ),

@@ -27,9 +27,14 @@ _KIT = pytest.StashKey["Kit"]()
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Declare the settings."""
-    parser.addini("coord_app", "The App for the fixture `kit`, as for -A; switches the guard on.")
+    parser.addini(
+        "coord_app",
+        "The App for the `kit` fixture, as for -A. Also blocks access to real clusters.",
+    )
     parser.addini("coord_eager", "Whether `kit` runs jobs as they are enqueued.", "bool")
-    parser.addini("coord_check_failures", "Whether a job that fails unnoticed fails.", "bool")
+    parser.addini(
+        "coord_check_failures", "Whether an unnoticed job failure fails the test.", "bool"
+    )
 
 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
@@ -41,7 +46,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> Iterator[None]
 
 def pytest_configure(config: pytest.Config) -> None:
     """Declare the marker, and switch the guard on if this plugin was loaded late."""
-    config.addinivalue_line("markers", f"{_MARKER}: may use a real cluster of coord")
+    config.addinivalue_line("markers", f"{_MARKER}: allow this test to use a real coord cluster")
     config.pluginmanager.register(_Unnoticed(config))
     _guard(config)
 
@@ -52,7 +57,7 @@ def coord_app(pytestconfig: pytest.Config) -> "App":
     from coord.workers.facade.load import load_app
 
     if (guard := _guard(pytestconfig)) is None:
-        pytest.fail('name the App in the settings of pytest: coord_app = "shop.jobs:app"', False)
+        pytest.fail('set the App in your pytest configuration: coord_app = "shop.jobs:app"', False)
     # This import may create the Flask application of production, after a fixture has made its own.
     flask = sys.modules.get("coord.integrations.flask")
     with guard.reaching(guard.scratch), flask.keeping_applications() if flask else nullcontext():
@@ -186,4 +191,4 @@ class _Unnoticed(logging.Handler):
             for number, (test, text) in enumerate(self._reported):
                 shown = text if number < _TRACEBACKS_MAX else text.partition("\n")[0]
                 terminalreporter.line(f"{test}: {shown}")
-            terminalreporter.line("With coord_check_failures = true, such a test fails.")
+            terminalreporter.line("Set coord_check_failures = true to make these tests fail.")

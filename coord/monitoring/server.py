@@ -238,7 +238,9 @@ class _Handler(BaseHTTPRequestHandler):
         page = self.server.pages.get(parts.path)
         if page is None:
             known = ", ".join(sorted(self.server.pages))
-            self._send(Response(f"no such page; there are {known}\n", HTTPStatus.NOT_FOUND))
+            self._send(
+                Response(f"no such page; the available pages are {known}\n", HTTPStatus.NOT_FOUND)
+            )
         elif self.command != "GET":
             self._send(Response("Method Not Allowed\n", HTTPStatus.METHOD_NOT_ALLOWED))
         else:

@@ -4,7 +4,7 @@ import errno
 import os
 import sys
 
-NO_SYNC_WARNING = "writes are not synced; if this machine crashes, data are lost or damaged"
+NO_SYNC_WARNING = "writes are not synced; if this machine crashes, data can be lost or damaged"
 
 if sys.platform == "darwin":
     import fcntl

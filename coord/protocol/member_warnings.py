@@ -13,8 +13,8 @@ MORE_CPU = "raise its CPU limit, or move other work off its machine"
 _FORESIGHT_S = 86_400
 MEMORY_ALARM = "refuses writes that need more memory"
 EXPOSED_PAGE = (
-    "this is a member's certificate, so whoever takes its key can read and change all data; use "
-    "one from `coord cert issue NAME --server`"
+    "this is a member's certificate, so anyone who obtains its key can read and change all "
+    "data; use one from `coord cert issue NAME --server`"
 )
 MORE_FILES = "raise its limit of open files (LimitNOFILE of systemd, ulimit -n)"
 
@@ -42,10 +42,13 @@ def machine_warnings(machine: MachineStatus, sync_ms: float) -> list[str]:
     found = []
     if "no_space" in troubles:
         text = f"has had no disk space{where} for {span_text(troubles['no_space'])}"
-        found.append(f"{text}: free some or enlarge the disk, and it catches up by itself")
+        found.append(
+            f"{text}: free some space or enlarge the disk, and the member will catch up "
+            "automatically"
+        )
     is_delayed = sync_ms > SLOW_SYNC_MS or "slow_disk" in troubles or "lossy_links" in troubles
     if is_delayed and lacks_cpu(machine):
-        text = f"lacks CPU time: it has waited for a processor {machine.cpu_wait_share:.0%} of the"
+        text = f"lacks CPU time: it has waited for a CPU {machine.cpu_wait_share:.0%} of the"
         found.append(f"{text} time, which delays its writes and messages; {MORE_CPU}")
     elif sync_ms > SLOW_SYNC_MS:
         since_ms = machine.slow_disk_ms
@@ -53,13 +56,15 @@ def machine_warnings(machine: MachineStatus, sync_ms: float) -> list[str]:
         took = f"take {sync_ms / 2:.0f} ms or more; iostat -x 1 shows its load"
         found.append(f"{text}: half of the writes to its log{where} {took}")
     elif "slow_disk" in troubles:
-        text = f"has had stalls of its disk{where} for {span_text(troubles['slow_disk'])}"
+        text = f"has had disk stalls{where} for {span_text(troubles['slow_disk'])}"
         found.append(f"{text}: iostat -x 1 shows its load")
     if "lossy_links" in troubles and not lacks_cpu(machine):
         text = f"has been losing packets to other members for {span_text(troubles['lossy_links'])}"
         found.append(f"{text}: ip -s link shows the errors of its interfaces")
     if "crowded" in troubles:
-        found.append(f"has turned clients away for {span_text(troubles['crowded'])}: {MORE_FILES}")
+        found.append(
+            f"has been rejecting clients for {span_text(troubles['crowded'])}: {MORE_FILES}"
+        )
     elif machine.files_max and machine.files_open > FILES_SHARE * machine.files_max:
         text = f"has {machine.files_open} of {machine.files_max} files and connections open"
         found.append(f"{text}: {MORE_FILES}")
@@ -73,13 +78,16 @@ def _lack_of_memory(machine: MachineStatus) -> str:
     used_bytes, left_bytes = machine.memory_bytes, machine.memory_left_bytes
     data_bytes, most_bytes = machine.data_bytes, machine.data_limit_bytes
     holds = f"holds {_mib(data_bytes)} of data, and the members' memory allows {_mib(most_bytes)}"
-    helps = "start workers, delete keys, keep results for a shorter time, or give the members more"
+    helps = (
+        "start workers, delete keys, keep results for a shorter time, or give the members more "
+        "memory"
+    )
     if machine.memory_alarm:
-        whose = ", also those of workers" if machine.memory_alarm > 1 else ""
+        whose = ", including writes from workers" if machine.memory_alarm > 1 else ""
         return f"{MEMORY_ALARM}{whose}. It {holds}: {helps}"
     if 0 <= left_bytes < MEMORY_SHARE * used_bytes:
         text = f"uses {_mib(used_bytes)} of memory, and only {_mib(left_bytes)} are left"
-        return f"{text}: give it more, or the system ends it"
+        return f"{text}: give it more memory, or the operating system will kill it"
     if machine.unpacked_keys > 2 * UNPACKED_KEYS:
         helps += f"; or lower --unpacked-keys ({machine.unpacked_keys:,} keys are not packed)"
     if most_bytes:
@@ -88,7 +96,10 @@ def _lack_of_memory(machine: MachineStatus) -> str:
         left_bytes = most_bytes - data_bytes
     if 0 <= left_bytes < machine.keys_grow_bytes_s * _FORESIGHT_S:
         left = span_text(round(1000 * left_bytes / machine.keys_grow_bytes_s))
-        return f"has memory for {_mib(left_bytes)} more, enough for {left} at this pace: {helps}"
+        return (
+            f"has memory for {_mib(left_bytes)} more, enough for {left} at the current rate: "
+            f"{helps}"
+        )
     return ""
 
 

@@ -35,7 +35,9 @@ class RaftSettings:
         if self.cluster <= 0 or self.node <= 0:
             raise error_from(ErrorCode.INVALID_OPTION, "cluster and node must be positive")
         if not 0 < self.heartbeat_ticks < self.election_ticks:
-            raise error_from(ErrorCode.INVALID_OPTION, "0 < heartbeat_ticks < election_ticks")
+            raise error_from(
+                ErrorCode.INVALID_OPTION, "heartbeat_ticks must be above 0 and below election_ticks"
+            )
         bounds = (
             self.append_bytes_max,
             self.append_inflight_max,

@@ -52,7 +52,7 @@ def decoder(kind: Any, files: Mapping[int, PartFile]) -> msgspec.msgpack.Decoder
 
     def find(_kind: type, file_id: int) -> PartFile:
         if file_id not in files:
-            raise ValueError(f"it names the unknown part file {file_id}")
+            raise ValueError(f"it refers to the unknown part file {file_id}")
         return files[file_id]
 
     return msgspec.msgpack.Decoder(kind, dec_hook=find)

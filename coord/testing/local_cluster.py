@@ -129,7 +129,7 @@ def started_cluster(
     try:
         wait_for(lambda: ready_file.exists() or process.poll() is not None, READY_S, cluster.log)
         if process.poll() is not None:
-            raise TimeoutError(f"coord up ended with {process.returncode}: {cluster.log()}")
+            raise TimeoutError(f"coord up exited with status {process.returncode}: {cluster.log()}")
         yield cluster
     finally:
         stop(process)

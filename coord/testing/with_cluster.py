@@ -17,7 +17,11 @@ from coord.testing.local_cluster import started_cluster
 
 @click.command()
 @click.option("--nodes", type=click.IntRange(1, 9), default=3, show_default=True)
-@click.option("--data-dir", type=click.Path(path_type=Path, file_okay=False), help="Kept if given.")
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Keep the data in this folder after the command ends.",
+)
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 def main(nodes: int, data_dir: Path | None, command: tuple[str, ...]) -> None:
     """Run COMMAND with a new cluster at COORD_ENDPOINTS."""

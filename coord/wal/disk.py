@@ -414,8 +414,8 @@ def _take_lock(fd: int, path: str, *, is_exclusive: bool) -> None:
             raise
         holder = os.pread(fd, 32, 0).decode("ascii", "replace").strip() or "unknown"
         raise Unavailable(
-            f"data directory {path} is in use by process {holder}; "
-            "one directory serves one node at a time"
+            f"data directory {path} is in use by process {holder}; only one node can use it at a "
+            "time"
         ) from error
 
 

@@ -48,7 +48,7 @@ def decode_identity(data: Buffer) -> tuple[Identity, int]:
         raise Corruption("identity file has the wrong length")
     magic, version, zero, cluster, node, log, more = _FILE.unpack_from(data)
     if magic != MAGIC:
-        raise Corruption("this is no identity file")
+        raise Corruption("this is not an identity file")
     if version != FORMAT_VERSION:
         raise Corruption(f"identity format {version}; this build reads {FORMAT_VERSION}")
     stored = int.from_bytes(data[IDENTITY_BYTES - 4 :], "little")

@@ -33,7 +33,7 @@ class LogImage:
             Corruption: it is invalid at this position; the message says what is wrong, not where.
         """
         if self.sealed:
-            raise Corruption("a sealed segment continues")
+            raise Corruption("a sealed segment contains more data")
         if isinstance(item, Entry):
             self._apply_entry(item)
         elif isinstance(item, HardState):

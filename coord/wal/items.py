@@ -107,7 +107,7 @@ def decode_items(body: memoryview) -> Iterator[Item]:
 def _decode_entry(body: memoryview, offset: int) -> tuple[Item, int]:
     start = offset + _ENTRY.size
     if start > len(body):
-        raise Corruption("entry is cut short")
+        raise Corruption("entry is truncated")
     _, number, payload_bytes, index, term = _ENTRY.unpack_from(body, offset)
     end = start + payload_bytes
     kind = _ENTRY_KINDS.get(number)
@@ -121,7 +121,7 @@ def _decode_entry(body: memoryview, offset: int) -> tuple[Item, int]:
 def _decode_hard_state(body: memoryview, offset: int) -> tuple[Item, int]:
     end = offset + _HARD_STATE.size
     if end > len(body):
-        raise Corruption("hard state is cut short")
+        raise Corruption("hard state is truncated")
     _, term, vote, commit = _HARD_STATE.unpack_from(body, offset)
     if max(term, vote, commit) > INTEGER_MAX:
         raise Corruption("hard state has a number out of range")
@@ -131,7 +131,7 @@ def _decode_hard_state(body: memoryview, offset: int) -> tuple[Item, int]:
 def _decode_mark(body: memoryview, offset: int) -> tuple[Item, int]:
     start = offset + _MARK.size
     if start > len(body):
-        raise Corruption("snapshot mark is cut short")
+        raise Corruption("snapshot mark is truncated")
     _, keep, body_bytes = _MARK.unpack_from(body, offset)
     end = start + body_bytes
     if keep > 1 or body_bytes > _MARK_BYTES_MAX or end > len(body):

@@ -69,10 +69,10 @@ def decode_origin(data: Buffer) -> Origin:
         Corruption: it is invalid; the message says what is wrong, not where.
     """
     if len(data) < _HEAD.size + _CHECKSUM_BYTES:
-        raise Corruption("cut short")
+        raise Corruption("truncated")
     magic, version, body_bytes = _HEAD.unpack_from(data)
     if magic != MAGIC:
-        raise Corruption("not such a file")
+        raise Corruption("wrong file type")
     if version != FORMAT_VERSION:
         raise Corruption(f"format {version}; this build reads {FORMAT_VERSION}")
     end = _HEAD.size + body_bytes

@@ -55,7 +55,7 @@ def verify_parts(file: ReadableFile, file_id: int, offset: int, stop: int) -> It
         if len(block) < size_bytes:
             block = memoryview(file.read(offset, max(size_bytes, _READ_BYTES)))
         if block[: _HEADER.size] != _header(file_id, offset, block[_HEADER.size : size_bytes]):
-            raise Corruption(f"at {offset}: a part is cut short or damaged")
+            raise Corruption(f"at {offset}: a part is truncated or damaged")
         offset, block = offset + size_bytes, block[size_bytes:]
         yield offset
 
@@ -79,7 +79,7 @@ class OpenPartFile:
             header, data = found[: _HEADER.size], found[_HEADER.size :]
             if header == _header(self._id, offset, data):
                 return data
-            problem = "a part is cut short or damaged"
+            problem = "a part is truncated or damaged"
         raise DamagedPart(f"{part_name(self._id)}: at {offset}: {problem}")
 
     def verify(self, offset: int, stop: int) -> None:

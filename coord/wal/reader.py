@@ -135,7 +135,7 @@ def _read_head(name: str, data: bytes, identity: Identity, log: int, number: int
         raise Corruption(f"{name} at 0: {error}") from error
     found = (head.cluster, head.node, head.log, head.number)
     if found != (identity.cluster, identity.node, log, number):
-        raise Corruption(f"{name}: segment of another log, or under another's name")
+        raise Corruption(f"{name}: the segment belongs to another log, or was renamed")
     return head
 
 
@@ -144,8 +144,8 @@ def _check_seam(number: int, data: bytes, scanned: _Scanned, head: SegmentHead) 
     name = segment_name(number)
     if scanned.end != head.previous_end or scanned.link != head.link:
         raise Corruption(
-            f"{name} at {scanned.end}: record {scanned.link.sequence} is damaged or missing; "
-            f"the segment went on to {head.previous_end}"
+            f"{name} at {scanned.end}: record {scanned.link.sequence} is damaged or missing; the "
+            f"segment originally ended at {head.previous_end}"
         )
     # There may be a complete or partial seal, and then only zero bytes.
     if data[scanned.end + SEAL_RECORD_BYTES :].strip(b"\0"):
@@ -165,9 +165,9 @@ def _check_end(number: int, scanned: _Scanned, image: LogImage, watermark: Water
         raise Corruption(f"{segment_name(number + 1)}: segment is missing")
     if scanned.link.sequence <= watermark.sequence:
         raise Corruption(
-            f"{segment_name(number)} at {scanned.end}: cut short, zeroed or an older copy: it ends "
-            f"at record {scanned.link.sequence - 1} (entry {image.last_index}), but was durable up "
-            f"to record {watermark.sequence} (entry {watermark.last_index})"
+            f"{segment_name(number)} at {scanned.end}: truncated, zeroed or an older copy: it "
+            f"ends at record {scanned.link.sequence - 1} (entry {image.last_index}), but was "
+            f"durable up to record {watermark.sequence} (entry {watermark.last_index})"
         )
 
 

@@ -150,8 +150,8 @@ def decode(data: Buffer, offset: int, link: Link) -> tuple[memoryview, Header]:
     if header is None:
         raise Corruption("record header is damaged")
     if not header.follows(link):
-        raise Corruption(f"record {header.sequence} found where {link.sequence} belongs")
+        raise Corruption(f"record {header.sequence} found where {link.sequence} was expected")
     body = decode_body(data, offset, header)
     if body is None:
-        raise Corruption(f"body of record {header.sequence} is cut short or damaged")
+        raise Corruption(f"body of record {header.sequence} is truncated or damaged")
     return body, header

@@ -52,7 +52,7 @@ def recover_log(
     name = segment_name(numbers[-1])
     if found.is_torn and not found.is_confirmed and len(found.last_data) < fill_bytes:
         # A folder of an older version has no high-water mark, but a new segment is longer.
-        raise Corruption(f"{name} at {found.end}: cut short")
+        raise Corruption(f"{name} at {found.end}: truncated")
     file = disk.open(name)
     note = _repair_tail(disk, name, file, found, fill_bytes)
     if not found.is_confirmed and WATERMARK_NAME in disk.list():
@@ -68,7 +68,7 @@ def _repair_tail(disk: Disk, name: str, file: File, found: LogRead, fill_bytes: 
     if found.is_torn:
         rest = found.last_data[found.end :].rstrip(b"\0")
         note = (
-            f"{name} at {found.end}: cut {len(rest)} bytes of a write that never finished; "
+            f"{name} at {found.end}: removed {len(rest)} bytes of a write that never finished; "
             f"kept in {name}.torn"
         )
         replace_file(disk, f"{name}.torn", rest)

@@ -65,7 +65,9 @@ def salvage(disk: ReadableDisk, *, checks_parts: bool = True) -> Salvaged:
         elif isinstance(item, Marked) and item.mark == image.mark:
             image.apply(item)  # one from a leader has discarded the entries after it
     if not image.last_index:
-        raise Corruption("neither a whole snapshot nor the start of the log is left: use a backup")
+        raise Corruption(
+            "neither a complete snapshot nor the start of the log is left: use a backup"
+        )
     return Salvaged(cluster, image, max(reached_index, image.last_index))
 
 

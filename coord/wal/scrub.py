@@ -94,7 +94,7 @@ class Scrubber:
         for file_id, part in parts.items():
             with self._open(part_name(file_id)) as file:
                 if file.size_bytes != part.size_bytes:
-                    raise Corruption("cut short or replaced")
+                    raise Corruption("truncated or replaced")
                 if left_bytes > 0 and file_id in self._unverified:
                     start = self._unverified.pop(file_id)
                     stop = min(start + left_bytes, part.size_bytes)
@@ -106,11 +106,11 @@ class Scrubber:
     def _check_owner(self, log: int) -> None:
         with self._open(IDENTITY_NAME) as file:
             if decode_identity(file.read(0, IDENTITY_BYTES + 1)) != (self._identity, log):
-                raise Corruption("replaced by that of another folder")
+                raise Corruption("replaced by a file from another folder")
         if self._has_origin:
             with self._open(ORIGIN_NAME) as file:
                 if decode_origin(file.read(0, file.size_bytes)).node != self._identity.node:
-                    raise Corruption("replaced by that of another folder")
+                    raise Corruption("replaced by a file from another folder")
 
     def _check_files(self, first_segment: int, end: LogEnd, snapshot: SnapshotMark | None) -> None:
         for number in range(first_segment, end.segment + 1):
@@ -118,11 +118,11 @@ class Scrubber:
         with self._open(segment_name(end.segment)) as file:
             header = record.decode_header(file.read(end.last_record, record.HEADER_BYTES), 0)
             if header is None or header.next_link() != end.link or file.size_bytes < end.offset:
-                raise Corruption("cut short or replaced: its newest record is missing")
+                raise Corruption("truncated or replaced: its newest record is missing")
         if snapshot is not None:
             with self._open(snapshot.name) as file:
                 if read_digest(file) != snapshot.digest:
-                    raise Corruption("cut short or replaced")
+                    raise Corruption("truncated or replaced")
 
     def _verify(
         self, first_segment: int, end: LogEnd, snapshot: SnapshotMark | None

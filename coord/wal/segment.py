@@ -102,10 +102,10 @@ def decode_head(data: Buffer) -> SegmentHead:
         Corruption: they are no segment head of this format; says what is wrong, not where.
     """
     if len(data) < HEAD_BYTES:
-        raise Corruption("segment head is cut short")
+        raise Corruption("segment head is truncated")
     magic, version, previous, *numbers, zero = _HEAD.unpack_from(data)
     if magic != MAGIC:
-        raise Corruption("this is no log segment")
+        raise Corruption("this is not a log segment")
     if version != FORMAT_VERSION:
         raise Corruption(f"segment format {version}; this build reads {FORMAT_VERSION}")
     if zlib.crc32(data[: HEAD_BYTES - 4]) != int.from_bytes(data[76:80], "little") or zero:
@@ -143,10 +143,12 @@ def is_torn(data: Buffer, offset: int, link: Link) -> bool:
         raise Corruption(f"record {link.sequence} is damaged: a later record follows at {later}")
     header = record.decode_header(data, offset)
     if header is not None and not header.follows(link):
-        raise Corruption(f"record {header.sequence} found where {link.sequence} belongs")
+        raise Corruption(f"record {header.sequence} found where {link.sequence} was expected")
     extent = record.HEADER_BYTES + (header.padded_bytes if header is not None else 0)
     if not _has_missing_sector(data, offset, extent):
-        raise Corruption(f"record {link.sequence} is damaged, and not by a write cut short")
+        raise Corruption(
+            f"record {link.sequence} is damaged, and an interrupted write cannot explain it"
+        )
     return True
 
 

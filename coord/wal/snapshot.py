@@ -143,17 +143,17 @@ def read_head(file: ReadableFile) -> SnapshotHead:
     """
     fixed = file.read(0, _HEADER.size)
     if len(fixed) < _HEADER.size:
-        raise Corruption("snapshot header is cut short")
+        raise Corruption("snapshot header is truncated")
     magic, version, meta_bytes, cluster = _HEADER.unpack(fixed)
     if magic != MAGIC:
-        raise Corruption("this is no snapshot file")
+        raise Corruption("this is not a snapshot file")
     if not FORMAT_VERSION <= version <= LEAN_VERSION:
         raise Corruption(f"snapshot format {version}; this build reads {LEAN_VERSION}")
     if meta_bytes > _META_BYTES_MAX:
         raise Corruption("snapshot header is damaged")
     rest = file.read(_HEADER.size, meta_bytes + _CHECKSUM_BYTES)
     if len(rest) < meta_bytes + _CHECKSUM_BYTES:
-        raise Corruption("snapshot header is cut short")
+        raise Corruption("snapshot header is truncated")
     encoded = rest[:meta_bytes]
     if zlib.crc32(encoded, zlib.crc32(fixed)) != int.from_bytes(rest[meta_bytes:], "little"):
         raise Corruption("snapshot header is damaged")
@@ -193,7 +193,7 @@ def read_chunks(file: ReadableFile, *, is_loading: bool = False) -> Iterator[byt
     while True:
         fixed = file.read(offset, _CHUNK.size)
         if len(fixed) < _CHUNK.size:
-            raise Corruption(f"at {offset}: snapshot is cut short")
+            raise Corruption(f"at {offset}: snapshot is truncated")
         chunk_bytes, checksum = _CHUNK.unpack(fixed)
         if chunk_bytes == 0:
             break
@@ -201,7 +201,7 @@ def read_chunks(file: ReadableFile, *, is_loading: bool = False) -> Iterator[byt
             raise Corruption(f"at {offset}: snapshot chunk is damaged")
         chunk = file.read(offset + _CHUNK.size, chunk_bytes)
         if len(chunk) < chunk_bytes or zlib.crc32(chunk) != checksum:
-            raise Corruption(f"at {offset}: snapshot chunk is cut short or damaged")
+            raise Corruption(f"at {offset}: snapshot chunk is truncated or damaged")
         if is_hashed:
             digest.update(fixed)
             digest.update(chunk)

@@ -384,7 +384,7 @@ class SnapshotFiles:
 
     def _open_checked(self, mark: SnapshotMark) -> File:
         if mark.name not in self._disk.list():
-            raise Corruption(f"{mark.name}: the snapshot the log names is missing")
+            raise Corruption(f"{mark.name}: the snapshot that the log refers to is missing")
         file = self._disk.open(mark.name)
         try:
             head = read_head(file)
@@ -394,7 +394,7 @@ class SnapshotFiles:
             raise Corruption(f"{mark.name} at 0: {error}") from error
         if found != (self._identity.cluster, mark.meta, mark.size_bytes, mark.digest):
             file.close()
-            raise Corruption(f"{mark.name}: not the snapshot the log names")
+            raise Corruption(f"{mark.name}: not the snapshot that the log refers to")
         return file
 
 

@@ -62,9 +62,14 @@ class BatchGate(Gate):
         self._counted = Epoch(0, 0)
         for leaf in leaves(condition):
             if isinstance(leaf, Size) and leaf.items.encode() != queue.ready:
-                raise NeverOpens(f"in batches of {queue.ready!r}, {leaf} would open only once")
+                raise NeverOpens(
+                    f"a batch gate on {queue.ready!r} must open repeatedly, but {leaf} would "
+                    "open only once"
+                )
             if isinstance(leaf, Time) and leaf.at_unix_ms:
-                raise NeverOpens(f"in batches, {leaf} would open only once")
+                raise NeverOpens(
+                    f"a batch gate must open repeatedly, but {leaf} would open only once"
+                )
 
     def guard(self) -> Compare:
         """Return the condition that makes a transaction fail once another batch was let through.

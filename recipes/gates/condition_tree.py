@@ -60,7 +60,7 @@ def shape_error(condition: object, leaves_max: int) -> str:
                 return f"{each.kind} of nothing"
         level = [part for each in inner for part in each.of]
     count = len(leaves(condition))
-    return f"{count} conditions; {leaves_max} are allowed" if count > leaves_max else ""
+    return f"{count} conditions; the maximum is {leaves_max}" if count > leaves_max else ""
 
 
 def refuse_namesakes(value: object, package: str) -> None:

@@ -181,7 +181,7 @@ def check_condition(condition: Condition) -> None:
     parts = leaves(condition)
     items = sum(isinstance(part, Present) for part in parts)
     if items > PRESENT_MAX:
-        raise NeverOpens(f"{items} items to wait for; {PRESENT_MAX} are allowed")
+        raise NeverOpens(f"{items} items to wait for; the maximum is {PRESENT_MAX}")
     for part in parts:
         _check_leaf(part)
 
@@ -189,15 +189,18 @@ def check_condition(condition: Condition) -> None:
 def _check_leaf(leaf: Leaf) -> None:
     match leaf:
         case Size(_, target) if target < 1:
-            raise NeverOpens(f"a gate's target is at least 1, got {target}")
+            raise NeverOpens(f"a gate's target must be at least 1, got {target}")
         case Size(_, target) if target > TARGET_MAX:
-            raise NeverOpens(f"a gate's target is at most {TARGET_MAX}, got {target}")
+            raise NeverOpens(f"a gate's target must be at most {TARGET_MAX}, got {target}")
         case Size(name) | Signal(name) | Opened(name) | Present(name):
             _check_name(name)
             if isinstance(leaf, Present) and (not leaf.item or "/" in leaf.item):
                 raise NeverOpens(f"item {leaf.item!r} must not be empty or contain a slash")
         case Time(at, after) if min(at, after) < 0 or (at > 0) == (after > 0):
-            raise NeverOpens(f"a time has at_unix_ms or after_ms above 0; got {at} and {after}")
+            raise NeverOpens(
+                f"a time condition needs either at_unix_ms or after_ms above 0; got {at} and "
+                f"{after}"
+            )
         case Time():
             pass
         case _:

@@ -57,7 +57,7 @@ class Duty:
         if self.error is not None:
             self.error, self.failures = None, 0
             if self._changed is None:
-                log.info("%s works again", self._label)
+                log.info("%s has recovered", self._label)
             else:
                 self._changed()
 
@@ -68,7 +68,7 @@ class Duty:
         if self._changed is not None:
             self._changed()
         elif self.failures == 1:
-            log.warning("%s is interrupted, and tries again: %s", self._label, error)
+            log.warning("%s was interrupted and will retry: %s", self._label, error)
 
     def _go_on_after(self, error: CoordError) -> None:
         if isinstance(error, self._ends):

@@ -121,7 +121,7 @@ class Hold:
             await self.abandon()
             if self._session.lost.is_set():
                 raise session_lost(self._session) from error
-            log.warning("%r is released when the cluster answers again: %s", self.key, error)
+            log.warning("%r will be released when the cluster answers again: %s", self.key, error)
 
 
 def task_lock(hold: Hold) -> asyncio.Lock:

@@ -34,10 +34,10 @@ class SettingCache:
         except FileNotFoundError:
             return None
         except (OSError, *UNREADABLE) as error:
-            log.warning("the cache of settings %s is not used: %s", self.path, error)
+            log.warning("the settings cache %s is not used: %s", self.path, error)
             return None
         if stored.prefix != self._prefix:
-            log.warning("the cache of settings %s is not used: it has another prefix", self.path)
+            log.warning("the settings cache %s is not used: it has another prefix", self.path)
             return None
         self._saved = stored.values
         return stored.values
@@ -57,7 +57,7 @@ class SettingCache:
             try:
                 await asyncio.to_thread(self._write, values)
             except OSError as error:
-                log.warning("the cache of settings %s is out of date: %s", self.path, error)
+                log.warning("the settings cache %s is out of date: %s", self.path, error)
                 return
             self._saved = values
 

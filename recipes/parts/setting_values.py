@@ -63,7 +63,7 @@ def to_bytes(value: object) -> bytes:
         return str(value).encode()
     raw = msgspec.json.encode(value, enc_hook=_plain)
     if lost := _not_finite(value) - _not_finite(msgspec.json.decode(raw), in_text=True):
-        raise TypeError(f"JSON has no {min(lost)}; write it as text")
+        raise TypeError(f"JSON cannot represent {min(lost)}; write it as text")
     return raw
 
 

@@ -166,7 +166,7 @@ def test_an_entry_that_cannot_run_is_named_and_stops_no_other(
     assert sent(space_url, 2) == ["good", "good"]
     assert "'too-often' cannot run" in caplog.text
     assert "'text' cannot run" in caplog.text
-    assert "'silent' does not say when it is due" in caplog.text
+    assert "cannot determine when 'silent' is due" in caplog.text
 
 
 class Silent(schedule):  # type: ignore[misc]

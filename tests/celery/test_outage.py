@@ -45,7 +45,7 @@ def test_canvases_end_as_usual_if_their_first_tasks_end_while_the_store_is_away(
         assert site.outcomes(results) == UNDISTURBED, site.log()
         assert awaited.result() == UNDISTURBED["chord"]
         assert list(site.runs().values()) == [1] * ALL_TASKS
-        assert "a task waits for the cluster" in site.log()
+        assert "a task is waiting for the cluster" in site.log()
 
 
 @pytest.mark.parametrize(("options", "wait_s"), [({}, math.inf), ({"outage_seconds": "5"}, 5)])

@@ -146,7 +146,7 @@ def test_a_failure_with_too_large_arguments_still_ends_the_wait(
     with pytest.raises(EncodeError) as refused:
         app.backend.mark_as_done("wide", 1, request)
     app.backend.mark_as_failure("wide", refused.value, request=request)
-    with pytest.raises(EncodeError, match="allowed"):
+    with pytest.raises(EncodeError, match="the maximum is"):
         app.AsyncResult("wide").get(timeout=TIMEOUT_S)
 
 

@@ -219,7 +219,7 @@ def test_a_message_that_is_too_large_is_refused(
     connection: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(large_values, "LARGE_BYTES_MAX", 1 << 20)
-    with pytest.raises(Misuse, match="allowed"):
+    with pytest.raises(Misuse, match="the maximum is"):
         send(connection, "x" * (2 << 20))
 
 

@@ -67,7 +67,7 @@ def test_commands_that_need_signals_say_so(windows, words):
 
 
 def test_there_is_no_embedded_store(windows):
-    assert "name a cluster" in windows.run("-m", "coord.cli", "get", "a", code=2)
+    assert "specify a cluster" in windows.run("-m", "coord.cli", "get", "a", code=2)
 
 
 def test_a_loop_that_cannot_wait_for_sockets_is_named(windows):

@@ -406,7 +406,7 @@ def aftermath(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Aftermath]:
 
 @each_view
 def test_a_view_tells_of_an_outage_and_goes_on(row: MakeView, aftermath: Aftermath) -> None:
-    assert "no news from the cluster" in str(aftermath.errors[row])
+    assert "no message from the cluster" in str(aftermath.errors[row])
     assert sum(f"'of-{row.__name__}/' may be out of date" in w for w in aftermath.warnings) == 1
     follows(aftermath.views[row], 1)
 

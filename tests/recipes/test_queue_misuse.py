@@ -98,7 +98,7 @@ async def test_a_settlement_that_leaves_the_claim_standing_is_misuse() -> None:
     async with client.session() as session:
         consumer = Consumer(queue, session, "w")
         (item,) = await consumer.take()
-        with pytest.raises(Misuse, match="no step"):
+        with pytest.raises(Misuse, match="one of the steps"):
             await consumer.settle(item, [ops.put("m")], Marker(b"m", lambda _: True))
         assert consumer.holding == (item,)
 

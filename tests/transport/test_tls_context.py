@@ -70,7 +70,7 @@ def test_every_fault_names_its_file(authority: Authority, tmp_path: Path) -> Non
         assert f"{nowhere!r}: No such file" in _refused(wrong)
     other = authority.client()
     fault = _refused(replace(files, key_file=other.key_file))
-    assert f"{other.key_file!r} is another's private key" in fault
+    assert f"{other.key_file!r} does not match it" in fault
     fault = _refused(replace(files, cert_file=files.key_file))
     assert f"{files.key_file!r} holds no CERTIFICATE" in fault
     fault = _refused(replace(files, ca_file=files.key_file))

@@ -47,8 +47,8 @@ def other(authority: Authority) -> Authority:
         pytest.param(
             _member,
             lambda right, other: replace(other.client(), ca_file=right.ca_file),
-            "it does not trust the authority of this side's certificate",
-            "its certificate is not signed by an authority trusted here",
+            "it does not trust the certificate authority that signed this side's certificate",
+            "its certificate is not signed by a trusted certificate authority",
             id="a client of another authority",
         ),
         pytest.param(
@@ -68,8 +68,8 @@ def other(authority: Authority) -> Authority:
         pytest.param(
             lambda right, other: replace(other.member(), ca_file=right.ca_file),
             _client,
-            "its certificate is not signed by an authority trusted here",
-            "it does not trust the authority of this side's certificate",
+            "its certificate is not signed by a trusted certificate authority",
+            "it does not trust the certificate authority that signed this side's certificate",
             id="a node of another authority",
         ),
         pytest.param(
@@ -117,7 +117,7 @@ def test_a_plain_client_is_told_to_speak_tls(net: Net, authority: Authority) -> 
     node = net.node(authority.member())
     channel = net.dial(node.listener.address.replace("tls://", "tcp://"))
     net.settle(lambda: channel.link_events() == [] and channel.fault != "")
-    assert "this port speaks TLS: use tls:// instead of tcp://" in channel.fault
+    assert "this port requires TLS: use tls:// instead of tcp://" in channel.fault
     assert net.refusals[0].reason == "did not use TLS"
 
 
@@ -125,7 +125,7 @@ def test_a_tls_client_is_told_that_a_port_is_plain(net: Net, authority: Authorit
     node = net.node(None, "tcp")
     channel = net.dial(node.listener.address.replace("tcp://", "tls://"), authority.client())
     net.settle(lambda: channel.link_events() == [] and channel.fault != "")
-    assert channel.fault == "that port speaks no TLS: use tcp:// instead of tls://"
+    assert channel.fault == "that port does not use TLS: use tcp:// instead of tls://"
     net.settle(lambda: net.refusals != [])
     assert "TLS" in net.refusals[0].reason
 

@@ -61,7 +61,7 @@ def test_a_wait_of_a_fraction_of_a_millisecond_does_not_spin(node: NodeTransport
         ("localhost", "expected tcp://HOST:PORT, tls://HOST:PORT or ipc://PATH"),
         ("http://localhost:1", "expected tcp://HOST:PORT, tls://HOST:PORT or ipc://PATH"),
         ("tcp://127.0.0.1", "expected tcp://HOST:PORT, tls://HOST:PORT or ipc://PATH"),
-        ("tcp://127.0.0.1:99999999", "a port is at most 65535"),
+        ("tcp://127.0.0.1:99999999", "the port must be at most 65535"),
         ("tcp://no-such-interface:4000", "no such host or interface"),
         ("ipc:///no/such/folder/socket", "its folder does not exist"),
         ("ipc:///tmp/" + "x" * 200, "too long for a local socket"),

@@ -234,7 +234,9 @@ def test_a_name_that_leads_nowhere_is_asked_for_again_at_a_growing_pace(
     ],
 )  # fmt: skip
 def test_what_is_no_address_is_refused(text: str) -> None:
-    with pytest.raises(TransportError, match=r"expected tcp://HOST:PORT|a port is at most 65535"):
+    with pytest.raises(
+        TransportError, match=r"expected tcp://HOST:PORT|the port must be at most 65535"
+    ):
         parse(text)
 
 

@@ -53,7 +53,7 @@ def refuse_to_stop_loop(call: str, instead: str) -> None:
         Misuse: such a loop runs.
     """
     if asyncio._get_running_loop() is not None and not hasattr(sys, "ps1"):
-        detail = f"{call} would stop the event loop that runs in this thread; use {instead}"
+        detail = f"{call} would block the event loop that runs in this thread; use {instead}"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 

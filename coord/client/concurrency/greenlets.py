@@ -45,8 +45,8 @@ def refuse_eventlet() -> None:
     patcher = sys.modules.get("eventlet.patcher")
     if patcher is not None and patcher.is_monkey_patched("thread"):
         raise Misuse(
-            "eventlet has replaced the threads of this program, and the blocking client needs a"
-            " real one: patch with eventlet.monkey_patch(thread=False), or use gevent",
+            "eventlet has monkey-patched threading, but the blocking client needs a real "
+            "thread: patch with eventlet.monkey_patch(thread=False), or use gevent",
             ErrorCode.INVALID_OPTION,
         )
 

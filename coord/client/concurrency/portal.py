@@ -23,8 +23,8 @@ R = TypeVar("R")
 _END_S = 1.0  # time for cancelled tasks to end
 _LOOP_STOPPED_S = 1.0
 _LOOP_STOPPED = (
-    "a blocking call of coord has stopped the event loop of its thread for %g s, and goes on; use"
-    " coord.aio, or the methods whose names end in _async"
+    "a blocking coord call has blocked this thread's event loop for %g s and is still running; "
+    "use coord.aio, or the methods whose names end in _async"
 )
 
 log = logging.getLogger("coord")

@@ -140,4 +140,7 @@ def split_warning(used: Connection, application: Connection) -> str:
     ours, theirs = (endpoints_from(each.endpoints, {}) for each in (used, application))
     if not set(ours).isdisjoint(theirs):
         return ""
-    return f"the application names other addresses than those in use: {','.join(theirs)}"
+    return (
+        "the application is configured with different addresses than this command uses: "
+        f"{','.join(theirs)}"
+    )

@@ -97,9 +97,9 @@ class Credentials:
         if self.user and (self.password or self.token):
             return ""
         if self.user:
-            return f"user {self.shown_user} has no password: {_NAME_PASSWORD}"
+            return f"user {self.shown_user} has no password: set {_NAME_PASSWORD}"
         if self.password:
-            return f"a password needs a user: {_NAME_USER}"
+            return f"a password needs a user: set {_NAME_USER}"
         return f"give a user ({_NAME_USER}) and a password ({_NAME_PASSWORD})"
 
 

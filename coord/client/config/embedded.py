@@ -76,7 +76,9 @@ def place_of(environment: Mapping[str, str]) -> EmbeddedPlace:
         Misuse: the folder cannot be created, this user has no home, or this is Windows.
     """
     if sys.platform == "win32":
-        detail = "Windows has no embedded store; name a cluster, such as in COORD_ENDPOINTS"
+        detail = (
+            "Windows has no embedded store; specify a cluster, for example with COORD_ENDPOINTS"
+        )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     home = embedded_home(environment).absolute()
     try:
@@ -247,10 +249,10 @@ def _wait(place: EmbeddedPlace, node: "subprocess.Popen[bytes]") -> None:
     pause_ms = 2.0
     while not _greets(place, give_up_s):
         if node.poll() is not None:
-            raise Unavailable(f"the embedded store exited during its start: {_log_tail(place)}")
+            raise Unavailable(f"the embedded store exited during startup: {_log_tail(place)}")
         if time.monotonic() > give_up_s:
             raise Unavailable(
-                f"the embedded store (process {node.pid}) is still starting and does not listen "
+                f"the embedded store (process {node.pid}) is still starting and is not listening "
                 f"yet; try again ({_log_tail(place)})"
             )
         time.sleep(pause_ms / 1000.0)

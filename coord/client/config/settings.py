@@ -31,7 +31,10 @@ def check_blocked(blocked_ms_max: object) -> None:
         Misuse: `blocked_ms_max` is not a number of 0 or more.
     """
     if not isinstance(blocked_ms_max, int | float) or not blocked_ms_max >= 0:
-        detail = f"blocked_ms_max {blocked_ms_max!r:.100}; a number of milliseconds, 0 or more"
+        detail = (
+            "blocked_ms_max must be a number of milliseconds, 0 or more; got "
+            f"{blocked_ms_max!r:.100}"
+        )
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
@@ -42,7 +45,7 @@ def check_timeout(timeout_ms: object) -> None:
         Misuse: `timeout_ms` is not a number above 0.
     """
     if not isinstance(timeout_ms, int | float) or not timeout_ms > 0:
-        detail = f"timeout_ms {timeout_ms!r:.100}; a number of milliseconds above 0"
+        detail = f"timeout_ms must be a number of milliseconds above 0; got {timeout_ms!r:.100}"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 

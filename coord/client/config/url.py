@@ -81,7 +81,9 @@ def read_connection(value: str) -> ConnectionUrl:
     path = os.path.expanduser(value)
     first, _, rest = read_text_file(path, _FILE_BYTES_MAX).partition("\n")
     if not is_url(first):
-        raise _misuse(f"{path} is no connection file: its first line does not begin with coords://")
+        raise _misuse(
+            f"{path} is not a connection file: its first line does not begin with coords://"
+        )
     try:
         url = _of_cluster(first)
     except Misuse as error:
@@ -104,8 +106,8 @@ def _of_cluster(text: str) -> ConnectionUrl:
         raise _misuse("a coord:// URL needs a host, as in coords://USER:PASSWORD@10.0.0.1:7412")
     if url.path:
         raise _misuse(
-            "only Celery's coord:// URLs have a path: name a job space with space= or --space, "
-            "and percent-encode a / in a password"
+            "only Celery's coord:// URLs have a path: select a job space with space= or "
+            "--space, and percent-encode a / in a password"
         )
     if not url.is_tls and url.access.keys() & _FILE_OPTIONS:
         raise _misuse("a URL with certificates must begin with coords://, which uses TLS")
@@ -188,7 +190,9 @@ def _pem(packed: str) -> str:
         der = b""
     # A certificate is a sequence that begins with its length, in two bytes.
     if der[:2] != b"\x30\x82" or int.from_bytes(der[2:4]) != len(der) - 4:
-        raise _misuse("the option ca of a coord:// URL is no whole certificate; was it cut off?")
+        raise _misuse(
+            "the ca option of a coord:// URL is not a complete certificate; was the URL truncated?"
+        )
     return "\n".join((_BEGIN, *textwrap.wrap(base64.b64encode(der).decode(), 64), _END, ""))
 
 

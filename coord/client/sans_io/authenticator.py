@@ -118,7 +118,10 @@ class Authenticator:
         if dialogue is None or dialogue.said or not frame.nonce.startswith(dialogue.nonce):
             return  # belongs to an abandoned log-in
         if not ITERATIONS_MIN <= frame.iterations <= scram.ITERATIONS_MAX:
-            detail = f"the node wants the password hashed {frame.iterations} times"
+            detail = (
+                "the node requested an unsupported number of password hash iterations: "
+                f"{frame.iterations}"
+            )
             self._give_up(address, LogInRefused(ErrorCode.LOG_IN_FAILED, detail), now_ms)
             return
         salt = dialogue.salt = (frame.salt, frame.iterations)

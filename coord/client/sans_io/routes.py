@@ -22,7 +22,7 @@ LEADER = "leader"
 """Used instead of an address for the current leader."""
 # Interval for reporting the bytes of processed answers.
 CREDIT_STEP_BYTES = limits.ANSWER_WINDOW_BYTES // 8
-REPLACED = "the nodes that answer belong to another cluster than before; create a new client"
+REPLACED = "the nodes now belong to another cluster; create a new client"
 _VAGUE = (
     ErrorCode.TIMED_OUT, ErrorCode.NO_LEADER, ErrorCode.NOT_LEADER, ErrorCode.WRONG_CLUSTER,
     ErrorCode.LOG_IN_NEEDED,
@@ -328,7 +328,7 @@ class Routes:
             and not self._settings.credentials.lack
         ):
             # As at a joining member, which learns of the users after it has greeted.
-            return ErrorCode.TIMED_OUT, "the log-in has not finished"
+            return ErrorCode.TIMED_OUT, "the login has not finished"
         return refusal
 
     def _leader_out_of_reach(self, address: str) -> str:
@@ -341,7 +341,7 @@ class Routes:
         name = self._names.get(self.leader) or f"{self.leader:x}"
         where = f" at {leading.address}" if leading is not None else ""
         fault = self._wire.fault(leading.address) if leading is not None else ""
-        return f"{name} leads, and cannot be reached{where}{f': {fault}' if fault else ''}"
+        return f"{name} is the leader but cannot be reached{where}{f': {fault}' if fault else ''}"
 
     def _faults(self, addresses: Iterable[str]) -> tuple[int, str] | None:
         """Return why no connection is established, if known."""

@@ -57,7 +57,9 @@ class Auth:
         """Make a user. An empty password means none: etcd's clients do not log in with it."""
         _check_name("user", request.name)
         if request.hashedPassword:
-            raise fault(Code.UNIMPLEMENTED, "passwords come as they are typed")
+            raise fault(
+                Code.UNIMPLEMENTED, "hashed passwords are not supported; send the plain password"
+            )
         password = None if request.options.no_password else request.password or None
         await caller.client.auth.add_user(request.name, password)
         return rpc.AuthUserAddResponse(header=caller.member.header_now())
@@ -80,7 +82,9 @@ class Auth:
     async def user_change_password(self, request: Message, caller: Caller) -> Message:
         """Change a password."""
         if request.hashedPassword:
-            raise fault(Code.UNIMPLEMENTED, "passwords come as they are typed")
+            raise fault(
+                Code.UNIMPLEMENTED, "hashed passwords are not supported; send the plain password"
+            )
         await caller.client.auth.set_password(request.name, request.password or None)
         return rpc.AuthUserChangePasswordResponse(header=caller.member.header_now())
 

@@ -65,7 +65,10 @@ class Maintenance:
         """
         status = await caller.member.status(caller.client)
         if request.action == _ACTIVATE:
-            raise fault(Code.UNIMPLEMENTED, "a member raises its alarm by itself")
+            raise fault(
+                Code.UNIMPLEMENTED,
+                "alarms cannot be activated manually; members raise them automatically",
+            )
         wanted = request.action == _GET and request.alarm in {0, _NO_SPACE}
         active = status.short_of_space if wanted else ()
         alarms = [_AlarmMember(memberID=node, alarm=_NO_SPACE) for node in active]

@@ -144,4 +144,4 @@ def _text(part: bytes | bytearray, decode: Callable[[bytes], str] = bytes.decode
     try:
         return decode(bytes(part))
     except UnicodeDecodeError as error:
-        raise Fault(Code.INVALID_ARGUMENT, f"the body is no UTF-8: {error}") from error
+        raise Fault(Code.INVALID_ARGUMENT, f"the body is not valid UTF-8: {error}") from error

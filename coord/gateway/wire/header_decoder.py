@@ -69,7 +69,7 @@ class HeaderDecoder:
             elif first & _RESIZE:
                 self._table_bytes_max, at = _integer(block, at, 0x1F)
                 if fields or self._table_bytes_max > _TABLE_BYTES_MAX:
-                    raise ValueError("the size of the header table is late or too large")
+                    raise ValueError("the header table size update is misplaced or too large")
                 self._evict()
                 continue
             else:
@@ -115,5 +115,5 @@ def _string(block: bytes, at: int) -> tuple[bytes, int]:
     size, start = _integer(block, at, 0x7F)
     text = block[start : start + size]
     if len(text) < size:
-        raise ValueError("a header field is cut off")
+        raise ValueError("a header field is truncated")
     return decode_huffman(text) if block[at] & _HUFFMAN else text, start + size

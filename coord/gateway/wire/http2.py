@@ -331,7 +331,7 @@ class Http2Connection(asyncio.Protocol):
                     break
                 at = start + low
                 if self._block and kind != _CONTINUATION:
-                    raise Http2Error(_PROTOCOL_ERROR, "header fields were cut off")
+                    raise Http2Error(_PROTOCOL_ERROR, "header fields were truncated")
                 handle = self._handlers.get(kind)
                 if handle is not None:  # unknown frame types are ignored
                     handle(flags, number & _WINDOW_MAX, data[start:at])
@@ -395,7 +395,7 @@ class Http2Connection(asyncio.Protocol):
         if flags & _WITH_PRIORITY:
             payload = payload[5:]
         if number % 2 == 0:
-            raise Http2Error(_PROTOCOL_ERROR, "a client's streams have odd numbers")
+            raise Http2Error(_PROTOCOL_ERROR, "client stream IDs must be odd")
         if not flags & _END_HEADERS:
             self._block, self._block_flags, self._block_stream = [payload], flags, number
             self._block_bytes = len(payload)
@@ -471,7 +471,7 @@ class Http2Connection(asyncio.Protocol):
 
     def _on_settings(self, flags: int, number: int, payload: bytes) -> None:
         if number != 0:
-            raise Http2Error(_PROTOCOL_ERROR, "settings of a single stream")
+            raise Http2Error(_PROTOCOL_ERROR, "a SETTINGS frame must use stream 0")
         if flags & _ACK:
             return
         for name, value in _SETTING.iter_unpack(payload):
@@ -486,9 +486,9 @@ class Http2Connection(asyncio.Protocol):
 
     def _on_ping(self, flags: int, number: int, payload: bytes) -> None:
         if len(payload) != _PING_BYTES:
-            raise Http2Error(_FRAME_SIZE_ERROR, f"a ping has {_PING_BYTES} bytes")
+            raise Http2Error(_FRAME_SIZE_ERROR, f"a ping must have {_PING_BYTES} bytes")
         if number != 0:
-            raise Http2Error(_PROTOCOL_ERROR, "a ping on a stream")
+            raise Http2Error(_PROTOCOL_ERROR, "a PING frame must use stream 0")
         if flags & _ACK:
             self._may_close.set()
             return
@@ -505,7 +505,7 @@ class Http2Connection(asyncio.Protocol):
     def _on_window(self, flags: int, number: int, payload: bytes) -> None:
         by = _NUMBER.unpack(payload)[0] & _WINDOW_MAX
         if by == 0:
-            raise Http2Error(_PROTOCOL_ERROR, "a window that grows by nothing")
+            raise Http2Error(_PROTOCOL_ERROR, "a window increment must not be 0")
         if number == 0:
             self.window += by
             if self.window > _WINDOW_MAX:
@@ -557,5 +557,5 @@ def _unpadded(flags: int, payload: bytes) -> bytes:
         return payload
     padding = payload[0]
     if padding >= len(payload):
-        raise Http2Error(_PROTOCOL_ERROR, "more padding than there is")
+        raise Http2Error(_PROTOCOL_ERROR, "the padding is longer than the frame")
     return payload[1 : len(payload) - padding]

@@ -31,7 +31,7 @@ def read(method: Method, text: str | bytes) -> Message:
     try:
         values = json.loads(text or "{}", object_pairs_hook=_object)
         if not isinstance(values, dict):
-            raise ValueError(f"{type(values).__name__} is no message")
+            raise ValueError(f"expected a JSON object, got {type(values).__name__}")
         _check(values, request.DESCRIPTOR)
         json_format.ParseDict(values, request, ignore_unknown_fields=True)
     except (json_format.ParseError, RecursionError, ValueError) as error:

@@ -152,7 +152,7 @@ class Guard:
         """Finish a log-in: with the right password, the connection belongs to the user."""
         dialogue = self._dialogues.pop(route, None)
         if dialogue is None:
-            return LogInRefused(ErrorCode.LOG_IN_FAILED, "no log-in is in progress")
+            return LogInRefused(ErrorCode.LOG_IN_FAILED, "no login is in progress")
         identity = dialogue.identity
         is_known = self.policy.knows(identity)
         if not scram.is_proof(dialogue.verifier, dialogue.said, frame.proof) or not is_known:

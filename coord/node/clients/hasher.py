@@ -42,7 +42,7 @@ class Hasher:
             Refused: the revision is compacted or in the future.
         """
         if len(self.jobs) >= HASHES_MAX:
-            raise error_from(ErrorCode.TOO_MANY_REQUESTS, "too many hashes are computed")
+            raise error_from(ErrorCode.TOO_MANY_REQUESTS, "too many hashes are being computed")
         last = self.jobs[-1] if self.jobs else None
         reply = HashReply(index, store.revision, b"", revision)
         parts: Iterator[bytes]

@@ -234,12 +234,15 @@ class Intake:
 
     def _greet(self, route: bytes, hello: Hello, store: Store) -> None:
         if hello.version != PROTOCOL_VERSION:
-            detail = f"client speaks {hello.version}, this node speaks {PROTOCOL_VERSION}"
+            detail = (
+                f"the client uses protocol version {hello.version}, but this node uses "
+                f"{PROTOCOL_VERSION}"
+            )
             self._refuse(route, ErrorCode.WRONG_VERSION, detail)
             return
         own = self._settings.client_cluster
         if hello.cluster not in (0, own):
-            detail = f"client wants {hello.cluster:x}, this is {own:x}"
+            detail = f"the client expects cluster {hello.cluster:x}, but this is cluster {own:x}"
             self._refuse(route, ErrorCode.WRONG_CLUSTER, detail)
             return
         self._outbox.send(route, self._greeting(route, store))

@@ -71,7 +71,7 @@ class LongReads:
         if any(_is_same(job.read, read) for job in self.jobs):
             return True  # the client has repeated the request: one answer is enough
         if len(self.jobs) >= LONG_READS_MAX:
-            raise error_from(ErrorCode.TOO_MANY_REQUESTS, "too many long reads wait")
+            raise error_from(ErrorCode.TOO_MANY_REQUESTS, "too many long reads are waiting")
         self.jobs.append(_Job(read, store, left, bytes_max))
         return True
 

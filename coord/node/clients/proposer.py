@@ -83,7 +83,7 @@ class AuditLog:
     def _describe(self, edit: Put | DeleteRange) -> str:
         if isinstance(edit, Put) and edit.key == STAMP:
             is_switched = requires_log_ins(edit.value) != self._guard.policy.is_on
-            return "whether log-ins are required" if is_switched else ""
+            return "whether authentication is enabled" if is_switched else ""
         return whose(edit.key)
 
 
@@ -167,7 +167,7 @@ class Proposer:
         """Return the frames in a form that all members can decode."""
         if self._directory.all_support(COUNT_LEVEL):
             return drain
-        drain = drain.refusing(_compares_count, "a compare of the number of keys")
+        drain = drain.refusing(_compares_count, "a comparison of the number of keys")
         return drain if self._directory.all_support(FOR_EACH_LEVEL) else drain.expanded()
 
     def send_renewals(self, now_ms: float) -> None:
@@ -213,7 +213,8 @@ class Proposer:
         if memory.alarm:
             detail = (
                 f"the members are short of memory (limit {memory.plan.limit_bytes // MIB} MiB); "
-                "writes return when jobs are worked off, keys are deleted, or the limit is raised"
+                "writes are accepted again when queued jobs are processed, keys are deleted, or "
+                "the limit is raised"
             )
             yield GrowthFilter(store, memory.alarm, detail)
 

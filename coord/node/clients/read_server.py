@@ -55,8 +55,10 @@ _TOO_BUSY = ErrorReply(int(ErrorCode.TOO_MANY_REQUESTS), "too much is being read
 _TOGETHER_TOO_LARGE = ErrorReply(
     int(ErrorCode.REPLY_TOO_LARGE), "the answers of this frame together are too large"
 )
-_ONE_HASH = ErrorReply(int(ErrorCode.TOO_MANY_REQUESTS), "one hash at a time")
-_ONE_CHANGE = ErrorReply(int(ErrorCode.TOO_MANY_REQUESTS), "one change of members at a time")
+_ONE_HASH = ErrorReply(int(ErrorCode.TOO_MANY_REQUESTS), "only one hash can be requested at a time")
+_ONE_CHANGE = ErrorReply(
+    int(ErrorCode.TOO_MANY_REQUESTS), "only one membership change can be requested at a time"
+)
 
 
 class ReadServer:
@@ -155,7 +157,7 @@ class ReadServer:
         try:
             is_long = self._long_reads.take(read, self._applier.store, self._frame_bytes_max)
         except CoordError:
-            self._reject(read, ErrorCode.TOO_MANY_REQUESTS, "too many long reads wait")
+            self._reject(read, ErrorCode.TOO_MANY_REQUESTS, "too many long reads are waiting")
             return
         if not is_long:
             self._send(read, self._replies(read.ops))
@@ -244,7 +246,7 @@ class ReadServer:
         payload = node_frames.encode(ReadReply(read.request, tuple(replies)))
         most = self._settings.reply_bytes_max
         if len(payload) > most:
-            detail = f"{len(payload)} bytes; at most {most} are sent"
+            detail = f"{len(payload)} bytes; the maximum is {most}"
             refusal = ErrorReply(ErrorCode.REPLY_TOO_LARGE, detail)
             payload = node_frames.encode(ReadReply(read.request, (refusal,) * len(replies)))
         self._outbox.send(read.route, payload)

@@ -113,7 +113,7 @@ class Streams:
             self._refuse(route, wish.watch, ErrorCode(denied.code), denied.detail)
             return
         if route not in self._streams and len(self._streams) >= self._settings.clients_max:
-            detail = f"{self._settings.clients_max} clients have watches here already"
+            detail = f"{self._settings.clients_max} clients already have watches on this member"
             self._refuse(route, wish.watch, ErrorCode.TOO_MANY_REQUESTS, detail)
             return
         stream = self._streams.setdefault(route, _Stream(now_ms))

@@ -174,7 +174,7 @@ class WaitingClaims:
         if not leader:
             return ErrorReply(ErrorCode.NO_LEADER)
         if frame.writer not in self._held and len(self._held) >= self._settings.clients_max:
-            detail = f"{self._settings.clients_max} claims wait here already"
+            detail = f"{self._settings.clients_max} claims are already waiting on this member"
             return ErrorReply(ErrorCode.TOO_MANY_REQUESTS, detail)
         return self._denial(route, frame)
 

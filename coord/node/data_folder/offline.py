@@ -75,7 +75,7 @@ def read_offline(folder: Path) -> OfflineMember:
         origin, stored = read_origin(disk), read_identity(disk)
         check_not_rescued(disk, origin)
         if stored is None:
-            what = "holds no data yet" if origin is not None else "is no member's data folder"
+            what = "holds no data yet" if origin is not None else "is not a member's data folder"
             if origin is not None and origin.seed:
                 what = "was restored, and can be read only after `coord serve` has run on it"
             raise Misuse(f"{folder} {what}", ErrorCode.INVALID_OPTION)

@@ -36,7 +36,7 @@ class Rescue:
         try:
             if self._folder.parent.stat().st_ino != self._parent.st_ino:
                 # Somebody is starting afresh at this path.
-                return "The folder above it was replaced, so the data in memory was not saved."
+                return "Its parent folder was replaced, so the data in memory was not saved."
             with closing(RealDisk(str(self._folder))) as disk:
                 disk.lock()
                 _write(disk, name, origin.cluster, meta, store)
@@ -54,7 +54,9 @@ def check_not_rescued(disk: ReadableDisk, origin: Origin | None) -> None:
     start = _PREFIX if origin is None else rescue_name(origin)
     for name in disk.list():
         if name.startswith(start):
-            raise Corruption(f"{name}: saved from memory, as files were lost while the member ran")
+            raise Corruption(
+                f"{name}: saved from memory, because files were lost while the member was running"
+            )
 
 
 def rescue_name(origin: Origin) -> str:

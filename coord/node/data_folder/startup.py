@@ -54,7 +54,7 @@ def take_folder(
         write_origin(disk, origin)
         return origin
     if stored is not None and stored[0] != identity_of(origin):
-        raise Corruption(f"{ORIGIN_NAME} and {IDENTITY_NAME}: of different folders")
+        raise Corruption(f"{ORIGIN_NAME} and {IDENTITY_NAME}: come from different data folders")
     if (origin.name, origin.token) != (name, token):
         # The token must not be readable here, because it admits members to the cluster.
         first = [f"--name {shlex.quote(origin.name)}"] if origin.name != name else []

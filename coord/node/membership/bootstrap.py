@@ -230,7 +230,7 @@ class Bootstrap:
 
     def _explain(self) -> str:
         if self._later_member:
-            later = f"an answer of {self._later_member}, a member of a running cluster"
+            later = f"an answer from {self._later_member}, a member of a running cluster"
             return self._reason or later
         missing = (
             []
@@ -249,8 +249,8 @@ class Bootstrap:
         if missing or others:
             return ", ".join(missing + others)
         if self._me.join:
-            return self._reason or f"an answer of {', '.join(self._me.join)}"
-        return self._reason or "the first member by name to create the cluster"
+            return self._reason or f"an answer from {', '.join(self._me.join)}"
+        return self._reason or "the member whose name sorts first to create the cluster"
 
     # --- a new cluster ----------------------------------------------------------------------
 
@@ -354,5 +354,5 @@ class Bootstrap:
 def _differences(request: JoinRequest, names: Iterable[str], seed: str) -> str:
     """Return why a node cannot create a cluster with this one; empty if it can."""
     if set(request.first_names) != set(names):
-        return f"has other initial members ({', '.join(request.first_names) or 'none'})"
+        return f"has different initial members ({', '.join(request.first_names) or 'none'})"
     return "was restored from another snapshot, or from none" if request.seed != seed else ""

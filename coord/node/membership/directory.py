@@ -202,7 +202,9 @@ class Directory:
         )
         parts = [f"{old}: update and start them first"] if old else []
         if unheard:
-            parts.append(f"{unheard} not heard since the leader's start: start them, or try again")
+            parts.append(
+                f"no contact with {unheard} since the leader started: start them, or try again"
+            )
         return "; ".join(parts)
 
     def for_clients(self) -> tuple[tuple[int, str, str], ...]:

@@ -86,7 +86,9 @@ def admit(members: Membership, newcomer: Member) -> Membership:
     directory = [member for member in members.directory if member.name != newcomer.name]
     _check_address(directory, newcomer)
     if len(members.learners) >= limits.LEARNERS_MAX:
-        detail = f"{limits.LEARNERS_MAX} are allowed; wait until they vote, or remove one"
+        detail = (
+            f"the maximum is {limits.LEARNERS_MAX}; wait until they become voters, or remove one"
+        )
         raise error_from(ErrorCode.TOO_MANY_LEARNERS, detail)
     learners = tuple(sorted((*members.learners, newcomer.node)))
     return with_directory(replace_fields(members, learners=learners), (*directory, newcomer))

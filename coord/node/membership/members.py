@@ -343,7 +343,7 @@ class Members:
             return None
         proposed = self._propose(wanted)
         if proposed is None:
-            detail = "another change of members is in progress, or the leader has just changed"
+            detail = "another membership change is in progress, or the leader has just changed"
             return ErrorReply(ErrorCode.TOO_MANY_REQUESTS, f"{detail}: try again")
         fields = {"act": MemberAct(op.act).name, "member": op.name}
         audit = fields | {"user": user.name, "address": user.address}
@@ -554,17 +554,20 @@ class Members:
         if expected and (expected.node or secured(expected.address) == secured(request.address)):
             return ""
         command = f"coord member add {shlex.join((request.name, request.address))}"
-        return f"approval, because log-ins are required: as root, run `{command}`"
+        return f"approval, because authentication is enabled: as root, run `{command}`"
 
     def _refuse_namesake(self, held: Member, asker: int, now_ms: float) -> tuple[JoinDecision, str]:
         """Refuse a new node with the name of a member, which either runs or has lost its data."""
         if held.node != self._settings.node:
             if not self._knows_health(now_ms):
-                return JoinDecision.WAIT, f"the leader, which has just changed, to hear {held.name}"
+                return JoinDecision.WAIT, f"the newly elected leader to hear from {held.name}"
             if held.node not in self._health(now_ms).alive:
                 return JoinDecision.REFUSED, _data_lost(held)
             if not self._still_lives(held.name, asker, now_ms):
-                return JoinDecision.WAIT, f"the leader to know whether another {held.name} runs"
+                return (
+                    JoinDecision.WAIT,
+                    f"the leader to check whether another {held.name} is running",
+                )
         return JoinDecision.REFUSED, _name_in_use(held)
 
     def _admit(self, request: JoinRequest, expected: Member | None) -> tuple[JoinDecision, str]:
@@ -606,9 +609,9 @@ def _name_in_use(held: Member) -> str:
 
 def _data_lost(held: Member) -> str:
     return (
-        f"{held.name} is a member of this cluster, and its data folder is empty, so "
-        "its acknowledgements are lost. If the folder is lost for good, run `coord "
-        f"member replace {held.name}` and start {held.name} again"
+        f"{held.name} is a member of this cluster, but its data folder is empty, so it has lost "
+        "entries that it acknowledged. If the folder is permanently lost, run `coord member "
+        f"replace {held.name}` and start {held.name} again"
     )
 
 

@@ -17,8 +17,8 @@ def without_users(config: NodeConfig) -> str:
     if shows_certificates or not _is_beyond_this_machine(config.listen_client):
         return ""
     return (
-        f"whoever reaches --listen-client {config.listen_client} can read, write and "
-        "delete everything: create users with `coord user add`, then `coord auth enable`"
+        f"anyone who can reach --listen-client {config.listen_client} can read, write and delete "
+        "everything: create users with `coord user add`, then `coord auth enable`"
     )
 
 
@@ -27,8 +27,9 @@ def with_users(config: NodeConfig) -> str:
     if config.peer_tls.requires_certificates or not _is_beyond_this_machine(config.listen_peer):
         return ""
     return (
-        f"log-ins do not protect --listen-peer {config.listen_peer}: whoever reaches it can pose "
-        "as a member. Require certificates there with --peer-trusted-ca-file, or use a firewall"
+        f"authentication does not protect --listen-peer {config.listen_peer}: anyone who can "
+        "reach it can impersonate a member. Require certificates there with "
+        "--peer-trusted-ca-file, or use a firewall"
     )
 
 

@@ -129,7 +129,7 @@ METRICS: tuple[Metric[Watched], ...] = (
     Metric(
         "coord_is_leader",
         GAUGE,
-        "Whether this member leads.",
+        "Whether this member is the leader.",
         lambda it: it.node.core.is_leader,
         etcd="etcd_server_is_leader",
     ),
@@ -158,21 +158,23 @@ METRICS: tuple[Metric[Watched], ...] = (
     Metric(
         "coord_backup_timestamp_seconds",
         GAUGE,
-        "Up to when the slowest continuous backup has saved all writes, or when it was declared.",
+        "Time up to which the slowest continuous backup has saved all writes, or when it was "
+        "declared.",
         _backup_s,
         labels=("kind",),
     ),
     Metric(
         "coord_backup_check_timestamp_seconds",
         GAUGE,
-        "The oldest last `coord backup verify --publish` of a backup, or else its declaration.",
+        "Time of the last `coord backup verify --publish` of the least recently verified "
+        "backup, or when it was declared.",
         _backup_check_s,
         labels=("kind",),
     ),
     Metric(
         "coord_backup_check_faults",
         GAUGE,
-        "The gaps, damaged objects and second writers that it has found.",
+        "Gaps, damaged objects and second writers found by backup verification.",
         _backup_faults,
         labels=("kind",),
     ),
@@ -240,7 +242,7 @@ METRICS: tuple[Metric[Watched], ...] = (
     Metric(
         "coord_peer_silent_seconds",
         GAUGE,
-        "Time since another member was last heard, which should be every second.",
+        "Time since the last message from another member; one is expected every second.",
         _silent_s,
         labels=("peer",),
     ),
@@ -310,7 +312,7 @@ METRICS: tuple[Metric[Watched], ...] = (
     Metric(
         "coord_space_alarms",
         GAUGE,
-        "Members short of disk space; if there are any, the store refuses to grow.",
+        "Members short of disk space; if there are any, writes that add data are rejected.",
         lambda it: len(it.node.parts.directory.short_of_space),
     ),
     Metric(
@@ -322,25 +324,27 @@ METRICS: tuple[Metric[Watched], ...] = (
     Metric(
         "coord_memory_limit_bytes",
         GAUGE,
-        "Memory that it may take: the least of its setting, its control groups and its machine.",
+        "Memory limit of the member: the lowest of its setting, its cgroup limits and the "
+        "machine's memory.",
         lambda it: it.node.parts.settings.memory.limit_bytes,
     ),
     Metric(
         "coord_memory_data_bytes",
         GAUGE,
-        "Estimated memory of its data.",
+        "Estimated memory used by the member's data.",
         lambda it: it.node.parts.memory.data_bytes,
     ),
     Metric(
         "coord_memory_data_limit_bytes",
         GAUGE,
-        "Memory of data from which growth is refused; follows the member with the smallest limit.",
+        "Data size at which writes that add data are rejected; set by the member with the "
+        "lowest limit.",
         lambda it: it.node.parts.memory.plan.full_bytes,
     ),
     Metric(
         "coord_memory_alarm",
         GAUGE,
-        "1 while growth is refused for lack of memory, 2 if that of workers is refused too.",
+        "1 while writes that add data are rejected for lack of memory, 2 if this includes workers.",
         lambda it: int(it.node.parts.memory.alarm),
     ),
     Metric(
@@ -449,7 +453,7 @@ METRICS: tuple[Metric[Watched], ...] = (
     Metric(
         "coord_certificate_expiry_timestamp_seconds",
         GAUGE,
-        "The earliest expiry in a port's file of certificates, in Unix time; 0 if unreadable.",
+        "Earliest expiry in a port's certificate file, in Unix time; 0 if unreadable.",
         lambda it: it.links.expiries() if it.links else {},
         labels=("port", "kind"),
     ),

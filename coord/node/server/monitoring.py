@@ -90,7 +90,7 @@ class _RollingRestart:
             node.core.membership, leader, self._connected(), self._clock.now_ms()
         )
         if unlinked:
-            return f"no link with {', '.join(map(node.parts.directory.name_of, unlinked))}"
+            return f"no connection to {', '.join(map(node.parts.directory.name_of, unlinked))}"
         self._was_linked = True
         return ""
 

@@ -215,7 +215,7 @@ class Replica:
                 self.saving.go_on()
         if room_bytes := self.saving.lacked_bytes:
             self.saving.lacked_bytes = 0
-            helps = "free space on this disk, or delete more keys, best whole ranges"
+            helps = "free space on this disk, or delete more keys, preferably whole ranges"
             self._report("snapshot does not fit", {"room_bytes": room_bytes, "hint": helps})
         if self._more_to_tidy:
             self._tidy()

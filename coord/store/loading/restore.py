@@ -277,7 +277,7 @@ class SnapshotLoader:
                 self._lost.append(LostKeys(origin, origin))  # where it would have returned
                 continue
             if key not in space.latest or not space.latest[key].lease:
-                raise damaged("a claim of a key that hangs on no lease")
+                raise damaged("a claimed key is not attached to a lease")
             space.origins[key] = origin
             space.claimed[origin] = (*space.claimed.get(origin, ()), key)
         space.origin_order = OrderedKeys.of_sorted(list(space.origins))
@@ -291,7 +291,7 @@ def _decoded(part_decoder: msgspec.msgpack.Decoder[Any], part: Part) -> Any:
 
 
 def _lost_lease(lease: int) -> ProtocolError:
-    return damaged(f"a key hangs on lease {lease}, which is not there")
+    return damaged(f"a key is attached to lease {lease}, which does not exist")
 
 
 def _restored_leases(rows: list[LeaseState]) -> Leases:

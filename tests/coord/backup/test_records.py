@@ -101,7 +101,7 @@ def test_a_sound_backup_does_not_hide_a_damaged_or_unchecked_one(cluster, hosts)
     assert (bool(two.checks()), one.checks()) == (True, [])
     damaged, unchecked = sorted(told(cluster), reverse=True)
     assert "on two has failed" in damaged
-    assert "on three has had no check for 2" in unchecked
+    assert "on three has not been verified for 2" in unchecked
 
 
 def test_a_declared_backup_is_watched_before_it_has_saved(cluster, hosts):

@@ -150,7 +150,7 @@ def test_others_who_never_stop_end_in_a_refusal(monkeypatch):
             return TxnReply(1, False, ()) if write else await NodeClient.txn(client, **read)
 
         client.txn = late
-        with pytest.raises(Unavailable, match="others kept changing"):
+        with pytest.raises(Unavailable, match="other clients kept changing"):
             await calls.add_role("one")
 
     run(script)
@@ -189,7 +189,7 @@ def test_users_and_roles_are_bounded(monkeypatch):
         await calls.add_role("one")
         await calls.add_user("ann", None)
         for beyond in (calls.add_role("two"), calls.add_user("bob", None)):
-            with pytest.raises(Misuse, match="2 users and roles; 2 are allowed"):
+            with pytest.raises(Misuse, match="2 users and roles; the maximum is 2"):
                 await beyond
 
     run(script)

@@ -58,14 +58,15 @@ def test_a_silent_member_is_named_with_what_it_was_told_at_the_door() -> None:
     listed = _listed("n3", "voter", silent_ms=180_000)
     first, _ = _told(status(1, callers=(caller,)), status(2), "timed out", listed=listed)
     assert first == (
-        "error member c3: does not answer: timed out; this is n3, heard by the leader 3 min ago."
-        f" It came 12 s ago and was turned away: {answer}"
+        "error member c3: does not answer: timed out; this is n3, last contact with the leader:"
+        " 3 min ago."
+        f" It tried to join 12 s ago and was rejected: {answer}"
     )
 
 
 def test_a_silent_member_whose_address_nobody_knows_is_told_too() -> None:
     listed = _listed("n3", "voter", silent_ms=-1)
-    assert "error member n3: is not there, heard by the leader never" in _told(
+    assert "error member n3: is unreachable, last contact with the leader: never" in _told(
         status(1), status(2), listed=listed
     )
 
@@ -79,7 +80,8 @@ def test_a_member_of_another_cluster_is_named_and_counts_for_nothing() -> None:
     told = _told(*_three(cluster=255, leader=9, term=80, commit_index=10**9))
     assert told[0].startswith("error member n3: n3 at c3 belongs to another cluster: its id is ff")
     assert told[1:] == [
-        "warning cluster: n3 does not answer; if one more member is lost, nothing can be written"
+        "warning cluster: n3 does not answer; if one more member is lost, the cluster cannot"
+        " accept writes"
     ]
 
 
@@ -90,8 +92,8 @@ def test_a_member_of_another_cluster_is_named_and_counts_for_nothing() -> None:
          "warning member n4: has not started in 5 min: start it, or remove it:"
          " coord member remove n4"),
         (_listed("n4", "learner", silent_ms=5, since_ms=300_000),
-         "warning member n4: has caught up, and has had no vote for 5 min: coord member promote n4"
-         " gives it one, or says why not"),
+         "warning member n4: has caught up, but has had no vote for 5 min: run coord member"
+         " promote n4, which promotes it or explains why it cannot"),
         (_listed("n4", "learner", silent_ms=5, since_ms=300_000, behind=7),
          "warning member n4: has been catching up for 5 min, 7 log entries behind, and has no"
          " vote"),
@@ -121,7 +123,7 @@ def test_a_newcomer_that_was_turned_away_is_told_while_it_tries() -> None:
     caller = Caller("n9", "p9", 0, "start it with --join", True, 5_000, 1_000)
     (told,) = _told(status(1, callers=(caller,)), status(2), status(3))
     assert told == (
-        "warning member n9: is not a member yet; it came 1 s ago and was turned away: "
+        "warning member n9: is not a member yet; it tried to join 1 s ago and was rejected: "
         "start it with --join"
     )
     gone = Caller("n9", "p9", 0, "start it with --join", True, HOUR_MS, HOUR_MS)
@@ -175,7 +177,9 @@ def test_the_member_that_holds_something_else_has_diverged() -> None:
 
 def test_of_two_that_differ_none_is_taken_for_the_right_one() -> None:
     (told,) = _told(*_three(), hashes={"n1": _hash(b"a"), "n2": _hash(b"b")})
-    assert told.startswith("error cluster: members have diverged: other keys or values on n1 than")
+    assert told.startswith(
+        "error cluster: members have diverged: different keys or values on n1 than"
+    )
 
 
 def test_the_same_log_with_other_revisions_is_told() -> None:
@@ -201,12 +205,13 @@ def test_what_was_too_much_to_compare_is_a_note() -> None:
     ("changes", "expected"),
     [
         ({"short_of_space": (3,), "alarms": ("no space on member 3",)},
-         "error member n3: is short of disk space: no member accepts anything that grows until"
-         " there is room on it; free space there, purge a queue, or delete keys"),
+         "error member n3: is short of disk space: all members reject writes that add data until"
+         " it has room again; free space on its disk, purge a queue, or delete keys"),
         ({"disk_free_bytes": 100 * 2**20, "disk_reserve_bytes": 64 * 2**20},
          "warning member n3: has 100 MiB of disk space left; below 64 MiB it refuses new data"),
         ({"disk_free_bytes": 7 * GIB, "disk_shrinks_bytes_s": GIB / 1000},
-         "warning member n3: has 7,168 MiB of disk space left: enough for 1 h 56 min at this pace"),
+         "warning member n3: has 7,168 MiB of disk space left: enough for 1 h 56 min at the"
+         " current rate"),
         ({"machine": MachineStatus(data_bytes=GIB, data_limit_bytes=GIB, memory_alarm=1)},
          "error member n3: refuses writes that need more memory. It holds 1,024 MiB of data, and"
          " the members' memory allows 1,024 MiB: start workers, delete keys, keep results for a"
@@ -245,7 +250,8 @@ def test_a_slow_answer_is_no_wrong_clock() -> None:
 def test_versions_in_a_rolling_update_are_a_note_with_what_is_left_to_do() -> None:
     told = _told(*_three(version="0.0.9"))
     assert told == [
-        f"note versions: members and this program differ: 0.0.9 on n3, {VERSION} on n1 and n2 and"
+        f"note versions: members and this program have different versions: 0.0.9 on n3,"
+        f" {VERSION} on n1 and n2 and"
         f" here {VERSION}; still to be updated: n3"
     ]
     newer = _told(*_three(version="99.10.0"))
@@ -260,14 +266,12 @@ def test_versions_in_a_rolling_update_are_a_note_with_what_is_left_to_do() -> No
     [
         (3, 3, []),
         (5, 5, []),
-        (1, 1, ["note cluster: with 1 voter the cluster survives the loss of none"]),
-        (2, 2, ["note cluster: with 2 voters the cluster survives the loss of none"]),
-        (4, 4, ["note cluster: the cluster survives the loss of any 1 of n1, n2, n3 and n4: no more"
-                " than with 3 voters, so add one or remove one"]),
+        (1, 1, ["note cluster: with 1 voter the cluster cannot survive the loss of any member"]),
+        (2, 2, ["note cluster: with 2 voters the cluster cannot survive the loss of any member"]),
+        (4, 4, ["note cluster: the cluster survives the loss of any 1 of n1, n2, n3 and n4: 3 voters would tolerate as many failures, so add one or remove one"]),
         (5, 4, ["note cluster: n5 does not answer; the cluster survives the loss of any 1 of n1,"
                 " n2, n3 and n4"]),
-        (5, 3, ["warning cluster: n4 and n5 do not answer; if one more member is lost, nothing can"
-                " be written"]),
+        (5, 3, ["warning cluster: n4 and n5 do not answer; if one more member is lost, the cluster cannot accept writes"]),
         (5, 2, ["error cluster: 2 of 5 voters answer; 3 are needed: start n3, n4 and n5"]),
     ],
 )  # fmt: skip

@@ -70,15 +70,20 @@ def _both(*pairs: tuple[int, int]) -> list[tuple[int, int]]:
 def test_a_member_cut_off_from_all_others_is_named_and_keeps_its_data() -> None:
     cut = _answers(3, deaf=_both((1, 3), (2, 3)), leaderless=[3])
     assert _told(cut) == [
-        "error member n3: is cut off from n1 and n2 for 12 s; the cluster goes on without it. Keep"
-        " the data, and check the network between p3 and the others, and firewalls",
-        "warning cluster: n3 is cut off; if one more member is lost, nothing can be written",
+        "error member n3: is cut off from n1 and n2 for 12 s; the cluster continues without it."
+        " Keep"
+        " the data, and check the network and firewalls between p3 and the others",
+        "warning cluster: n3 is cut off; if one more member is lost, the cluster cannot accept"
+        " writes",
     ]
 
 
 def test_a_member_that_hears_the_others_and_is_not_heard_is_cut_off_too() -> None:
     first, _ = _told(_answers(3, deaf=[(1, 3), (2, 3)]))
-    assert "n3: is cut off from n1 and n2 for 12 s, though still hearing them; the" in first
+    assert (
+        "n3: is cut off from n1 and n2 for 12 s, though still receiving messages from them; the"
+        in first
+    )
 
 
 def test_two_of_five_cut_off_together_are_one_finding() -> None:
@@ -90,20 +95,23 @@ def test_two_of_five_cut_off_together_are_one_finding() -> None:
 
 def test_two_followers_that_do_not_hear_each_other_are_told_before_the_leader_stops() -> None:
     assert _told(_answers(3, deaf=_both((2, 3)))) == [
-        "warning network: n2 and n3 have not heard each other for 12 s; if n1 stops, nothing can be"
-        " written. Look at the network between p2 and p3, and at firewalls"
+        "warning network: n2 and n3 have had no contact with each other for 12 s; if n1 stops,"
+        " the cluster cannot accept writes. Check the network and firewalls between p2 and p3"
     ]
 
 
 def test_among_five_a_broken_link_is_told_though_any_one_may_still_stop() -> None:
     (told,) = _told(_answers(5, deaf=_both((2, 3))))
-    assert "n2 and n3 have not heard each other" in told
+    assert "n2 and n3 have had no contact with each other" in told
     assert "stops" not in told
 
 
 def test_a_link_that_works_one_way_is_told_so() -> None:
     (told,) = _told(_answers(3, deaf=[(2, 3)]))
-    assert told.startswith("warning network: n2 has not heard n3 for 12 s, though n3 hears n2")
+    assert told.startswith(
+        "warning network: n2 has received nothing from n3 for 12 s, though n3 receives messages"
+        " from n2"
+    )
 
 
 def test_a_leader_that_only_this_machine_cannot_reach_is_no_loss() -> None:
@@ -125,23 +133,27 @@ def test_members_that_others_hear_need_not_be_started(count: int, away: tuple[in
 
 def test_a_member_that_takes_no_more_clients_needs_more_open_files() -> None:
     (told,) = _told(_answers(3, away=[2], error=FROZEN))
-    assert "it takes no more clients, so raise its limit of open files" in told
+    assert "it is not accepting new clients, so raise its limit of open files" in told
 
 
 def test_a_frozen_member_is_told_apart_from_one_that_does_not_run() -> None:
     first, second = _told(_answers(3, dead=[3], error=FROZEN))
-    assert "this is n3, last heard 12 s ago. Its machine answers, but not its process" in first
+    assert (
+        "this is n3, last heard 12 s ago. Its machine accepts connections, but the process does"
+        " not respond" in first
+    )
     assert second.startswith("warning cluster: n3 does not answer; if one more member is lost")
 
 
 def test_a_lost_majority_is_told_with_who_is_missing() -> None:
     told = _told(_answers(3, dead=[1, 2], leaderless=[3]))
     assert (
-        "error cluster: nobody has led for 1 min: nothing is written, no read is answered" in told
+        "error cluster: there has been no leader for 1 min: the cluster cannot serve writes or"
+        " reads" in told
     )
     assert (
-        "error cluster: 1 of 3 voters answer; 2 are needed: start n1 and n2, or fix the network if"
-        " they run" in told
+        "error cluster: 1 of 3 voters answer; 2 are needed: start n1 and n2, or fix the network"
+        " if they are running" in told
     )
     assert "replace" not in " ".join(told)
 
@@ -149,14 +161,17 @@ def test_a_lost_majority_is_told_with_who_is_missing() -> None:
 def test_a_cluster_in_two_halves_is_told_as_such() -> None:
     across = _both((1, 3), (1, 4), (2, 3), (2, 4))
     told = _told(_answers(4, deaf=across, leaderless=[1, 2, 3, 4]))
-    assert "error members n3 and n4: are cut off from n1 and n2 for 12 s; nobody leads" in told[0]
+    assert (
+        "error members n3 and n4: are cut off from n1 and n2 for 12 s; there is no leader"
+        in told[0]
+    )
     assert any("2 of 4 voters answer; 3 are needed" in line for line in told)
 
 
 def test_lost_packets_are_told_with_the_links_and_their_share() -> None:
     assert _told(_answers(3, lossy=[(1, 2), (3, 1)])) == [
-        "warning network: packets are lost between n1 and n2 (20%), n1 and n3 (20%): writes wait"
-        " until they are sent again. Look at cables, switches and their load"
+        "warning network: packets are lost between n1 and n2 (20%), n1 and n3 (20%): writes are"
+        " delayed by retransmissions. Check cables, switches and their load"
     ]
 
 
@@ -178,7 +193,7 @@ def test_a_member_without_a_link_to_the_leader_is_neither_stuck_nor_of_another_o
     assert third.status is not None
     members = (*others, Member("c3", replace(third.status, applied_index=1)))
     (found,) = cluster_findings(members, ClusterFacts(later=members))
-    assert found.text.startswith("n1 and n3 have not heard each other")
+    assert found.text.startswith("n1 and n3 have had no contact with each other")
 
 
 @pytest.mark.parametrize(("silent_ms", "said"), [(900, "does not answer"), (50, "n3 runs")])

@@ -113,7 +113,7 @@ def test_a_finished_segment_that_lost_its_last_record_is_refused() -> None:
     whole = disk.peek(segment_name(1))
     start = before + -before % 8
     disk.poke(segment_name(1), whole[:start] + bytes(len(whole) - start))
-    with pytest.raises(Corruption, match="the segment went on to"):
+    with pytest.raises(Corruption, match="the segment originally ended at"):
         reopen(disk)
 
 

@@ -153,7 +153,7 @@ def test_a_folder_of_an_older_version_opens_unless_its_segment_is_too_short():
     assert (len(found.entries), found.note) == (2, "")
     disk.erase(WATERMARK_NAME)
     disk.poke(FIRST, disk.peek(FIRST)[:300])
-    with pytest.raises(Corruption, match="cut short"):
+    with pytest.raises(Corruption, match="truncated"):
         reopen(disk)
 
 

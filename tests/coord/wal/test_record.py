@@ -33,7 +33,7 @@ def test_the_next_record_must_name_the_one_before() -> None:
     data = b"".join(buffers)
     assert link.sequence == 6
     assert link.previous == int.from_bytes(data[:4], "little")
-    with pytest.raises(Corruption, match="record 5 found where 6 belongs"):
+    with pytest.raises(Corruption, match="record 5 found where 6 was expected"):
         record.decode(data, 0, link)
 
 

@@ -119,7 +119,7 @@ def test_a_member_with_an_emptied_folder_is_told_with_what_helps(fleet: NodeFlee
     fleet.empty(name)
     fleet.start_again(name)
     assert fleet.await_end(name) == 2
-    refused = _doctor_until(endpoints, "was turned away")
+    refused = _doctor_until(endpoints, "was rejected")
     assert f"coord member replace {name}" in refused
     with coord.connect(fleet.endpoints()) as client:
         client.replace_member(name)

@@ -241,7 +241,7 @@ def ask_console(server: RealMachine, host: str, trusted="/etc/coord/tls/ca.crt")
 def refuses_strangers(stranger: RealMachine, number: int) -> None:
     get = f"COORD_ENDPOINTS= coord get a --endpoints tls://10.0.0.{number}:7412"
     assert "give a user" in stranger.run(f"{get} --insecure-skip-tls-verify", fails=True)
-    assert "speaks TLS" in stranger.run(f"{get.replace('tls:', 'tcp:')} --timeout 3", fails=True)
+    assert "requires TLS" in stranger.run(f"{get.replace('tls:', 'tcp:')} --timeout 3", fails=True)
 
 
 def begins_long_job(program: RealMachine, server: RealMachine) -> str:
@@ -403,7 +403,7 @@ def test_a_year_of_three_servers(reader):
 @pytest.mark.campaign
 def test_three_servers_outlast_a_loss_a_leak_and_a_restore(reader):
     types, (laptop, one, two, three) = reader.types, reader.three_servers()
-    assert "whoever reaches" not in two.run("journalctl")  # never had the data without log-ins
+    assert "anyone who can reach" not in two.run("journalctl")  # never had the data without log-ins
     laptop.run("coord put inventory/tea 1")
     one.lose_power()
     reader.lab.give_address(one, None)

@@ -28,7 +28,7 @@ def test_the_caller_says_how_many_leaves_are_allowed() -> None:
     tree = AllOf((A, AnyOf((B, C))))
     assert leaves(tree) == (A, B, C)
     assert shape_error(tree, 3) == ""
-    assert shape_error(tree, 2) == "3 conditions; 2 are allowed"
+    assert shape_error(tree, 2) == "3 conditions; the maximum is 2"
 
 
 def test_combinations_may_be_nested_up_to_a_limit_and_are_never_empty() -> None:

@@ -235,7 +235,7 @@ def test_old_values_are_deleted_and_damaged_ones_are_named(tmp_path, is_url):
 @pytest.mark.parametrize("scheme", ["", "file://"])
 def test_nothing_is_written_into_a_folder_that_is_not_set_up(tmp_path, scheme):
     codec = LargeValues(f"{scheme}{tmp_path}", above_bytes=0)
-    with pytest.raises(StorageUnavailable, match="not to be mounted"):
+    with pytest.raises(StorageUnavailable, match="does not appear to be mounted"):
         codec.encode(b"value", b"")
     assert not list(tmp_path.iterdir())
     LargeValues(tmp_path).set_up()

@@ -76,7 +76,8 @@ def test_members_that_agree_give_no_findings() -> None:
 def test_a_silent_member_is_told_and_that_no_more_may_be_lost() -> None:
     assert _members(status(1), status(2), "timed out") == [
         "error member c3: does not answer: timed out; this is n3",
-        "warning cluster: n3 does not answer; if one more member is lost, nothing can be written",
+        "warning cluster: n3 does not answer; if one more member is lost, the cluster cannot"
+        " accept writes",
     ]
 
 
@@ -92,19 +93,22 @@ def test_members_that_do_not_agree_on_the_leader_are_told() -> None:
 
 def test_no_leader_is_told() -> None:
     (told,) = _members(*(status(node, leader=0) for node in (1, 2, 3)))
-    assert told.startswith("error cluster: nobody leads")
+    assert told.startswith("error cluster: there is no leader")
 
 
 @pytest.mark.parametrize(
     ("changes", "expected"),
     [
-        ({"alarms": ("no space on n2",)}, "error member n2: raises the alarm no space on n2"),
+        ({"alarms": ("no space on n2",)}, "error member n2: has raised the alarm no space on n2"),
         ({"commit_index": 90_000, "applied_index": 60_000}, "is 30000 log entries behind"),
         (
             {"longest_turn_ms": 2500.0},
             "warning member n2: its event loop was blocked for up to 2500 ms",
         ),
-        ({"version": "0.0.1"}, "note versions: members and this program differ: 0.0.1"),
+        (
+            {"version": "0.0.1"},
+            "note versions: members and this program have different versions: 0.0.1",
+        ),
     ],
 )
 def test_what_ails_a_member_is_told(changes: dict[str, object], expected: str) -> None:

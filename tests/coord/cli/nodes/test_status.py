@@ -180,7 +180,7 @@ def test_health_says_that_a_member_is_alone(coord_command: Any) -> None:
 def test_members_are_listed_as_the_others_know_them_if_the_leader_is_out_of_reach(
     coord_command: Any,
 ) -> None:
-    late = error_from(ErrorCode.TIMED_OUT, "n1 leads, and cannot be reached at tcp://c:1")
+    late = error_from(ErrorCode.TIMED_OUT, "n1 is the leader but cannot be reached at tcp://c:1")
     peers = (PeerStatus(1, 300),)
     follower = msgspec.structs.replace(REPLY, node=2, name="n2", role="follower", peers=peers)
     answers = {"tcp://c:1": late, "tcp://c:2": follower}
@@ -188,7 +188,10 @@ def test_members_are_listed_as_the_others_know_them_if_the_leader_is_out_of_reac
         "member", "list", "-w", "json", status=follower, members=late, statuses=answers
     )
     assert result.exit_code == 4
-    assert "n1 leads, and cannot be reached at tcp://c:1; showing the view of n2" in result.stderr
+    assert (
+        "n1 is the leader but cannot be reached at tcp://c:1; showing the view of n2"
+        in result.stderr
+    )
     first, second = json.loads(result.stdout)["members"]
     assert (first["name"], first["role"], first["behind"], first["silentMs"]) == (
         "n1", "leader", -1, 300,

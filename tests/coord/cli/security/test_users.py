@@ -69,7 +69,7 @@ def test_a_cluster_gets_users_and_asks_for_log_ins(run):
     }  # fmt: skip
     refused = run("user revoke root root")
     assert refused.exit_code == 1
-    assert "root needs the role root while log-ins are required" in refused.stderr
+    assert "root needs the role root while authentication is enabled" in refused.stderr
     assert run("auth disable").stdout == "Authentication Disabled\n"
 
 

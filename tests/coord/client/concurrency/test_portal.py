@@ -137,7 +137,7 @@ def test_a_call_that_stops_a_loop_for_long_is_told(
         return portal.run(until_told())
 
     record = asyncio.run(web_page())
-    assert "stopped the event loop" in record.getMessage()
+    assert "blocked this thread's event loop" in record.getMessage()
     assert "web_page" in str(record.stack_info)
 
 

@@ -103,7 +103,7 @@ def test_a_plus_in_a_path_stays_one():
         ("tcp://ann:hunter2@host,,other", "begins with coords://"),
         ("coords://ann:hunter2@", "needs a host"),
         ("coords://ann:hunter2@host/shop", "space="),
-        ("coords://ann:hunter2@host?ca=MIIBzTCCAXSg", "cut off"),
+        ("coords://ann:hunter2@host?ca=MIIBzTCCAXSg", "truncated"),
         ("coords://ann:hunter2@host?sslmode=require", "unknown option 'sslmode'"),
         ("coord://ann:hunter2@host?cacert=ca.crt", "must begin with coords://"),
         ("/no/such.conn", "No such file"),
@@ -117,7 +117,7 @@ def test_a_mistake_is_named_without_the_password(value, cause):
 
 def test_a_file_of_another_kind_is_not_quoted(tmp_path):
     (path := tmp_path / "password").write_text("hunter2\n")
-    with pytest.raises(Misuse, match="is no connection file") as raised:
+    with pytest.raises(Misuse, match="is not a connection file") as raised:
         coord.connect(str(path))
     assert "hunter2" not in str(raised.value)
 

@@ -192,7 +192,7 @@ def test_a_request_whose_time_ends_during_the_log_in_is_not_refused() -> None:
         talk._take(talk.node.ask_from(talk.route, frame))
     talk.bench.pass_ms(200)
     assert isinstance(answer.error, Unavailable)
-    assert "log-in has not finished" in str(answer.error)
+    assert "login has not finished" in str(answer.error)
 
 
 def test_a_user_made_a_moment_later_gets_in_and_nothing_was_refused() -> None:

@@ -323,7 +323,7 @@ def test_changes_of_users_and_members_are_logged_with_user_and_address():
     assert lines == [
         ("users change", {**root, "changed": "user eve, password of ann"}),
         ("members change", {**root, "act": "ADD", "member": "n2"}),
-        ("users change", {**root, "changed": "whether log-ins are required"}),
+        ("users change", {**root, "changed": "whether authentication is enabled"}),
     ]
 
 

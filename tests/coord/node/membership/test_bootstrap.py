@@ -120,7 +120,7 @@ def test_who_was_told_other_members_is_named() -> None:
     street.pass_ms(5_000)
     assert street.arrivals["n1"].origin is None
     assert any(
-        "n2, which has other initial members (n1, n2, n3)" in line for line in street.reports
+        "n2, which has different initial members (n1, n2, n3)" in line for line in street.reports
     )
 
 

@@ -84,7 +84,7 @@ def test_the_members_of_a_list_from_before_this_one_came_are_not_gone_by() -> No
 def test_an_old_member_is_told_from_one_that_was_not_heard_yet() -> None:
     directory = Directory(_SETTINGS)
     unheard = directory.explain_outdated(directory.outdated())
-    assert unheard == "n2 not heard since the leader's start: start them, or try again"
+    assert unheard == "no contact with n2 since the leader started: start them, or try again"
     directory.learn(Introduce(9, 1, 2, 1, "n2", "tcp://h:2"), 0.0)
     assert directory.explain_outdated(directory.outdated()) == "n2: update and start them first"
     assert directory.explain_outdated(()) == ""

@@ -78,7 +78,7 @@ def test_only_required_peer_certificates_stand_for_approval(tmp_path: Path) -> N
     assert not with_users(closed)
     assert not settings_from(closed).joins_need_approval
     for config in (_member(tmp_path), automatic, attrs.evolve(closed, peer_allow_plain=True)):
-        assert "can pose as a member" in with_users(config)
+        assert "can impersonate a member" in with_users(config)
         assert settings_from(config).joins_need_approval
         assert not settings_from(attrs.evolve(config, open_join=True)).joins_need_approval
 
