@@ -16,7 +16,7 @@ from enum import IntEnum
 
 
 class ErrorCode(IntEnum):
-    """The reason of an error. Codes are stable across versions, texts are not."""
+    """The reason for an error. Codes are stable across versions, but messages are not."""
 
     # misuse
     EMPTY_KEY = 1
@@ -143,7 +143,7 @@ class NotDone(CoordError):
 
 
 class Unavailable(NotDone):
-    """The cluster cannot serve this now."""
+    """The cluster cannot serve the request right now. The request had no effect."""
 
 
 class Refused(NotDone):
@@ -168,7 +168,7 @@ class Misuse(CoordError):
 
 
 class ProtocolError(CoordError):
-    """Bytes that are not a message of this protocol."""
+    """The data is not a valid message of coord's protocol."""
 
 
 class Corruption(CoordError):

@@ -16,7 +16,7 @@ _warned: set[tuple[str, int, str, str]] = set()
 
 
 class UnitWarning(UserWarning):
-    """A bare number that was passed by position means milliseconds, not seconds."""
+    """Warns that a plain number passed positionally means milliseconds, not seconds."""
 
 
 def warn_of_bare_ms(called: str, keyword: str, value: object, caller: FrameType) -> None:

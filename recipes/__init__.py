@@ -2,7 +2,7 @@
 
     from coord.recipes import Lock, Queue
 
-These are for asyncio. `coord.recipes.blocking` has the same for programs that use threads.
+These are for asyncio. `coord.recipes.blocking` has the same recipes for programs that use threads.
 """
 
 from coord.lazy_names import lazy_names

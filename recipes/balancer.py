@@ -104,8 +104,8 @@ class Balancer:
         """Choose an instance for a `with` block, and count a call in progress during the block.
 
         If the block raises a connection error or a timeout of httpx, Requests, aiohttp, gRPC or the
-        standard library, the instance is paused. An error that the instance has answered, such as
-        a 404, does not pause it. Every error is passed on.
+        standard library, the instance is paused. An error response from the instance, such as a
+        404, does not pause it. Every error is re-raised.
 
         Raises:
             Unavailable: no instance is listed.
@@ -120,9 +120,9 @@ class Balancer:
 
         Args:
             request: makes one request to the instance that it is given.
-            idempotent: the request may take effect twice. It is then also repeated after a timeout
-                or a broken connection.
-            max_attempts: how many different instances are tried at most.
+            idempotent: whether the request is safe to run twice. If so, it is also retried after a
+                timeout or a broken connection.
+            max_attempts: the maximum number of different instances to try.
 
         Raises:
             Unavailable: no instance is listed.

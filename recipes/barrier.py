@@ -37,7 +37,7 @@ PARTICIPANTS_MAX = 1000
 
 
 class Barrier:
-    """One barrier, closed while its key exists."""
+    """A barrier that blocks waiters while its key exists."""
 
     _outlives_fork = True
 
@@ -46,7 +46,7 @@ class Barrier:
         self._key = ops.key_bytes(key)
 
     async def shut(self, session: KeptLease | None = None) -> None:
-        """Close it. With a session, it opens by itself when the session ends.
+        """Close the barrier. With a session, it opens automatically when the session ends.
 
         Raises:
             SessionLost: the session has ended; nothing was changed.
@@ -56,11 +56,11 @@ class Barrier:
             await self._client.put(self._key, lease=lease)
 
     async def open(self) -> None:
-        """Open it, so that all waiters pass."""
+        """Open the barrier, which releases all waiters."""
         await self._client.txn(success=[ops.delete(self._key)])
 
     async def wait(self) -> None:
-        """Return once the barrier is open, or was open in the meantime."""
+        """Wait until the barrier opens, even if it closes again immediately."""
         reply = await self._client.get(self._key)
         found = only(reply)
         if found is not None:
@@ -68,7 +68,9 @@ class Barrier:
 
 
 class DoubleBarrier:
-    """One double barrier. Its keys are NAME/inside/LEASE and NAME/together.
+    """A barrier that a fixed number of participants enter and leave together.
+
+    Its keys are NAME/inside/LEASE and NAME/together.
 
     Args:
         client: sends the requests.
@@ -76,7 +78,7 @@ class DoubleBarrier:
         participants: how many enter together, 1 to 1000, each under its own session.
 
     Raises:
-        Misuse: the number is out of range, or `coord.recipes.parts.line.line_of` refuses the name.
+        Misuse: `participants` is out of range, or the name is invalid (see `Lock`).
     """
 
     def __init__(self, client: KeyStore, name: Text, participants: int) -> None:
@@ -100,12 +102,15 @@ class DoubleBarrier:
         *,
         timeout: Duration | None = None,
     ) -> "Inside":
-        """Enter, and wait until all participants have. If cancelled, this one has not entered.
+        """Enter the barrier, and wait until all participants have entered.
+
+        If the call is cancelled, this participant has not entered.
 
         Raises:
             BarrierFull: all participants are already inside.
-            StillHeld: some were missing after `timeout`; this one has not entered.
-            Unavailable: no member answered for `timeout`; this one has not entered.
+            StillHeld: some participants were still missing after `timeout`; this participant has
+                not entered.
+            Unavailable: no member answered for `timeout`; this participant has not entered.
             SessionLost: the session ended.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)

@@ -43,7 +43,7 @@ class Blob:
 
 
 class BlobStore:
-    """A folder that all programs see, or a place in an object store."""
+    """Stores large values in a shared folder or an object store."""
 
     def __init__(
         self,
@@ -53,15 +53,16 @@ class BlobStore:
         file_mode: int | None = None,
         **options: Any,
     ) -> None:
-        """Prepare; nothing is opened.
+        """Configure the storage without opening it.
 
         Args:
-            place: a folder that is set up, or a URL for fsspec, such as "s3://bucket/jobs".
-            create: set a folder up at the first write. Not for a mount point: while nothing is
-                mounted there, values would be lost.
+            place: a folder initialized with `set_up`, or a URL for fsspec, such as
+                "s3://bucket/jobs".
+            create: initialize the folder on the first write. Do not use this for a mount point,
+                because values written while nothing is mounted would be lost.
             file_mode: the permissions of files in a folder. By default 0o600, and readable for the
                 group or others if they may write to the folder.
-            options: for the file system of fsspec, such as `endpoint_url`.
+            options: passed to the fsspec file system, for example `endpoint_url`.
 
         Raises:
             Misuse: a URL needs a package that is not installed.
@@ -104,7 +105,8 @@ class BlobStore:
         """Store a value durably, replacing one of the same name.
 
         Raises:
-            StorageUnavailable: it may be stored or not. An error of `chunks` is its cause.
+            StorageUnavailable: the value may or may not have been stored. If `chunks` raised an
+                error, that error is the cause of this exception.
         """
         self._check_set_up()
         with self._reaching(), self._objects.create(name) as file:
@@ -115,8 +117,8 @@ class BlobStore:
         """Return a value.
 
         Raises:
-            Undecodable: it is damaged or has been deleted.
-            StorageUnavailable: it may work later.
+            Undecodable: the value is damaged or has been deleted.
+            StorageUnavailable: the storage cannot be read now; try again later.
         """
         with self._opened(blob.name) as file:
             # Before reading, because the size in a damaged reference may exceed all memory.
@@ -129,7 +131,10 @@ class BlobStore:
         return found
 
     def chunks(self, blob: Blob) -> Iterator[bytes]:
-        """Yield a value in parts. They are checked only at the end; errors as for `read`."""
+        """Yield a value in chunks.
+
+        The value is verified only after the last chunk. Raises the same errors as `read`.
+        """
         digest = hashlib.sha256()
         with self._opened(blob.name) as file:
             while chunk := file.read(CHUNK_BYTES):
@@ -147,16 +152,19 @@ class BlobStore:
         """Return the names of all files, in any order.
 
         Raises:
-            StorageUnavailable: it cannot be listed to its end. An error never gives fewer names.
+            StorageUnavailable: the listing could not be completed. A partial list is never
+                returned.
         """
         with self._reaching():
             return list(self._objects.names())
 
     def delete(self, names: Iterable[str]) -> None:
-        """Delete those of some blobs that exist; in S3, a thousand with one request.
+        """Delete the given blobs, ignoring those that do not exist.
+
+        On S3, each request deletes up to 1,000 blobs.
 
         Raises:
-            Misuse: one is a path; nothing was deleted.
+            Misuse: one of the names is a path; nothing was deleted.
             StorageUnavailable: some may have been deleted.
         """
         unwanted = list(names)
@@ -168,10 +176,11 @@ class BlobStore:
     def delete_where(
         self, is_unwanted: Callable[[str], bool], *, before_unix_s: float | None = None
     ) -> int:
-        """Delete blobs, and the drafts that killed writers left; return their number.
+        """Delete matching blobs and temporary files of killed writers; return how many.
 
         Args:
-            is_unwanted: asked for each name. That of a draft is the blob's, a dot and a suffix.
+            is_unwanted: called with each name; returns whether to delete it. The name of a
+                temporary file is the blob's name, a dot and a suffix.
             before_unix_s: delete only what was last stored before this time.
 
         Raises:

@@ -50,7 +50,10 @@ def faces(package: str, homes: Mapping[str, str]) -> Callable[[str], type["Block
 
 @functools.cache
 def face(recipe: Callable[..., object]) -> type["BlockingProxy"]:
-    """Return the blocking class of a recipe; its first argument is a blocking client or a face."""
+    """Return the blocking version of a recipe class.
+
+    Its first argument is a blocking client or another blocking recipe.
+    """
     if not isinstance(recipe, type):  # a function that makes one, or `Recipe[int]`
         return type("Face", (BlockingProxy,), {"__init__": _constructor(recipe)})
     is_ours = recipe.__module__.startswith(("coord.recipes.", "coord.workers."))

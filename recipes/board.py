@@ -32,10 +32,10 @@ class Notice:
     Attributes:
         subject: the key of the notice without the board's prefix.
         body: its text, or None if it was deleted.
-        revision: when it was written. The reader's bookmark once it has acted on all notices of
-            this revision.
-        caught_up: read from the current keys instead of the history. Older notices on the same
-            subject, and deletions, may be missing.
+        revision: the revision that wrote it. Use this as your bookmark after you have processed all
+            notices of this revision.
+        caught_up: whether the notice was read from the current keys instead of the history. Older
+            notices on the same subject, and deletions, may be missing.
     """
 
     subject: str
@@ -45,7 +45,10 @@ class Notice:
 
 
 class NoticeBoard:
-    """One board. The notices are the keys under `prefix`, which should end with a slash."""
+    """A board of notices that readers can follow.
+
+    The notices are the keys under `prefix`, which should end with a slash.
+    """
 
     _outlives_fork = True
 
@@ -56,7 +59,7 @@ class NoticeBoard:
     async def write(self, subject: str, body: Text, *, lease: int = 0) -> int:
         """Write a notice on a subject, which replaces the previous one. Return the revision.
 
-        If it is repeated after a lost answer, readers may get it twice.
+        If you retry the call after a lost response, readers may get the notice twice.
         """
         if not subject:
             raise error_from(ErrorCode.INVALID_OPTION, "a subject is needed")
@@ -82,11 +85,11 @@ class NoticeBoard:
     async def follow(self, bookmark: int = 0) -> AsyncGenerator[tuple[Notice, ...], None]:
         """Yield the changes after `bookmark` in order, as they happen.
 
-        Each tuple contains whole revisions. After acting on all of it, `notices[-1].revision` is
-        the new bookmark. Close the generator to stop.
+        Each tuple contains complete revisions. After processing a tuple, use `notices[-1].revision`
+        as the new bookmark. Close the generator to stop.
 
         Args:
-            bookmark: the last revision acted on; 0 to start with all current notices.
+            bookmark: the last revision that you processed; 0 to start with all current notices.
 
         Raises:
             Unavailable: no member can be watched; continue from the bookmark.

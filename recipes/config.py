@@ -82,7 +82,7 @@ class Setting(Generic[T]):
         """Call `handler` on the event loop with each new valid value.
 
         An exception from a handler goes to the loop's exception handler and affects nothing else.
-        The calls of an `async def` run one after the other.
+        Calls to an async handler run one at a time.
         """
         check_callback("handler", handler, may_be_async=True)
         self._handlers.append(handler)
@@ -117,7 +117,7 @@ class Config(View):
 
     Args:
         client: sends the requests.
-        prefix: begins the keys.
+        prefix: the common prefix of the keys.
         cache: a file that keeps the last valid values. If it exists and the cluster does not answer
             within two seconds, entering succeeds with these values and with `error` set.
     """
@@ -148,8 +148,8 @@ class Config(View):
             name: its key without the prefix.
             kind: the type of its value: str, bytes, Path, a Pydantic model, or any type that
                 msgspec can convert to.
-            default: the value if the store has none. NaN or an infinity is a valid value only if
-                the default has it too.
+            default: the value if the store has none. NaN or an infinity is accepted only if the
+                default also contains it.
         """
         declared = Setting(name, kind, default)
         self._settings.setdefault(name, []).append(declared)
@@ -164,8 +164,8 @@ class Config(View):
         """Call `handler` on the event loop for each change of a name, or of a prefix.
 
         It gets all changes after the start, also invalid values. An exception from it goes to the
-        loop's exception handler and affects nothing else.
-        The calls of an `async def` run one after the other.
+        loop's exception handler and affects nothing else. Calls to an async handler run one at a
+        time.
         """
         check_callback("handler", handler, may_be_async=True)
         self._handlers.append((name, prefix, handler))

@@ -46,9 +46,9 @@ class Marker:
 class Consumer:
     """Takes items for one worker, under its session.
 
-    A name belongs to one living consumer at a time. One coroutine takes items; any number may
-    complete them. While its gate is closed, a consumer takes nothing. The gate is checked in the
-    transaction of each claim.
+    Only one live consumer may use a name at a time. Only one coroutine may take items, but any
+    number may complete them. A consumer takes nothing while its gate is closed. The gate is checked
+    in the same transaction as each claim.
 
     Raises:
         Misuse: the name is empty, has a slash, or is too long for a key.
@@ -88,8 +88,8 @@ class Consumer:
     async def take(self, limit: int = 1) -> list[Claimed]:
         """Take up to `limit` items, and wait until there is at least one.
 
-        If the call is cancelled, it gives back at once what it may have taken. This counts as an
-        attempt.
+        If the call is cancelled, it immediately gives back any items that it took. This counts as
+        an attempt.
 
         Raises:
             SessionLost: the session ended during the wait.
@@ -105,7 +105,7 @@ class Consumer:
     async def try_take(self, limit: int = 1) -> list[Claimed]:
         """Take up to `limit` items that are ready now. The list may be empty.
 
-        Items that were claimed more often than the queue allows are moved to the dead ones.
+        Items that have used up the queue's `max_attempts` are marked as dead instead.
 
         Raises:
             SessionLost: the session has ended.
@@ -128,7 +128,7 @@ class Consumer:
 
         Args:
             item: an item returned by `take`.
-            result: anything that can be JSON; stored in the record.
+            result: any JSON-serializable value; stored in the completion record.
             also: operations that take effect only together with the completion.
 
         Returns:
@@ -137,7 +137,7 @@ class Consumer:
         Raises:
             StaleClaim: the claim has ended; nothing was written.
             NotHolder: another consumer took it; nothing was sent.
-            Misuse: the result cannot be JSON; the item is still held.
+            Misuse: the result is not JSON-serializable; the item is still held.
         """
         raw = _json(result)
         value = msgspec.json.encode(Done(item.token, self.name, item.attempt, raw))
@@ -160,11 +160,11 @@ class Consumer:
         return await (write() if self._records is None else self._records.retrying(write))
 
     async def give_back(self, item: Claimed) -> bool:
-        """Return an item to its old place in the queue at once. The attempt counts.
+        """Return an item to its old position in the queue now. This counts as an attempt.
 
         Returns:
-            Whether it was still held. Also True if an answer was lost and the item is no longer
-            held.
+            Whether the item was still held. Also True if a response was lost and the item is no
+            longer held.
 
         Raises:
             NotHolder: another consumer took it; nothing was sent.
@@ -182,7 +182,9 @@ class Consumer:
             return reply.moved or in_doubt
 
     async def fail(self, item: Claimed, cause: str) -> bool:
-        """Record a failed attempt. The item returns to the queue or, after its last one, is dead.
+        """Record a failed attempt.
+
+        The item returns to the queue, or is marked as dead if this was its last attempt.
 
         Returns:
             Whether it will be tried again.
@@ -198,7 +200,7 @@ class Consumer:
         return True
 
     async def bury(self, item: Claimed, cause: str) -> None:
-        """Move an item to the dead ones, even if it has attempts left.
+        """Mark an item as dead, even if it has attempts left.
 
         Raises:
             StaleClaim: the claim has ended; nothing was written.
@@ -210,11 +212,11 @@ class Consumer:
     async def settle(self, item: Claimed, steps: Iterable[TxnOp], marker: Marker) -> int:
         """End an item's claim with operations of your own, in one transaction guarded by the claim.
 
-        It is repeated until the outcome is known, even if answers are lost.
+        If a response is lost, the transaction is retried until its outcome is known.
 
         Args:
             item: an item returned by `take`.
-            steps: the operations. One of them deletes `item.key` or gives it back.
+            steps: the operations. One of them must delete `item.key` or give it back.
             marker: a key written by one of the steps. It shows whether they took effect, if the
                 answer was lost.
 

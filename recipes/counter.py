@@ -106,14 +106,14 @@ class AtomicValue:
         return None
 
     async def update(self, change: Callable[[bytes | None], Text]) -> Versioned:
-        """Replace the value by the result of `change`. Repeated until no other write interferes.
+        """Replace the value with the result of `change`, retrying after a conflicting write.
 
         Args:
             change: returns the new value, given the current one or None. Called once for each
                 attempt.
 
         Raises:
-            Contended: others were faster a thousand times; nothing was written.
+            Contended: 1,000 attempts all conflicted with other writers; nothing was written.
             MaybeDone: the last attempt may have succeeded.
         """
         check_callback("change", change)
@@ -159,10 +159,10 @@ class Counter:
         """Add `by`, which may be negative.
 
         Returns:
-            The sum. No other `add` that returned was based on the same number.
+            The new value. No two successful calls are based on the same read of the counter.
 
         Raises:
-            Contended: others were faster a thousand times; nothing was added.
+            Contended: 1,000 attempts all conflicted with other writers; nothing was added.
             MaybeDone: it may have been added.
             NotANumber: the value is not a whole number; nothing was written.
             Misuse: `by` is not a whole number.

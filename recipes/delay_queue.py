@@ -40,7 +40,10 @@ _TIME_MAX = 2**63 - 1
 
 
 class DelayQueue(Queue):
-    """One queue. Its consumers are those of `Queue`. It needs at least one running `Mover`."""
+    """A queue whose items become available at a given time.
+
+    Consume it like a `Queue`. At least one `Mover` must be running.
+    """
 
     in_order = False
 
@@ -73,7 +76,8 @@ class DelayQueue(Queue):
 
         Args:
             body: the data of the item.
-            first: ready at once, before all items that were not put with `first`.
+            first: make the item ready immediately, ahead of all items that were not put with
+                `first`.
             delay: time from now until it is due.
             at_unix_ms: due time in Unix milliseconds, instead of a delay.
 
@@ -131,7 +135,10 @@ class DelayQueue(Queue):
 
 
 class Mover:
-    """Makes the items of a delay queue ready when they are due, if it is elected."""
+    """Makes the items of a delay queue ready when they are due.
+
+    If several movers run, they elect one to do this.
+    """
 
     def __init__(self, queue: DelayQueue, session: KeptLease) -> None:
         self._queue = queue

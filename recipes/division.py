@@ -62,12 +62,13 @@ class Division:
 def divide(items: Iterable[str], members: Mapping[str, str]) -> dict[str, list[str]]:
     """Distribute items evenly over members, so that few items move when a member changes.
 
-    Each item goes to the member whose hash with it is the highest among those that have room left.
+    Each item is hashed together with each member's name. The item goes to the member with the
+    highest hash that still has room.
 
     Args:
         items: the names of the items.
-        members: the names of the members by their keys. The hashes use the names, so a member that
-            returns gets back many of its items.
+        members: maps each member's key to its name. The hashes use the names, so a member that
+            rejoins gets back many of its items.
 
     Returns:
         The items of each member, by its key, in order.

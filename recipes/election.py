@@ -48,7 +48,10 @@ class Leader:
 
 
 class Leadership:
-    """A leadership won in an election, until resigned, taken away or lost with the session."""
+    """The leadership won in an election.
+
+    It lasts until the leader resigns, its key is deleted, or its session ends.
+    """
 
     def __init__(self, client: KeyStore, session: KeptLease, key: bytes, token: int) -> None:
         self._client = client
@@ -58,10 +61,11 @@ class Leadership:
         self._is_over = False
 
     def has_ended(self) -> bool:
-        """Tell, without a request, whether it is known to have ended. Any thread may ask.
+        """Return whether the leadership is known to have ended. Thread-safe; sends no request.
 
-        It is known after `resign` or `ended`, when the session is lost, and when a build gives it
-        up. False is no proof that it lasts; only the guard is certain.
+        Returns True after `resign` or `ended`, when the session is lost, and when a build gives up
+        the leadership. False does not prove that this process is still the leader; use `guard` for
+        that.
         """
         return self._is_over or self._session.lost.is_set()
 
@@ -86,7 +90,7 @@ class Leadership:
         return reply.revision
 
     async def resign(self) -> None:
-        """End the leadership, so that the next in line leads. No effect if it has already ended."""
+        """End the leadership, so that the next candidate leads. Does nothing if it has ended."""
         await self._client.txn(compare=[self.guard()], success=[ops.delete(self.key)])
         self._is_over = True
 
@@ -100,7 +104,7 @@ class Leadership:
 
 
 class Election:
-    """One election. All who use the same prefix take part in it."""
+    """A leader election among all clients that use the same prefix."""
 
     _outlives_fork = True
 
@@ -110,15 +114,15 @@ class Election:
         self._holds = Holds(client)
 
     async def campaign(self, session: KeptLease, value: Text = b"") -> Leadership:
-        """Wait in line until this session leads.
+        """Become a candidate, and wait until this session is the leader.
 
-        A session that campaigns again keeps its place. If the call is cancelled, the place is given
-        up, unless another task of the session waits there or has won. If the cluster cannot be
-        reached, this happens later. After any other error, the place remains: campaign again, or
-        end the session.
+        A session that campaigns again keeps its position among the candidates. Cancelling the call
+        withdraws the session, unless another task of the same session is waiting or has won. If the
+        cluster is unreachable, the session is withdrawn later. After any other error, the session
+        remains a candidate: campaign again, or end the session.
 
         Raises:
-            SessionLost: the session ended before its turn came, and with it the place in line.
+            SessionLost: the session ended before it was elected, and is no longer a candidate.
         """
         hold = await self.hold(session, value)
         # The tasks of a session share one leadership, which ends with the first `resign`.
@@ -150,7 +154,8 @@ class Election:
     async def leader(self) -> Leader | None:
         """Return the current leader, or None.
 
-        One linearizable read, and a few more if older keys under the prefix are no candidates.
+        Costs one linearizable read, or a few more if the prefix contains older keys that are not
+        candidates.
         """
         since, limit = 0, 1
         while True:
@@ -168,10 +173,10 @@ class Election:
                 return None
 
     async def observe(self) -> AsyncGenerator[Leader, None]:
-        """Yield the current leader, then each later leader and proclamation, in order.
+        """Yield the current leader, then each new leader and each new value from `proclaim`.
 
-        If several proclamations arrive between two steps of the consumer, it may get only the
-        newest. The newest is never missed. Close the generator to stop.
+        Changes arrive in order. If the value changes several times between two iterations, you may
+        get only the newest value, which is never skipped. Close the generator to stop.
         """
         last: Leader | None = None
         async with Mirror(self._client, self._prefix) as line:

@@ -12,7 +12,7 @@ class SessionLost(NotDone):
 
 
 class NotLeader(Refused):
-    """Not, or no longer, the leader; nothing was written."""
+    """The caller is not the leader, or no longer is; nothing was written."""
 
 
 class StaleClaim(Refused):
@@ -20,11 +20,11 @@ class StaleClaim(Refused):
 
 
 class NotHolder(Refused):
-    """Not, or no longer, held by the caller; nothing was changed."""
+    """The caller does not hold the lock or item, or no longer does; nothing was changed."""
 
 
 class StillHeld(Unavailable):
-    """Others held it until the deadline; no place in line is left behind."""
+    """The timeout expired while others held the resource; the caller is no longer queued."""
 
 
 class NeverOpens(Misuse):
@@ -40,7 +40,7 @@ class AlreadyQueued(Refused):
 
 
 class LimitMismatch(Refused):
-    """It is in use with another limit; nothing was changed."""
+    """The semaphore is in use with a different limit; nothing was changed."""
 
 
 class NotANumber(Refused):
@@ -48,11 +48,11 @@ class NotANumber(Refused):
 
 
 class Contended(Unavailable):
-    """Other writers were faster at every attempt; nothing was written."""
+    """Every attempt conflicted with another writer; nothing was written."""
 
 
 class BarrierFull(Refused):
-    """The barrier already has all its participants; nothing is left behind."""
+    """The barrier already has all its participants; the caller has not entered."""
 
 
 class Undecodable(CoordError):
@@ -62,7 +62,7 @@ class Undecodable(CoordError):
 class StorageUnavailable(Unavailable):
     """The storage for large values does not answer.
 
-    Nothing was enqueued or published; a job runs later.
+    Nothing was enqueued or published. A job that needs the storage runs later.
     """
 
 

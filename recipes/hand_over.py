@@ -36,14 +36,16 @@ class _Asked(msgspec.Struct, frozen=True):
 
 @frozen
 class Request:
-    """A request to release: the requester's lease and message."""
+    """A request to release a lock or leadership, with the requester's lease and message."""
 
     lease: int
     message: str
 
 
 class HandOver:
-    """The requests concerning one name. Their keys are NAME~asked/LEASE.
+    """Lets a client ask the current holder to release a lock or leadership.
+
+    Requests are stored in the keys NAME~asked/LEASE.
 
     Works with everything that has a token: holds of locks, semaphores and read-write locks, and
     leaderships.
@@ -90,7 +92,7 @@ class HandOver:
         *,
         timeout: Duration | None = None,
     ) -> Hold:
-        """Acquire `lock`. If somebody holds it, ask for its release. Others in line come first.
+        """Acquire `lock`, asking its holder to release it. Earlier waiters still come first.
 
         Raises:
             StillHeld: others held it for `timeout`; the request is withdrawn.

@@ -26,7 +26,10 @@ _LENGTH_BYTES = 2
 
 
 class IdQueue(Queue):
-    """One queue. Its consumers are those of `Queue`, and find the name in `Claimed.name`."""
+    """A queue whose items have unique names.
+
+    Consume it like a `Queue`. The name of an item is in `Claimed.name`.
+    """
 
     def putting(self, body: Text, *, first: bool = False) -> Put:
         """Not supported, because putting an item takes more than one operation.
@@ -76,7 +79,7 @@ class IdQueue(Queue):
             return item
 
     async def find(self, name: str) -> str | None:
-        """Return the ID of the item with this name, in whatever place it is, or None."""
+        """Return the ID of the item with this name, whatever its state, or None."""
         index = self._index(name)
         found = only(await self.client.get(index, prefix=True, limit=1))
         return None if found is None else found.key.removeprefix(index).decode()
@@ -109,7 +112,7 @@ class IdQueue(Queue):
         return _packed(item.name, item.body) if item.name else item.body
 
     def unpacked(self, item: Claimed) -> Claimed:
-        """Return an item for its consumer, given the item with its stored value as the body."""
+        """Convert a claimed item from its stored form to the form that the consumer receives."""
         end = _LENGTH_BYTES + int.from_bytes(item.body[:_LENGTH_BYTES])
         try:
             name = item.body[_LENGTH_BYTES:end].decode()

@@ -39,19 +39,21 @@ log = logging.getLogger("coord")
 
 
 class Latch(View):
-    """Use as `async with Latch(client, "office/", "worker-7") as latch`.
+    """Takes part in a leader election in the background.
+
+    Use as `async with Latch(client, "office/", "worker-7") as latch`.
 
     Args:
         client: sends the requests.
         prefix: the prefix of the election, as for `Election`.
-        value: the value proclaimed while leading.
+        value: the value that observers see while this latch is the leader.
         ttl_ms: time to live of the session in milliseconds. If this process dies, another leads
             after this time at the latest.
         on_leading: called with the new leadership each time this latch begins to lead. An
             `async def` may run for as long as it leads, and is cancelled when that ends.
         on_ended: called when a leadership has ended; an `async def` is awaited.
         stop_on_error: an exception from a callback ends the latch, and is raised by `wait` and at
-            the end of the block. By default, it is logged and the latch takes part again.
+            the end of the block. By default, it is logged and the latch rejoins the election.
     """
 
     def __init__(

@@ -22,14 +22,16 @@ Take = Callable[[tuple[Event, ...]], object]
 
 
 class Live(View):
-    """Use as `async with Live(client, "members/") as live`.
+    """A local copy of keys that is updated in the background.
+
+    Use as `async with Live(client, "members/") as live`.
 
     Args:
         client: sends the requests.
         key: the key or prefix to follow.
-        take: called with the events of each step, after they were applied to `keys`. It is not
-            called for the keys that exist at the start. An exception from it is logged. The calls
-            of an `async def` run one after the other, while `keys` goes on changing.
+        take: called with each batch of events, after they were applied to `keys`. It is not called
+            for the keys that exist at the start. An exception from it is logged. Calls to an async
+            function run one at a time, and `keys` keeps changing while they run.
         prefix: whether `key` is a prefix.
     """
 

@@ -49,19 +49,21 @@ class Contender:
 
 
 class Lock:
-    """One lock. Its keys are NAME/LEASE, the layout of etcd's lock.
+    """A distributed lock. Its keys are NAME/LEASE, as in etcd's lock.
 
-    Tasks that share a session share the hold, even if they took it by different objects. It is free
-    after as many releases as acquisitions. Threads that use a blocking lock exclude each other.
+    Tasks that share a session hold the lock together, even if they acquired it through different
+    objects. The lock is free once every acquisition has been released. Threads that use a blocking
+    lock exclude each other.
 
     Args:
         client: sends the requests.
         name: the name of the lock.
-        value: shown to others as the holder.
-        threads_share: threads that share a session share the hold too, as tasks do.
+        value: identifies the holder to other clients.
+        threads_share: let threads that share a session hold the lock together, as tasks do.
 
     Raises:
-        Misuse: `coord.recipes.parts.line.line_of` refuses the name.
+        Misuse: the name is empty or too long, ends with "/", "/read", "/write", "/inside" or
+            "/permits", or contains "/permits/".
     """
 
     _outlives_fork = True
@@ -82,24 +84,24 @@ class Lock:
         *,
         timeout: Duration | None = None,
     ) -> Hold:
-        """Wait until this session holds the lock. If cancelled, no place in line is left behind.
+        """Wait until this session holds the lock. If cancelled, the caller leaves the wait queue.
 
         Args:
-            session: the place in line is under its lease. A session that already waits or holds
-                keeps its place.
-            timeout: longest wait; None for no limit, 0 to take it only if it is free.
+            session: owns the position in the wait queue. A session that already waits for the lock
+                or holds it keeps its position.
+            timeout: the maximum wait. None waits indefinitely; 0 takes the lock only if it is free.
 
         Raises:
-            StillHeld: others held it until the deadline; no place in line is left behind.
-            Unavailable: no member answered before the deadline; no place in line is left behind.
-            SessionLost: the session ended, and with it the place in line.
+            StillHeld: the lock did not become free in time; the caller has left the wait queue.
+            Unavailable: no member answered before the deadline; the caller has left the wait queue.
+            SessionLost: the session ended, which removed it from the wait queue.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         check_wait(timeout_ms)
         return await within(timeout_ms, self._take(session, patient=timeout_ms != 0))
 
     async def try_acquire(self, session: KeptLease) -> Hold | None:
-        """Take the lock if it is free and nobody waits, else return None and leave no place.
+        """Acquire the lock if it is free and has no waiters; otherwise return None.
 
         Raises:
             SessionLost: the session has ended.

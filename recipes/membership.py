@@ -38,7 +38,11 @@ class Member:
 
 
 class Group(View):
-    """One group. Its keys begin with `prefix`, best with a final slash. `async with` follows it."""
+    """A group whose live members can be listed and watched.
+
+    Its keys begin with `prefix`, which should end with a slash. Inside `async with`, `members` is
+    kept up to date.
+    """
 
     def __init__(self, client: SessionStore, prefix: Text) -> None:
         self._client = client
@@ -55,7 +59,7 @@ class Group(View):
         Args:
             name: not empty, without a slash.
             value: shown to others. `Presence.update` changes it.
-            ttl: how long it remains listed at most after it has died.
+            ttl: the maximum time that the member stays listed after its process dies.
 
         Raises:
             Misuse: the name is invalid; nothing was sent.
@@ -80,7 +84,10 @@ class Group(View):
         return self._listing.items
 
     async def change(self) -> tuple[Member, ...]:
-        """Wait until the list differs from the last result, or at first from that on entering."""
+        """Wait until the member list differs from the result of the previous call.
+
+        The first call compares with the list at the start of the `async with` block.
+        """
         await self.until(lambda: self.members != self._reported)
         self._reported = self.members
         return self.members

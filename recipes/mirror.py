@@ -35,7 +35,10 @@ FIRST_READ_S = 2.0  # how long whatever can begin without the cluster waits for 
 
 
 class Mirror:
-    """Use as `async with Mirror(client, "config/") as mirror`. Read `keys`, await `change`."""
+    """A local copy of keys that is updated each time you await `change`.
+
+    Use as `async with Mirror(client, "config/") as mirror`, and read `mirror.keys`.
+    """
 
     def __init__(self, client: KeyStore, key: Text, *, prefix: bool = True) -> None:
         from coord.client.client import Client  # programs that never connect do without it
@@ -60,19 +63,20 @@ class Mirror:
 
     @property
     def staleness(self) -> timedelta:
-        """How long ago the cluster was last heard from; it also grows while `change` is far behind.
+        """The time since the last message from the cluster.
 
-        Zero with a client that cannot tell, such as that of `LocalCluster`.
+        It also grows while your calls to `change` are far behind. It is zero with a client that
+        does not measure it, such as the client of `LocalCluster`.
         """
         if self._last_watch is None and self._hears_news:
             return timedelta(seconds=time.monotonic() - self._made_s)
         return getattr(self._last_watch, "staleness", timedelta())
 
     def patient(self) -> Self:
-        """Let `async with` succeed while the cluster is away, and return this mirror.
+        """Let `async with` succeed while the cluster is unreachable, and return this mirror.
 
-        After at most two seconds, it is then entered without keys, at the revision 0. `change`
-        returns them as events.
+        The block then starts after at most two seconds, with no keys and at revision 0. `change`
+        later returns the keys as events.
         """
         self._is_patient = True
         return self

@@ -55,7 +55,10 @@ Handler = Callable[[KeyChange], object]
 
 
 class Monitor(View):
-    """Use as `async with Monitor(client, "services/") as monitor`."""
+    """Calls handlers when keys under a prefix appear, change or disappear.
+
+    Use as `async with Monitor(client, "services/") as monitor`.
+    """
 
     def __init__(self, client: KeyStore, prefix: Text) -> None:
         self._prefix = ops.key_bytes(prefix)
@@ -72,8 +75,8 @@ class Monitor(View):
         """Call `handler` on the event loop for each change, or only for the given kinds.
 
         An exception from a handler goes to the loop's exception handler and affects nothing else.
-        The calls of an `async def` run one after the other.
-        Keys that exist at the start are not reported; see `present`.
+        Calls to an async handler run one at a time. Keys that exist at the start are not reported;
+        see `present`.
         """
         check_callback("handler", handler, may_be_async=True)
         self._handlers.append((frozenset(whats or ChangeKind), handler))

@@ -32,7 +32,7 @@ from coord.recipes.parts.waits import check_wait, given_up, within
 
 
 class MultiHold:
-    """Several holds that are released together, also at the end of `async with`."""
+    """Several acquired locks that are released together by `release` or `async with`."""
 
     def __init__(self, holds: Iterable[Hold]) -> None:
         self.holds: tuple[Hold, ...] = tuple(holds)
@@ -81,12 +81,14 @@ class MultiHold:
 
 
 class MultiLock:
-    """Several locks. Each is the `Lock` of its name, which others may also take alone.
+    """Acquires several locks together.
+
+    Each is an ordinary `Lock`, which other clients can also acquire individually.
 
     Duplicate names count once. `threads_share` is as for `Lock`.
 
     Raises:
-        Misuse: there are no names, or one is refused.
+        Misuse: there are no names, or one is invalid (see `Lock`).
     """
 
     _outlives_fork = True

@@ -131,7 +131,7 @@ def _set(known: dict[str, KeyValue], name: str, kv: KeyValue, is_there: bool) ->
 
 @frozen
 class Share:
-    """One item held by a member. `token` grows from holder to holder."""
+    """An item assigned to a member. `token` increases with each new holder."""
 
     item: str
     value: bytes
@@ -155,7 +155,10 @@ Work = Callable[[Share], Coroutine[Any, Any, None]]
 
 
 class Partitioner:
-    """One member's part in a set of items. Its keys begin with `prefix`, best ended by a slash."""
+    """Divides a set of items among live members, and runs this member's share.
+
+    Its keys begin with `prefix`, which should end with a slash.
+    """
 
     def __init__(
         self,
@@ -186,7 +189,9 @@ class Partitioner:
         return {item: share for item, (share, _) in sorted(self._held.items())}
 
     async def add(self, item: str, value: Text = b"") -> None:
-        """Add an item, or change its value. Running work gets it only after the item moves.
+        """Add an item, or change its value.
+
+        Work that is already running sees the new value only after the item moves to another member.
 
         Raises:
             Misuse: the item has no name, or one too long for a key.
@@ -200,7 +205,7 @@ class Partitioner:
         await self._client.txn(success=[ops.delete(item_key(self._prefix, ITEMS, item))])
 
     async def run(self, work: Work) -> None:
-        """Take part until cancelled, also through outages and a withdrawn permission.
+        """Run as a member until cancelled. Keeps retrying during outages and permission errors.
 
         Args:
             work: runs as a task for each item held. When the item moves, the task is cancelled and

@@ -34,7 +34,9 @@ log = logging.getLogger("coord")
 
 
 class Presence:
-    """Use as `async with Presence(client, "members/me", "10.0.0.7:80") as presence`.
+    """Keeps a key in the store while this process is alive and inside the block.
+
+    Use as `async with Presence(client, "members/me", "10.0.0.7:80") as presence`.
 
     Entering returns once the key exists, or raises the error of the first attempt; see `patient`.
     After later errors, it tries again and sets `error`.
@@ -81,11 +83,11 @@ class Presence:
         return self._session.lease if self._session is not None and self.is_here else 0
 
     def patient(self) -> Self:
-        """Let `async with` succeed while the cluster is away, and return this presence.
+        """Let `async with` succeed while the cluster is unreachable, and return this presence.
 
-        After at most two seconds, it is then entered with `error` set, and writes the key as soon
-        as it can. That includes an exclusive key which another owner still has, so await `here`
-        before any work that relies on the key.
+        The block then starts after at most two seconds with `error` set, and the key is written as
+        soon as possible. The same happens if another owner still has an exclusive key, so await
+        `here` before any work that relies on the key.
         """
         self._is_patient = True
         return self

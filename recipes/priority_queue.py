@@ -19,7 +19,7 @@ PRIORITY_MAX = 9
 
 
 class PriorityQueue(Queue):
-    """One queue with priorities from 0 (taken last) to 9. Its consumers are those of `Queue`."""
+    """A queue with priorities from 0 (taken last) to 9. Consume it like a `Queue`."""
 
     in_order = False
 

@@ -69,15 +69,15 @@ def rolled_up(tasks: Iterable[Progress]) -> Progress:
 
 
 class Reporter:
-    """Reports tasks. Use as `async with Reporter(client, None, prefix)`.
+    """Reports the progress of tasks. Use as `async with Reporter(client, None, prefix)`.
 
     Args:
         client: sends the requests.
-        session: the reports last as long as it does, and the reporter stops with it. With None,
-            they last as long as the block: the reporter has a session of its own, and sends them
-            again under a new one if that is lost.
-        prefix: begins the keys.
-        by: shown as the one who reports.
+        session: the reports are deleted and the reporter stops when this session ends. With None,
+            the reports last until the end of the block: the reporter creates its own session and,
+            if that is lost, sends the reports again under a new one.
+        prefix: the common prefix of the keys.
+        by: the reporter's name, shown with each report.
     """
 
     def __init__(
@@ -99,7 +99,10 @@ class Reporter:
 
     @property
     def error(self) -> CoordError | None:
-        """Why reports do not arrive, or None. `SessionLost` of a given session is final."""
+        """The error that prevents reports from being stored, or None.
+
+        If you passed a session, the reporter does not recover from `SessionLost`.
+        """
         return self._sending.error
 
     async def __aenter__(self) -> Self:
@@ -129,10 +132,10 @@ class Reporter:
 
     @thread_safe
     def report(self, task: str, done: int, total: int = 0, message: str = "") -> None:
-        """Report the progress of `task`. Returns at once, and any thread may call it.
+        """Report the progress of `task`. Thread-safe; returns immediately.
 
         Raises:
-            Misuse: the name or message is too long or not text, or a number is not a whole one.
+            Misuse: the name or message is too long or not text, or a number is not an integer.
         """
         ops.natural(done=done, total=total)
         # Checked now, because a report that cannot be sent would block all others.
@@ -142,7 +145,7 @@ class Reporter:
 
     @thread_safe
     def clear(self, task: str) -> None:
-        """Remove `task` from the board. Returns at once, and any thread may call it.
+        """Remove `task` from the board. Thread-safe; returns immediately.
 
         Raises:
             Misuse: the name is invalid.
@@ -226,7 +229,10 @@ class Reporter:
 
 
 class Board(View):
-    """The tasks under a prefix, live. Use as `async with Board(client, prefix) as board`."""
+    """A live view of the progress of all tasks under a prefix.
+
+    Use as `async with Board(client, prefix) as board`.
+    """
 
     def __init__(self, client: KeyStore, prefix: Text) -> None:
         self._prefix = ops.key_bytes(prefix)
@@ -240,7 +246,7 @@ class Board(View):
 
     @property
     def tasks(self) -> dict[str, Progress]:
-        """The progress of each task, by name. Values that are not reports are left out."""
+        """The progress of each task, by name. Values that are not reports are skipped."""
         shown = {}
         for key, kv in sorted(self._keys.items()):
             progress = _read(kv)
@@ -249,7 +255,7 @@ class Board(View):
         return shown
 
     async def change(self) -> None:
-        """Wait until something has changed since the last call, or at first since entering."""
+        """Wait for a change since the previous call, or since the start of the block."""
         await self.until(lambda: self.revision != self._reported)
         self._reported = self.revision
 

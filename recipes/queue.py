@@ -98,11 +98,10 @@ class QueueSettings(_QueueSettingsAliases):
     """How a queue treats its items.
 
     Attributes:
-        max_attempts: how often an item can be claimed before it is moved to the dead ones, 1 to
-            1000.
-        done_ttl: how long at least to keep the record of a completed item and the causes of its
-            failed attempts: a second or more, or None for ever. A consumer whose
-            answer was lost also needs this record to learn that it has completed the item.
+        max_attempts: how many times an item can be claimed before it is marked as dead, 1 to 1000.
+        done_ttl: the minimum time to keep the record of a completed item and the causes of its
+            failed attempts: a second or more, or None to keep them forever. A consumer whose answer
+            was lost also needs this record to learn that it has completed the item.
 
     Raises:
         Misuse: a number is out of range.
@@ -126,7 +125,7 @@ class QueueSettings(_QueueSettingsAliases):
 
 @frozen
 class Counts:
-    """The number of items in each place, at one revision."""
+    """The number of items in each state, at one revision."""
 
     ready: int
     held: int
@@ -136,7 +135,7 @@ class Counts:
 
 
 class Queue:
-    """One queue. Its keys begin with `prefix`, which should end with a slash.
+    """A work queue. Its keys begin with `prefix`, which should end with a slash.
 
     Attributes:
         in_order: whether items are numbered and taken in order of arrival.
@@ -199,7 +198,7 @@ class Queue:
         return reply.key.removeprefix(self.ready).decode()
 
     async def put_all(self, bodies: Iterable[Text]) -> list[str]:
-        """Append up to 1024 items in one revision, all or none. Return their IDs."""
+        """Append up to 1024 items atomically, in one revision. Return their IDs."""
         if isinstance(bodies, str | bytes):
             raise Misuse(f"bodies must be a list, not {bodies!r:.100}", ErrorCode.INVALID_OPTION)
         reply = await self.client.txn(success=[self.putting(body) for body in bodies])
@@ -215,7 +214,7 @@ class Queue:
         return item.body
 
     def unpacked(self, item: Claimed) -> Claimed:
-        """Return an item for its consumer, given the item with its stored value as the body."""
+        """Convert a claimed item from its stored form to the form that the consumer receives."""
         return item
 
     def completing(self, item: Claimed) -> list[TxnOp]:
@@ -223,7 +222,7 @@ class Queue:
         return []
 
     async def counts(self) -> Counts:
-        """Count the items in each place, at one revision."""
+        """Count the items in each state, at one revision."""
         places = (self.ready, self.held, self.done, self.dead)
         reads: list[TxnOp] = [ops.get(place, prefix=True, count_only=True) for place in places]
         reply = await self.client.txn(success=reads)

@@ -60,7 +60,7 @@ class Registry:
         Args:
             service: the name of the service; not empty, without a slash.
             instance: the instance to list.
-            ttl: how long it remains listed at most after it has died.
+            ttl: the maximum time that the instance stays listed after its process dies.
 
         Raises:
             Misuse: the name, address, weight or metadata is invalid; nothing was sent.
@@ -77,7 +77,7 @@ class Registry:
         return Presence(self._client, key, value, ttl_ms=ttl_ms)
 
     async def lookup(self, service: str) -> tuple[Instance, ...]:
-        """Return the living instances, by address."""
+        """Return the live instances, by address."""
         found, _ = await read_all(self._client, self._service(service), prefix=True)
         return _instances(found)
 

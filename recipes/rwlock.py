@@ -40,18 +40,18 @@ WRITE = b"write/"
 
 
 class RWLock:
-    """One read-write lock. Its keys are NAME/read/LEASE and NAME/write/LEASE.
+    """A distributed read-write lock. Its keys are NAME/read/LEASE and NAME/write/LEASE.
 
-    As with `Lock`, tasks that share a session share the hold, and each must release it.
+    As with `Lock`, tasks that share a session hold the lock together, and each must release it.
 
     Args:
         client: sends the requests.
         name: the name of the lock.
-        value: shown to others as the holder.
-        threads_share: threads that share a session share the hold too, as tasks do.
+        value: identifies the holder to other clients.
+        threads_share: let threads that share a session hold the lock together, as tasks do.
 
     Raises:
-        Misuse: `coord.recipes.parts.line.line_of` refuses the name.
+        Misuse: the name is invalid (see `Lock`).
     """
 
     _outlives_fork = True
@@ -72,21 +72,19 @@ class RWLock:
         *,
         timeout: Duration | None = None,
     ) -> Hold:
-        """Wait until no earlier writer holds it or waits, and hold it together with other readers.
+        """Acquire the lock in shared mode, after all earlier writers have finished.
 
         Raises:
-            StillHeld: others held it for `timeout`; no place in line is left
-                behind.
-            Unavailable: no member answered for `timeout`; no place in line is left
-                behind.
-            SessionLost: the session ended, and with it the place in line.
+            StillHeld: the lock did not become free in time; the caller has left the wait queue.
+            Unavailable: no member answered for `timeout`; the caller has left the wait queue.
+            SessionLost: the session ended, which removed it from the wait queue.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         check_wait(timeout_ms)
         return await within(timeout_ms, self._read(session, patient=timeout_ms != 0))
 
     async def try_read(self, session: KeptLease) -> Hold | None:
-        """Hold it for reading if that is possible at once, else return None and leave no place."""
+        """Acquire the read lock if that needs no waiting; otherwise return None."""
         return await self._read(session, patient=False)
 
     @warns_of_bare_ms
@@ -97,14 +95,12 @@ class RWLock:
         *,
         timeout: Duration | None = None,
     ) -> Hold:
-        """Wait until all earlier holders and waiters are gone, and hold it alone.
+        """Acquire the lock exclusively, after all earlier holders and waiters have finished.
 
         Raises:
-            StillHeld: others held it for `timeout`; no place in line is left
-                behind.
-            Unavailable: no member answered for `timeout`; no place in line is left
-                behind.
-            SessionLost: the session ended, and with it the place in line.
+            StillHeld: the lock did not become free in time; the caller has left the wait queue.
+            Unavailable: no member answered for `timeout`; the caller has left the wait queue.
+            SessionLost: the session ended, which removed it from the wait queue.
             Misuse: this session holds it for reading; release that first.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
@@ -117,7 +113,7 @@ class RWLock:
         return await within(timeout_ms, writing())
 
     async def try_write(self, session: KeptLease) -> Hold | None:
-        """Hold it for writing if that is possible at once, else return None and leave no place."""
+        """Acquire the write lock if that needs no waiting; otherwise return None."""
         await self._check_not_reading(session)
         return await self._write(session, patient=False)
 

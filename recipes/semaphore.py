@@ -37,15 +37,15 @@ HOLDS = b"holds"  # value of a place that had to wait and now has a permit
 
 
 class Semaphore:
-    """One semaphore. Its keys are NAME/limit and NAME/permits/LEASE-NUMBER.
+    """A distributed semaphore. Its keys are NAME/limit and NAME/permits/LEASE-NUMBER.
 
     Args:
         client: sends the requests.
         name: the name of the semaphore.
-        limit: the number of permits, 1 to 10,000. All users at a time must give the same.
+        limit: the number of permits, 1 to 10,000. All concurrent users must pass the same limit.
 
     Raises:
-        Misuse: the limit is out of range, or `coord.recipes.parts.line.line_of` refuses the name.
+        Misuse: the limit is out of range, or the name is invalid (see `Lock`).
     """
 
     _outlives_fork = True
@@ -81,23 +81,21 @@ class Semaphore:
         *,
         timeout: Duration | None = None,
     ) -> Hold:
-        """Wait until a permit is free. If cancelled, no place in line is left behind.
+        """Wait until a permit is free. If cancelled, the caller leaves the wait queue.
 
         Raises:
-            StillHeld: others had all permits for `timeout`; no place in line is
-                left behind.
-            Unavailable: no member answered for `timeout`; no place in line is left
-                behind.
-            SessionLost: the session ended, and with it the place in line.
-            LimitMismatch: permits are held or awaited under another limit; no place in line is left
-                behind.
+            StillHeld: others had all permits for `timeout`; the caller has left the wait queue.
+            Unavailable: no member answered for `timeout`; the caller has left the wait queue.
+            SessionLost: the session ended, which removed it from the wait queue.
+            LimitMismatch: permits are held or awaited under another limit; the caller has left the
+                wait queue.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         check_wait(timeout_ms)
         return await within(timeout_ms, self._take(session, patient=timeout_ms != 0))
 
     async def try_acquire(self, session: KeptLease) -> Hold | None:
-        """Take a permit if one is free. Otherwise, return None and leave no place in line."""
+        """Acquire a permit if one is free; otherwise return None without joining the wait queue."""
         return await self._take(session, patient=False)
 
     async def in_use(self) -> int:

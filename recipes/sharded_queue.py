@@ -26,7 +26,9 @@ SHARDS_MAX = 256
 
 
 class ShardedQueue(Queue):
-    """One queue with `shards` shards, the same for all users. Its consumers are those of `Queue`.
+    """A queue that is split into shards.
+
+    Consume it like a `Queue`. All clients must pass the same number of `shards`.
 
     Raises:
         Misuse: the number of shards is not between 1 and 256.

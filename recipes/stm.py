@@ -80,7 +80,7 @@ class Transaction:
     async def get(self, key: Text) -> bytes | None:
         """Return the value of a key as this transaction sees it, or None if the key does not exist.
 
-        Repeated reads return the same value. Own writes are visible.
+        Repeated reads return the same value. The transaction sees its own writes.
         """
         self._check_open()
         name = ops.key_bytes(key)
@@ -162,13 +162,13 @@ async def transact(
         work: reads and writes through the transaction it is given. It may run several times. An
             exception from it ends the call, and nothing is written.
         isolation: which changes by others are allowed in the meantime.
-        max_attempts: how often to run it, at least 1; `tries_max` is the same.
+        max_attempts: the maximum number of runs, at least 1. `tries_max` is an alias.
 
     Returns:
         The result of the run that was committed.
 
     Raises:
-        Contended: others interfered every time; nothing was written.
+        Contended: every attempt conflicted with another writer; nothing was written.
         MaybeDone: the last run may have been committed.
     """
     tries_max = either("max_attempts", max_attempts, tries_max, TRIES_MAX)

@@ -46,7 +46,7 @@ log = logging.getLogger("coord")
 
 
 class View:
-    """A local copy of keys that follows them inside `async with`, and knows when it is stale."""
+    """A local copy of keys that is updated inside `async with`, and reports when it is stale."""
 
     _outlives_fork = True
 
@@ -77,27 +77,30 @@ class View:
 
     @property
     def staleness(self) -> timedelta:
-        """How long ago the cluster was last heard from; normally below about a second."""
+        """The time since the last message from the cluster; normally below about a second."""
         self._notice_fork()
         return self._mirror.staleness
 
     @property
     def error(self) -> CoordError | None:
-        """Why the contents may be out of date, or None. Five seconds without news are an error."""
+        """Why the contents may be out of date, or None.
+
+        Five seconds without a message from the cluster count as an error.
+        """
         self._notice_fork()
         return self._why_stale()
 
     def patient(self) -> Self:
-        """Let `async with` succeed while the cluster is away, and return this view.
+        """Let `async with` succeed while the cluster is unreachable, and return this view.
 
-        After at most two seconds, it is then entered without contents and with `error` set. The
+        The block then starts after at most two seconds, with an empty view and `error` set. The
         keys arrive later, as changes.
         """
         self._is_patient = True
         return self
 
     async def until(self, holds: Callable[[], bool]) -> None:
-        """Wait until `holds()` is true. It is called after every change, also that of `error`.
+        """Wait until `holds()` is true. It is checked whenever the contents or `error` change.
 
         Raises:
             Misuse: the view is not open, or the store belongs to another cluster now.

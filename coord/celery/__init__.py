@@ -3,8 +3,8 @@
     broker_url = "coord://10.0.0.1:7412;coord://10.0.0.2:7412"
     result_backend = broker_url
 
-Celery finds these by itself if coord is installed. A program that uses kombu without Celery must
-import `coord.celery.registration` first, because kombu does not search for transports.
+Celery discovers these automatically if coord is installed. A program that uses kombu without Celery
+must import `coord.celery.registration` first, because kombu does not search for transports.
 """
 
 from coord.lazy_names import lazy_names

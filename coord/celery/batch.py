@@ -22,16 +22,16 @@ MESSAGE_BYTES_MAX = 400_000
 def together() -> Iterator[None]:
     """Collect the tasks that this thread sends in the block, and send them when it ends.
 
-    This is much faster than one by one, because a transaction contains up to 256 tasks. Nothing is
-    sent if the block raises. Do not wait in the block for the result of a task sent in it. Tasks
-    for other brokers than coord are sent at once.
+    This is much faster than sending tasks one by one, because each transaction contains up to 256
+    tasks. Nothing is sent if the block raises an exception. Inside the block, do not wait for the
+    result of a task that the block sends. Tasks for other brokers are sent immediately.
 
         with together():
             results = [resize.delay(path) for path in paths]
 
     Raises:
-        CoordError: when the block ends. If it had more than 256 tasks, the first ones may have been
-            sent.
+        CoordError: sending failed at the end of the block. If there were more than 256 tasks, the
+            first ones may have been sent.
     """
     batch = Batch()
     with collecting(batch):

@@ -5,12 +5,13 @@
 client, blocking, factory       the asyncio API, the blocking API, and their creation
 ops, auth, node_calls, locks    requests on keys, users and nodes; the contract of `lock`
 passwords                       generates passwords, and chooses the cost of their hash
-session, watch, waiting_claim   what lasts longer than a request
+session, watch, waiting_claim   long-lived operations
 sans_io/                        the core: retries, numbering, routing, watches and leases
 driver, channel, clock          connect the core to sockets and timers
 watchdog                        renews leases while the event loop is blocked
-config/                         where a client connects, and as whom
+config/                         addresses and credentials
 concurrency/                    event loops, threads and greenlets
-large_reads, snapshot_parts     read what is too large for one answer
-retrying, reserve, page_notice  repeat a request; use the members' reserve; report a page
+large_reads, snapshot_parts     read data that is too large for one response
+retrying, reserve               retry a request; write during a memory or disk alarm
+page_notice                     reports a web server that uses a member's certificate
 """

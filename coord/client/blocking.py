@@ -98,7 +98,7 @@ class Auth:
 
 
 class Watch:
-    """Follows keys; an iterator. Active as soon as it is created. See `coord.aio.Watch`."""
+    """An iterator over changes to keys, active as soon as it is created. See `coord.aio.Watch`."""
 
     def __init__(self, portal: Portal, following: watch.Watch) -> None:
         self._portal = portal
@@ -138,12 +138,12 @@ class Watch:
     def take(
         self, timeout_ms: float | timedelta | None = None, *, timeout: Duration | None = None
     ) -> watch.WatchBatch | None:
-        """Return the next batch, or None when the time passed or the watch has ended."""
+        """Return the next batch, or None if the timeout expires or the watch has ended."""
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         return self._portal.run(self._watch.take(timeout_ms=timeout_ms))
 
     def cancel(self) -> None:
-        """Stop following; another thread's iteration ends."""
+        """Stop the watch. This also ends an iteration in another thread."""
         if self._portal.alive:
             self._portal.run(self._watch.cancel())
 
@@ -167,9 +167,10 @@ class Lost(threading.Event):
 
 
 class Session:
-    """A renewed lease; `lost` is a threading.Event. See `coord.aio.Session`.
+    """A lease that is renewed automatically; see `coord.aio.Session`.
 
-    `on_lost` is called on the client's own thread: it must be short and not call the client.
+    `lost` is a `threading.Event`. `on_lost` runs in the client's own thread, so it must return
+    quickly and must not call the client.
     """
 
     def __init__(
@@ -240,7 +241,7 @@ class Session:
 
 
 class Client:
-    """A client of a cluster, for any number of threads. Created by `coord.connect`.
+    """A thread-safe client of a cluster. Created by `coord.connect`.
 
     Same methods, arguments and errors as the asyncio client, `coord.aio.Client`.
     """
@@ -331,7 +332,7 @@ class Client:
 
     @property
     def auth(self) -> Auth:
-        """Manages users, roles, and whether log-ins are required."""
+        """Manage users and roles, and enable or disable authentication."""
         return Auth(self._portal, self._client.auth)
 
     @warns_of_bare_ms
@@ -366,7 +367,7 @@ class Client:
     ) -> AbstractContextManager[Held]:
         """Return a lock that is held inside `with`; see `coord.aio.Client.lock`.
 
-        Only the thread that holds it can enter it again. Threads may share the returned object.
+        The lock is reentrant for the thread that holds it. Threads may share the returned object.
         """
         return cast(
             "AbstractContextManager[Held]",
@@ -388,7 +389,7 @@ def connect(
     """Create a client of a cluster; see `coord.aio.connect` for the arguments.
 
     Returns:
-        A client, which can be used in a `with` block; call `close` at the end.
+        A client. Use it in a `with` block, or call `close` when you are done.
     """
     timeout_ms = to_ms("timeout", timeout, timeout_ms, 10_000.0)
     blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max, BLOCKED_MS_MAX)

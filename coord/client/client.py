@@ -61,13 +61,13 @@ from coord.protocol.requests import (
 class Client(NodeCalls):
     """A client of a cluster, for one event loop. Created by `coord.aio.connect`.
 
-    The first request connects; `await client` connects at once, and `async with` closes the client
-    at the end. Leader changes and reconnects cause only latency.
+    The client connects on its first request, or immediately if you `await client`. `async with`
+    closes it at the end of the block. Leader changes and reconnects only delay requests.
 
-    Every request raises
+    Any request can raise:
 
     * NotDone (Unavailable, Refused) if it certainly had no effect,
-    * MaybeDone if its answer is unknown at the deadline: check before repeating a write,
+    * MaybeDone if its outcome is unknown at the deadline (check before you retry a write),
     * Misuse if it is invalid; this is usually detected before anything is sent.
 
     If the awaiting task is cancelled, the request may still take effect. `timeout` counts from
@@ -100,33 +100,33 @@ class Client(NodeCalls):
     async def close(self) -> None:
         """End sessions (revoking their leases, for at most a second), watches and connections.
 
-        Waiting requests end with NotDone if they were never sent, else with MaybeDone.
+        Pending requests raise NotDone if they were never sent, and MaybeDone otherwise.
         """
         await asyncio.gather(*(session.close() for session in list(self._sessions)))
         await self._driver.close()
 
     @property
     def user(self) -> str:
-        """The user name of this client, from its log-in or certificate.
+        """The user name of this client, from its login or certificate.
 
-        It is "" without either, in a cluster that does not require log-ins, and before the first
-        answer.
+        It is "" if the client has neither, if authentication is disabled, or if the cluster has not
+        responded yet.
         """
         return self._driver.user
 
     @property
     def location(self) -> str:
-        """Which store this client uses, for messages."""
+        """A description of the store that this client uses, for use in messages."""
         if self._endpoints:
             return f"the cluster at {','.join(self._endpoints)}"
         return "the embedded store of this machine, because COORD_ENDPOINTS is not set"
 
     @property
     def leader(self) -> str:
-        """The name of the leader, as far as known; available without a log-in.
+        """The name of the leader, as far as known; available without a login.
 
-        It is "" before the first answer, without a leader, and until the client address of a new
-        leader is known. `status` asks again.
+        It is "" before the first response, while there is no leader, and until the client address
+        of a new leader is known. Call `status` to refresh it.
         """
         return self._driver.leader
 
@@ -150,13 +150,13 @@ class Client(NodeCalls):
         live, all calls without a lease return the same token.
 
         Args:
-            ttl: how long it is valid at least, and at most a twentieth longer.
+            ttl: the minimum lifetime of the token. It may be valid for up to 5% longer.
             lease: once this lease has ended, members reject new logins with the token. Members
                 before 0.8.0 ignore it.
 
         Raises:
             Misuse: this client did not log in with a password.
-            Refused: NOT_SUPPORTED; the member is of an older version.
+            Refused: NOT_SUPPORTED; the member runs an older version.
         """
         ttl_ms = required("ttl", to_ms("ttl", ttl, ttl_ms))
         try:
@@ -187,13 +187,13 @@ class Client(NodeCalls):
         Args:
             key: 1 to 4096 bytes.
             value: at most 1 MiB.
-            lease: the key is deleted with this lease; 0 for none.
+            lease: the key is deleted when this lease ends; 0 for no lease.
             prev_kv: include the previous key and value in the answer.
             ignore_value: keep the current value; the key must exist.
             ignore_lease: keep the current lease; the key must exist.
-            sequence: append the revision to the key, in fixed width; the answer has the resulting
-                key.
-            timeout: see the class.
+            sequence: append the revision to the key as a fixed-width number. The reply contains the
+                resulting key.
+            timeout: how long to wait; None for the client's default.
 
         Raises:
             Refused: LEASE_NOT_FOUND, KEY_NOT_FOUND.
@@ -248,7 +248,7 @@ class Client(NodeCalls):
                 others.
             revision: read at this revision; 0 for the current one.
             serializable: read the state of one node: faster, but may be stale.
-            keys_only: leave out values.
+            keys_only: return keys without their values.
             count_only: return only the number of keys.
             sort_order: NONE, ASCEND or DESCEND.
             sort_target: what to sort by.
@@ -256,11 +256,11 @@ class Client(NodeCalls):
             max_mod_revision: omit keys last written after this revision.
             min_create_revision: omit keys created before this revision.
             max_create_revision: omit keys created after this revision.
-            value_prefix: omit keys whose values do not begin with this; not with `keys_only` or
-                `count_only`. With a limit, this takes time for the keys returned, not for those
-                omitted. Members of versions before 0.2 do not omit any.
+            value_prefix: return only keys whose values begin with this. Cannot be combined with
+                `keys_only` or `count_only`. With a limit, the cost depends on the keys returned,
+                not on the keys skipped. Members older than 0.2 ignore this option.
             endpoint: use only the node at this address.
-            timeout: see the class.
+            timeout: how long to wait; None for the client's default.
 
         Raises:
             Refused: COMPACTED, FUTURE_REVISION, REPLY_TOO_LARGE.
@@ -302,7 +302,7 @@ class Client(NodeCalls):
         timeout: Duration | None = None,
         timeout_ms: float | None = None,
     ) -> DeleteReply:
-        """Delete a key, or the keys of a range (see `get` for how one is named)."""
+        """Delete a key or a range of keys. See `get` for how to specify a range."""
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         request = ops.delete(
             key, range_end=range_end, prefix=prefix, from_key=from_key, prev_kv=prev_kv
@@ -341,8 +341,8 @@ class Client(NodeCalls):
     ) -> ClaimReply:
         """Move the first `limit` keys under `source`, in key order, to `target` under `lease`.
 
-        Each key returns to its old name when the lease ends. The answer has the keys with their new
-        names; the `create_revision` of each is the token of its claim.
+        Each key moves back to its old name when the lease ends. The reply contains the keys under
+        their new names. The `create_revision` of each key is the token that identifies its claim.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         return cast(
@@ -394,7 +394,10 @@ class Client(NodeCalls):
     async def revoke(
         self, lease: int, *, timeout: Duration | None = None, timeout_ms: float | None = None
     ) -> LeaseRevokeReply:
-        """Revoke a lease: its keys are deleted, claimed keys return. Refused: LEASE_NOT_FOUND."""
+        """Revoke a lease, which deletes its keys and gives back the keys that it claimed.
+
+        Raises Refused (LEASE_NOT_FOUND) if the lease does not exist.
+        """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         ops.natural(lease=lease)
         return cast(LeaseRevokeReply, await self._write(LeaseRevoke(lease), timeout_ms))
@@ -404,7 +407,7 @@ class Client(NodeCalls):
     ) -> LeaseKeepAliveReply:
         """Renew a lease once.
 
-        A `ttl_ms` of 0 in the answer means that it does not exist or has ended.
+        A `ttl_ms` of 0 in the answer means that the lease does not exist or has ended.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         ops.natural(lease=lease)
@@ -418,7 +421,7 @@ class Client(NodeCalls):
         timeout: Duration | None = None,
         timeout_ms: float | None = None,
     ) -> LeaseTimeToLiveReply:
-        """Get the remaining time of a lease, and with `keys` its keys."""
+        """Return the remaining time of a lease and, if `keys` is true, its keys."""
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         ops.natural(lease=lease)
         return cast(
@@ -450,20 +453,21 @@ class Client(NodeCalls):
         Args:
             ttl: time to live: how long after the last renewal the lease ends.
             lease: the id to use; 0 lets the store choose.
-            resume: continue an existing lease with this id, perhaps of another process, with its
-                keys and its time to live.
+            resume: take over the existing lease with this ID, including its keys and time to live.
+                Another process may have created it.
             on_lost: a plain function, called once on the event loop if the lease is lost (not after
                 `close`).
-            max_blocked: while code blocks the event loop, another thread renews the lease, for
-                about so long. With 0, only the loop renews it; `math.inf` is no
-                limit. None: the value given to `connect`, by default ten minutes.
-            patient: outlast an outage of any length: the session is lost only when the cluster
-                reports it. A program that is cut off then goes on after others have taken over, so
-                this is for work whose result is guarded, such as an elected build; not for locks.
+            max_blocked: approximately how long a background thread keeps renewing the lease while
+                your code blocks the event loop. With 0, only the loop renews it; `math.inf` means
+                no limit. None uses the value given to `connect`, which defaults to ten minutes.
+            patient: survive an outage of any length. The session is lost only when the cluster says
+                so, which means that a disconnected program keeps running after others have taken
+                over. Use this for work whose result is written with a guard, such as an elected
+                build. Do not use it for locks.
 
         Returns:
-            A session for `await` or `async with`, which start it. If the lease to resume has
-            ended, they raise Refused: LEASE_NOT_FOUND.
+            A session. Start it with `await` or `async with`, which raise Refused (LEASE_NOT_FOUND)
+            if the lease to resume has ended.
 
         Raises:
             Misuse: `resume` without a lease, or a negative `max_blocked`.
@@ -480,21 +484,23 @@ class Client(NodeCalls):
     ) -> AbstractAsyncContextManager[Held]:
         """Return a lock that is held inside `async with`, under a lease of its own.
 
-        It excludes all other tasks, threads and processes, also those that use `coord.recipes.Lock`
-        with this name. Only the task that holds it can enter it again. It is released at the end of
-        the block; during an outage, as soon as the cluster is back.
+        The lock excludes all other tasks, threads and processes, including those that use
+        `coord.recipes.Lock` with the same name. It is reentrant for the task that holds it. It is
+        released at the end of the block or, during an outage, as soon as the cluster is available
+        again.
 
         Args:
             name: the name of the lock.
-            timeout: longest wait; None for no limit, 0 to take it only if it is free.
-            ttl: how long it stays held after this process has died or was cut off.
-            value: shown to others as the holder.
+            timeout: the maximum wait. None waits indefinitely; 0 takes the lock only if it is free.
+            ttl: how long the lock stays held after this process dies or loses its connection.
+            value: identifies the holder to other clients.
 
         Raises:
-            StillHeld: on entering; others held it until the deadline.
-            Unavailable: on entering; no member answered.
-            SessionLost: on leaving, unless the block raised; others may have held it meanwhile.
-            NotHolder: likewise; somebody deleted its key.
+            StillHeld: on entry, if the lock did not become free before the timeout.
+            Unavailable: on entry, if no member responded.
+            SessionLost: on exit, if the lease ended, so another client may have held the lock. Not
+                raised if the block raised its own exception.
+            NotHolder: like SessionLost, but because somebody deleted the lock's key.
         """
         return cast(
             "AbstractAsyncContextManager[Held]",
@@ -505,7 +511,7 @@ class Client(NodeCalls):
 
     @property
     def auth(self) -> Auth:
-        """Manages users, roles, and whether log-ins are required."""
+        """Manage users and roles, and enable or disable authentication."""
         return Auth(self, self._prove)
 
     # --- watches ---
@@ -524,7 +530,7 @@ class Client(NodeCalls):
         progress: bool = False,
         subfolder: Text = b"",
     ) -> Watch:
-        """Follow a key or a range (see `get` for how one is named).
+        """Watch a key or a range for changes. See `get` for how to specify a range.
 
         Args:
             key: the key, or the start of the range.
@@ -533,16 +539,17 @@ class Client(NodeCalls):
             from_key: as in `get`.
             start_revision: the first revision to report; 0 for changes from now on.
             prev_kv: events include the previous key and value.
-            no_put: leave out puts.
-            no_delete: leave out deletes.
+            no_put: skip puts.
+            no_delete: skip deletes.
             progress: also return batches without events that report the revision up to which the
                 watch is complete.
-            subfolder: only keys that go on with this after the first slash behind `key`. With
-                "orders/" and "state", that is "orders/17/state", but not "orders/17/items/1".
+            subfolder: report only keys that continue with this text after the first slash that
+                follows `key`. For example, key "orders/" and subfolder "state" match
+                "orders/17/state", but not "orders/17/items/1".
 
         Returns:
-            A watch that is being created. Iterate it, or first `await` it to be sure that it is
-            active.
+            A watch that may not be active yet. Iterate over it, or `await` it first to be sure that
+            it is active.
         """
         start, end = ops.key_range(key, range_end, prefix, from_key)
         ops.natural(start_revision=start_revision)

@@ -37,19 +37,20 @@ def connect(
 
     Args:
         endpoints: client addresses of some members ("tcp://host:port", "host:port", or
-            "tls://host:port" for TLS), as a list or separated by commas; the client learns the
-            others. Or one value that also has the log-in and the authority to trust: a URL
-            ("coords://USER:PASSWORD@host:port"), or the path of a connection file. None:
-            COORD_ENDPOINTS, else the embedded store of this machine, which is started if necessary.
+            "tls://host:port" for TLS), as a list or separated by commas; the client discovers the
+            other members. You can instead pass one value that also contains the credentials and the
+            CA certificate: a URL ("coords://USER:PASSWORD@host:port"), or the path of a connection
+            file. None uses COORD_ENDPOINTS or, if that is not set, the embedded store of this
+            machine, which is started if necessary.
         timeout: default timeout of requests.
         read_from: "any" uses one randomly chosen node, "leader" the leader.
-        max_blocked: how long sessions outlast a blocked event loop; see `Client.session`.
-        use_reserve: go on writing while the cluster refuses growth for lack of memory or disk
-            space. For programs that drain a backlog, such as workers; a producer would use up their
-            reserve.
-        access: `user` and `password`, or `token`, for clusters that require a log-in; `cacert`,
-            `cert` and `key`, paths of PEM files, and `verify`, for tls:// addresses. Defaults come
-            from the URL, and then from the environment: COORD_USER, COORD_PASSWORD or
+        max_blocked: how long sessions survive a blocked event loop; see `Client.session`.
+        use_reserve: keep writing while the cluster rejects new data for lack of memory or disk
+            space. Use this only in programs that drain a backlog, such as workers. A producer would
+            use up the reserve that they need.
+        access: `user` and `password`, or `token`, for clusters that require a login. For tls://
+            addresses, also `cacert`, `cert` and `key` (paths of PEM files) and `verify`. Defaults
+            come from the URL, and then from the environment: COORD_USER, COORD_PASSWORD or
             COORD_PASSWORD_FILE, COORD_TOKEN, COORD_CACERT, COORD_CERT, COORD_KEY.
 
     Returns:

@@ -193,16 +193,17 @@ class NodeCalls:
     ) -> MembersReply:
         """Add a new member with this name and peer address.
 
-        It is expected until it is started. It votes once it has caught up, or never with `learner`.
+        The member is listed as "expected" until you start it. It becomes a voter once it has caught
+        up, unless `learner` is true.
 
         Returns:
-            All members, this one among them.
+            All members, including the new one.
 
         Raises:
             Misuse: the name or address is invalid.
             Refused: another member has that name or address.
-            MaybeDone: no answer in time; repeating the call is safe. This also applies to the
-                following methods.
+            MaybeDone: no answer in time; repeating the call is safe. This also applies to the other
+                methods that change members.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         op = ChangeMembers(MemberAct.ADD, name, _reachable(address), learner)
@@ -214,7 +215,7 @@ class NodeCalls:
         """Remove a member, which then exits.
 
         Raises:
-            Refused: there is no such member, or too few of the others would answer.
+            Refused: there is no such member, or the remaining members would have no quorum.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         return await self._change(ChangeMembers(MemberAct.REMOVE, name), timeout_ms)
@@ -222,7 +223,7 @@ class NodeCalls:
     async def promote_member(
         self, name: str, *, timeout: Duration | None = None, timeout_ms: float | None = None
     ) -> MembersReply:
-        """Give a learner a vote.
+        """Promote a learner to a voting member.
 
         Raises:
             Refused: there is no such member, or it has not caught up.
@@ -263,10 +264,11 @@ class NodeCalls:
         Args:
             name: name of the member.
             address: its new peer address; "" to keep the old one.
-            timeout: see the class.
+            timeout: how long to wait; None for the client's default.
 
         Raises:
-            Refused: there is no such member, it is running, or too few of the others are.
+            Refused: there is no such member, it is still running, or too few other members are
+                running.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         where = _reachable(address) if address else ""

@@ -298,7 +298,7 @@ def grant(
 
 
 def check_nesting(request: Txn) -> None:
-    """Check a whole transaction before anything recurses into it.
+    """Check the depth and size of a transaction before it is processed recursively.
 
     Raises:
         Misuse: it is nested too deeply, or has more parts than any request has room for.
@@ -374,7 +374,7 @@ def encodable_bytes(request: WriteOp | ReadOp) -> int:
 
 
 def version(key: Text, relation: Relation, number: int) -> Compare:
-    """Compare how often `key` was written since its creation; 0 if it does not exist."""
+    """Compare the number of writes to `key` since its creation; 0 if it does not exist."""
     return _compare(key, CompareTarget.VERSION, relation, number)
 
 
@@ -418,9 +418,10 @@ def count(prefix: Text, relation: Relation, number: int) -> Compare:
 
 
 def total(prefix: Text, relation: Relation, number: int) -> Compare:
-    """Like `count`, but a key counts as the number at the end of its value, if there is one.
+    """Like `count`, but sum the numbers at the end of the values.
 
-    That number is the last decimal digits of the value, at most 18. The store reads every key.
+    The number is the value's trailing decimal digits, at most 18. A key without one counts as in
+    `count`. The store has to read every key under the prefix.
     """
     return msgspec.structs.replace(count(prefix, relation, number), target=CompareTarget.SUM)
 

@@ -88,13 +88,13 @@ class Session:
     that is never later than the cluster ends the lease. Code that relies on the session must stop
     then. A `patient` session is lost only when the cluster says so.
 
-    Code that blocks the event loop does not end the session for `blocked_ms_max`: another thread
-    renews the lease meanwhile. If it ends all the same, `lost.cause` names the blocked loop.
+    If your code blocks the event loop, a background thread renews the lease for up to
+    `blocked_ms_max`. If the session is lost anyway, `lost.cause` reports that the loop was blocked.
 
     Use as `async with client.session() as session`, or `session = await client.session()`.
 
-    A program that will return within the time to live can call `suspend` instead of `close`, and
-    then resume the session by its lease, with everything it holds.
+    A program that will restart within the time to live can call `suspend` instead of `close`. It
+    can then resume the session by its lease ID, and keeps everything that the session holds.
     """
 
     CLOSE_TIMEOUT_MS = 1_000
@@ -135,7 +135,10 @@ class Session:
 
     @property
     def sure_for_ms(self) -> float:
-        """For how long the lease surely stands; at 0, a `patient` session may or may not."""
+        """How many more milliseconds the lease is guaranteed to last.
+
+        At 0, the lease of a `patient` session may or may not still exist.
+        """
         return self._client._sure_for_ms(self.lease)
 
     def __await__(self) -> Generator[object, None, Session]:
@@ -182,7 +185,7 @@ class Session:
             self._client._release(self)
 
     async def close(self) -> None:
-        """Stop renewing and revoke the lease, which deletes its keys at once.
+        """Stop renewing and revoke the lease, which deletes its keys immediately.
 
         If the cluster cannot be reached within a second, the lease expires by itself. No effect if
         already closed or lost.

@@ -21,12 +21,12 @@ from coord.protocol.model import Event
 
 @attrs.frozen(slots=True)
 class WatchBatch:
-    """Whole revisions of changes, in order.
+    """The changes of one or more complete revisions, in order.
 
     Attributes:
         events: the changes; empty only for progress reports, if requested.
-        revision: the watch is complete up to here; a new watch from `revision` + 1 continues
-            without gaps or duplicates.
+        revision: all changes up to this revision have been delivered. A new watch from `revision` +
+            1 continues without gaps or duplicates.
     """
 
     events: tuple[Event, ...]
@@ -34,13 +34,14 @@ class WatchBatch:
 
 
 class Watch:
-    """Follows keys; an async iterator of WatchBatch. Created by `Client.watch`.
+    """An async iterator that yields changes to keys as WatchBatch. Created by `Client.watch`.
 
     It survives disconnects and leader changes: every event arrives once, in order. It ends when
-    cancelled, when the client is closed, or with the error the iteration raises:
+    cancelled, when the client is closed, or when the iteration raises an error:
 
     * HistoryCompacted (a Refused, with `compact_revision`): required history was compacted, so
-      events are missing; read again and watch from there.
+      events are missing. Read the keys again, and start a new watch after the revision of that
+      read.
 
     `await watch` and `async with watch` wait until the watch is active, so that no later change is
     missed. If no node accepts it within the client's request timeout, they raise Unavailable and
@@ -58,9 +59,10 @@ class Watch:
 
     @property
     def staleness(self) -> timedelta:
-        """How long ago a member that knows a leader last sent news; normally below about 1 s.
+        """The time since the last message from a member that knows a leader.
 
-        It grows during an outage, and while the watch is paused because its reader is behind.
+        It is normally below about one second. It grows during an outage, and while the watch is
+        paused because your code reads it too slowly.
         """
         return timedelta(milliseconds=self._feed.silent_ms())
 
@@ -113,11 +115,11 @@ class Watch:
     async def take(
         self, timeout_ms: float | timedelta | None = None, *, timeout: Duration | None = None
     ) -> WatchBatch | None:
-        """Return the next batch, or None when the time passed or the watch has ended.
+        """Return the next batch, or None if the timeout expires or the watch has ended.
 
         Raises:
-            Refused: HistoryCompacted, or the reason why the cluster ended the watch; also on every
-                later call.
+            Refused: HistoryCompacted, or the reason why the cluster ended the watch. Every later
+                call raises it again.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         feed = self._feed
@@ -136,10 +138,10 @@ class Watch:
         return feed.pop()
 
     def request_progress(self, revision: int = 0) -> None:
-        """Ask for a batch that tells how far the watch is complete, even if nothing has changed.
+        """Request a batch that reports the watch's revision, even if nothing has changed.
 
         Args:
-            revision: the batch comes once the watch is complete at least up to here.
+            revision: send the batch only after all changes up to this revision have been delivered.
 
         Raises:
             Misuse: the client has not connected yet; await the watch first.

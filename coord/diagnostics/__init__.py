@@ -1,7 +1,7 @@
 """Diagnoses a cluster from outside, for `coord doctor` and the console.
 
 members           the status of each member, and the leader's list of members
-clusters, links   what these statuses tell about the cluster, and about who hears whom
+clusters, links   which cluster each member belongs to, and which members can reach each other
 cluster_facts     reads clocks, progress and hashes of the data
 cluster_findings  turns these facts into findings; `network_findings` does so for links, and
                   `renewal_findings` for backups and certificates

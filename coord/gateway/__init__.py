@@ -3,12 +3,12 @@
 A gateway is a client of the cluster. It accepts requests of etcd clients, forwards them to the
 cluster, and answers like etcd. It needs the extra `etcd`.
 
-serve, trust              the process, and the authorities that it trusts
+serve, trust              the process, and the certificate authorities that it trusts
 grpc_server, http_server  the services over gRPC, and as JSON
 http_paths, pages         the paths of the JSON interface, and those for probes
 rpc/                      the services
 wire/                     HTTP/2, HTTP/1 and WebSockets
-caller, callers           who asks, with one client of the cluster for each log-in
-leader, member            the leader, and the member that answers name
+caller, callers           the authenticated caller, with one cluster client for each login
+leader, member            the leader, and the member named in response headers
 messages, faults          etcd's messages, and its errors
 """

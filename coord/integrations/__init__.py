@@ -1,1 +1,1 @@
-"""coord in other libraries: one module for each, which imports that library."""
+"""Integrations with other libraries. Each module imports only the library that it supports."""

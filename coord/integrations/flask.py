@@ -47,11 +47,11 @@ class _InAppContext(Hooks):
 
 
 def init_app(jobs: App, web: flask.Flask) -> None:
-    """Run each job in an application context of `web`, and take the cluster from its settings.
+    """Run each job in an application context of `web`, and connect using its Flask config.
 
-    These are COORD_ENDPOINTS, COORD_SPACE, COORD_USER, COORD_PASSWORD, COORD_PASSWORD_FILE,
-    COORD_CACERT, COORD_CERT and COORD_KEY. A later call replaces an earlier one, as when tests
-    create many applications.
+    The config keys are COORD_ENDPOINTS, COORD_SPACE, COORD_USER, COORD_PASSWORD,
+    COORD_PASSWORD_FILE, COORD_CACERT, COORD_CERT and COORD_KEY. A later call replaces an earlier
+    one, for example when tests create many applications.
 
     Raises:
         Misuse: see `App.configure`.

@@ -26,14 +26,14 @@ Attributes = dict[str, Any]
 
 
 class OpenTelemetry(Hooks):
-    """A span for each enqueuing, and each attempt of a job or a step, and their metrics."""
+    """Records spans and metrics for each enqueue call and each attempt of a job or step."""
 
     def __init__(
         self,
         tracer_provider: trace.TracerProvider | None = None,
         meter_provider: metrics.MeterProvider | None = None,
     ) -> None:
-        """Use these providers, or else the global ones."""
+        """Use the given providers, or the global ones by default."""
         self._providers = (tracer_provider, meter_provider)
         self._tracer = trace.get_tracer("coord", VERSION, tracer_provider, SCHEMA)
         meter = metrics.get_meter("coord", VERSION, meter_provider, SCHEMA)
@@ -48,7 +48,7 @@ class OpenTelemetry(Hooks):
 
     @contextmanager
     def around_enqueue(self, sending: Sending) -> Iterator[None]:
-        """See Hooks: one span for all calls, whose context `before_enqueue` puts into each."""
+        """Create one span for all calls; `before_enqueue` adds its context to each job."""
         calls, began_s = sending.calls, time.perf_counter()
         queue = _common([call.options.queue for call in calls])
         common = _common_attributes("enqueue", "send", queue, _common([c.name for c in calls]))
@@ -118,7 +118,7 @@ class OpenTelemetry(Hooks):
                 raise
 
     def after_loss(self, loss: Loss) -> None:
-        """See Hooks. The span of the attempt has died with it, so this one stands for it."""
+        """Record a replacement span for a lost attempt, whose own span was lost with it."""
         age_ms = time.time() * 1000 - loss.job.created_unix_ms
         span, _ = self._start(loss.id, loss.job, loss.attempt, age_ms)
         span.set_attribute("error.type", "lost")
@@ -128,7 +128,7 @@ class OpenTelemetry(Hooks):
 
     @contextmanager
     def around_process(self) -> Iterator[None]:
-        """See Hooks: what exporters have buffered leaves before the process ends."""
+        """Flush the exporters before the process exits; see Hooks."""
         try:
             yield
         finally:
@@ -162,10 +162,10 @@ class OpenTelemetry(Hooks):
 
 
 class CoordInstrumentor(BaseInstrumentor):  # type: ignore[misc]
-    """Gives all applications of a process the hooks; `opentelemetry-instrument` finds it."""
+    """Adds the hooks to every App in the process. Discovered by `opentelemetry-instrument`."""
 
     def instrumentation_dependencies(self) -> Collection[str]:
-        """Return no requirement: it comes with coord."""
+        """Return no dependencies, because the instrumentor is part of coord."""
         return ()
 
     def _instrument(self, **given: Any) -> None:

@@ -42,9 +42,9 @@ _PLUMBING = ("coord.", "asgiref.", "asyncio.", "concurrent.", "contextlib.", "dj
 
 
 class Sentry(Hooks):
-    """Sends one event for each dead or suspended job, and each step that has failed for good.
+    """Sends an event for each dead or suspended job, and each permanently failed step.
 
-    The name, queue, id and attempt of the job are its tags.
+    The event is tagged with the job's name, queue, ID and attempt number.
     """
 
     def __init__(
@@ -59,10 +59,11 @@ class Sentry(Hooks):
         """Choose what to report; call `sentry_sdk.init` as usual.
 
         Args:
-            every_attempt: also failed attempts that are followed by another.
-            expected: also NoRetry and the errors in `no_retry_for`.
-            arguments: add the arguments of the job, which may be personal data.
-            monitors: the schedules that check in at a cron monitor of their name; True for all.
+            every_attempt: also report failed attempts that will be retried.
+            expected: also report NoRetry and the errors in `no_retry_for`.
+            arguments: add the arguments of the job, which may contain personal data.
+            monitors: the schedules that check in to the Sentry cron monitor of the same name; True
+                for all schedules.
             monitor_config: further settings of those monitors, such as `checkin_margin`.
         """
         self._every_attempt, self._expected, self._arguments = every_attempt, expected, arguments
@@ -131,7 +132,7 @@ class Sentry(Hooks):
 
     @contextmanager
     def around_process(self) -> Iterator[None]:
-        """See Hooks: buffered events leave before the process ends."""
+        """Flush buffered events before the process exits; see Hooks."""
         try:
             yield
         finally:

@@ -1,1 +1,1 @@
-"""One member of a cluster: driver.py is its loop, serve.py the process around it."""
+"""A cluster member. driver.py is its main loop, and serve.py runs it as a process."""

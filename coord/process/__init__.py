@@ -1,1 +1,1 @@
-"""What a process takes from its system: clock, user, parent, forks, service manager and files."""
+"""Operating system interfaces: clock, user, parent process, forks, service manager and files."""

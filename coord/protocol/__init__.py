@@ -1,1 +1,1 @@
-"""What clients and nodes say to each other, and what the log stores: types and encoding. No I/O."""
+"""Types and encoding of client messages, node messages and log entries. No I/O."""

@@ -13,8 +13,8 @@ import msgspec
 class KeyValue(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """One version of one key, with etcd's field meanings.
 
-    `claims` counts how often the key was claimed; returning the key does not reset it. A deleted
-    key is a KeyValue with `version` 0, an empty value and no lease.
+    `claims` counts how many times the key was claimed; giving the key back does not reset it. A
+    deleted key is a KeyValue with `version` 0, an empty value and no lease.
     """
 
     key: bytes
@@ -34,7 +34,7 @@ class EventKind(IntEnum):
 
 
 class Cause(IntEnum):
-    """The reason of a change, which etcd's watches do not report."""
+    """The reason for a change, which etcd's watches do not report."""
 
     WRITTEN = 0  #: a put
     DELETED = 1  #: a delete request
@@ -57,5 +57,5 @@ class Event(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def is_create(self) -> bool:
-        """Whether this put made the key."""
+        """Whether this put created the key."""
         return self.kind is EventKind.PUT and self.kv.create_revision == self.kv.mod_revision

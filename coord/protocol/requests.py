@@ -105,9 +105,10 @@ class Range(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
     several, if the name was written and claimed again. The answer is a ClaimReply. Transactions
     that write, and members of older versions, ignore `claimed` and answer with a RangeReply.
 
-    `value_prefix` omits keys whose values do not begin with it. It is ignored by the same ones.
-    So is `size`, which asks for a SizeReply about the current keys, whatever the other options are.
-    So is `folder_depth`, which asks for a FoldersReply: a folder is a key up to so many slashes.
+    `value_prefix` omits keys whose values do not begin with it. `size` requests a SizeReply about
+    the current keys, regardless of the other options. `folder_depth` requests a FoldersReply, in
+    which a folder is the part of a key up to that number of slashes. Transactions that write, and
+    members of older versions, ignore these three options too.
     """
 
     key: Key
@@ -142,7 +143,7 @@ class Compare(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Claim(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=5):
-    """Take the first `limit` keys under prefix `source`, in key order, to `target` under a lease.
+    """Move the first `limit` keys under prefix `source`, in key order, to `target` under a lease.
 
     In each name, `source` is replaced by `target`. The key keeps its value, and its `claims`
     increases by one. When the lease ends, the key returns to its old name in the same revision.
@@ -402,7 +403,7 @@ ReadOp = (
 
 
 class PutReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
-    """`key` is the created key; set only for a sequenced put."""
+    """The result of a put. `key` is the created key, and is set only for a sequenced put."""
 
     revision: int
     prev_kv: KeyValue | None = None
@@ -410,7 +411,7 @@ class PutReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
 
 
 class DeleteReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
-    """`revision` is the current one if nothing was deleted."""
+    """The result of a delete. If nothing was deleted, `revision` is the current revision."""
 
     revision: int
     deleted: int
@@ -418,7 +419,10 @@ class DeleteReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2)
 
 
 class RangeReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
-    """`revision` is the store's at the time of the read, even when an older one was asked for."""
+    """The result of a read.
+
+    `revision` is the store's revision at the time of the read, even if you requested an older one.
+    """
 
     revision: int
     kvs: tuple[KeyValue, ...] = ()
@@ -427,7 +431,7 @@ class RangeReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
 
 
 class TxnReply(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Replies are those of the branch taken, in its order."""
+    """The result of a transaction, with a reply for each operation that ran, in order."""
 
     revision: int
     succeeded: bool
@@ -520,7 +524,7 @@ class LeaseTimeToLiveReply(msgspec.Struct, frozen=True, array_like=True, gc=Fals
 
 
 class LeaseListReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=21):
-    """Lease ids, the soonest to end first."""
+    """The IDs of all leases, in order of expiry."""
 
     leases: tuple[int, ...]
 
@@ -697,9 +701,10 @@ class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22
 
 
 class HashReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=23):
-    """`digest` is over the canonical snapshot bytes at `applied_index`.
+    """A hash of a store. `digest` covers the canonical snapshot bytes at `applied_index`.
 
-    With `of_revision`, it covers the keys at that revision. 0: the member does not support this.
+    If `of_revision` is set, `digest` covers the keys at that revision instead. A member that does
+    not support this returns 0 for `of_revision`.
     """
 
     applied_index: int
@@ -709,7 +714,7 @@ class HashReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=23):
 
 
 class TransferReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=24):
-    """The transfer was started towards `target`."""
+    """The transfer of leadership to `target` has started."""
 
     target: int
 

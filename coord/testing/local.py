@@ -82,7 +82,7 @@ async def settle(turns: int = 50) -> None:
 
 
 class LocalCluster:
-    """One store with its time and its clients."""
+    """An in-process store for tests, with a manual clock and any number of clients."""
 
     _numbers = itertools.count(1)
 
@@ -99,7 +99,7 @@ class LocalCluster:
         self._claims = LocalClaims()
 
     def client(self) -> "LocalClient":
-        """Return another client."""
+        """Return a new client of this store."""
         return LocalClient(self)
 
     def write(self, op: WriteOp) -> Reply:
@@ -141,11 +141,11 @@ class LocalCluster:
         return tuple(self._sessions)
 
     def follow(self, watch: "LocalWatch") -> None:
-        """Start feeding a watch."""
+        """Start delivering events to a watch."""
         self._watches.append(watch)
 
     def forget(self, watch: "LocalWatch") -> None:
-        """Stop feeding a watch."""
+        """Stop delivering events to a watch."""
         if watch in self._watches:
             self._watches.remove(watch)
 
@@ -309,7 +309,7 @@ class LocalWatch:
 
 
 class LocalClient:
-    """The client methods that recipes use, answered by the local store at once."""
+    """A client of `LocalCluster`. It has the methods that recipes use, and responds immediately."""
 
     def __init__(self, cluster: LocalCluster) -> None:
         self.cluster = cluster
@@ -386,7 +386,7 @@ class LocalClient:
         blocked_ms_max: float | None = None,
         patient: bool = False,
     ) -> LocalSession:
-        """See Client.session. Time is manual here, so a blocked loop never costs a lease."""
+        """See Client.session. Time is manual here, so a blocked loop never loses a lease."""
         ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
         blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max)
         return LocalSession(self.cluster, ttl_ms)

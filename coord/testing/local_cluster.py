@@ -81,7 +81,7 @@ class LocalProcesses:
         *,
         timeout: Duration | None = None,
     ) -> None:
-        """Wait until the ready file's content satisfies `holds`; TimeoutError after that."""
+        """Wait until the ready file's content satisfies `holds`, or raise TimeoutError."""
         timeout_s = to_seconds("timeout", timeout, timeout_s, 15.0)
         wait_for(lambda: holds(self.state), timeout_s, self.log)
 
@@ -107,8 +107,8 @@ def started_cluster(
     """Run `coord up` during a `with` block.
 
     Args:
-        folder: for data, log and ready file; another start in the same folder continues the
-            cluster.
+        folder: holds the data, log and ready file. Using the same folder again restarts the cluster
+            with its data.
         nodes: number of members.
         options: additional options of `coord up`.
         base_port: see `coord up`; None selects a free one.

@@ -1,6 +1,6 @@
 """The write-ahead log and the snapshots of a node, on disk.
 
-interfaces, threaded              what a node asks of its storage, and the threads that do it
+interfaces, threaded              the storage interface, and the threads that implement it
 wal, log, snapshot_files          the opened data folder, and writing to it
 segment, record, items, snapshot  the file formats
 part_files                        the data that consecutive snapshots share

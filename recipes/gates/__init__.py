@@ -1,1 +1,1 @@
-"""Gates: conditions that hold something back until they are met."""
+"""Gates, which block work until a condition is met."""

@@ -34,12 +34,14 @@ NEVER = -1  # no key has this revision
 
 
 class BatchGate(Gate):
-    """The gate of one queue. `condition` counts from the last opening.
+    """A gate that releases the items of a queue in batches.
+
+    `condition` is evaluated from the time when the gate last opened.
 
     Raises:
-        NeverOpens: it could not open more than once, because it waits for a time of day or for a
-            size of something else than the queue's items; or the queue does not number its items in
-            order of arrival.
+        NeverOpens: the gate could open only once, because it waits for a fixed time or for the size
+            of something other than this queue. Also raised if the queue does not number its items
+            in order of arrival.
     """
 
     _shuts_again = True
@@ -74,7 +76,8 @@ class BatchGate(Gate):
     def guard(self) -> Compare:
         """Return the condition that makes a transaction fail once another batch was let through.
 
-        It refers to the last opening that this object has seen. Before the first, it never holds.
+        The condition refers to the last opening that this object has seen. It is always false
+        before the first opening.
         """
         return ops.modified(self._latch, "==", self._seen or NEVER)
 

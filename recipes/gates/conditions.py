@@ -36,9 +36,10 @@ class Size(msgspec.Struct, frozen=True, tag="size"):
 
 
 class Present(msgspec.Struct, frozen=True, tag="present"):
-    """An item is in the queue with this prefix, or was. It is claimed before the others.
+    """An item is or was in the queue with this prefix. It is claimed before other items.
 
-    `item` is its ID, or its name in an `IdQueue`, which can be awaited before the item exists.
+    `item` is the item's ID or, in an `IdQueue`, its name. With a name, you can wait for an item
+    that does not exist yet.
     """
 
     queue: str
@@ -58,7 +59,7 @@ class Signal(msgspec.Struct, frozen=True, tag="signal"):
 
 
 class Time(msgspec.Struct, metaclass=AliasedMeta, frozen=True, tag="time", omit_defaults=True):
-    """The clock shows `at_unix_ms`, or `after` have passed since the gate was declared."""
+    """The time `at_unix_ms` is reached, or `after` has passed since the gate was declared."""
 
     at_unix_ms: int = 0
     after_ms: int = 0

@@ -85,7 +85,7 @@ def _gates(condition: Condition) -> list[str]:
 
 
 class Gate:
-    """One gate, with its state in keys below its name.
+    """A gate that opens when its condition is met. Its state is stored in keys under its name.
 
     Args:
         client: sends the requests.
@@ -158,7 +158,7 @@ class Gate:
 
         Raises:
             GateDiffers: a gate of this name has another condition.
-            NeverOpens: it waits for a gate that waits for it.
+            NeverOpens: the gate is part of a cycle of gates that wait for each other.
         """
         declared = self._declaration()
         while True:
@@ -178,7 +178,10 @@ class Gate:
             return
 
     async def passed(self) -> bool:
-        """Tell whether the gate is open. Open it if its condition is met. 1 or 2 round trips."""
+        """Open the gate if its condition is met, and return whether it is open.
+
+        Costs one or two round trips.
+        """
         reading = await self._read()
         if reading.latch is None:
             if (due := reached(self.condition, reading.met)) is None:
@@ -191,16 +194,16 @@ class Gate:
         """Wait until the gate is open.
 
         Returns:
-            When and why it opened, the same for everybody.
+            When and why the gate opened. All waiters get the same result.
 
         Raises:
-            NotLeader: the `guards` do not hold; nothing was written.
+            NotLeader: one of the `guards` is false; nothing was written.
         """
         opening, _ = await self._opened_after(0)
         return opening
 
     async def explain(self) -> Explanation:
-        """Return the parts of the condition and how far each is. One round trip."""
+        """Return the progress of each part of the condition. Costs one round trip."""
         reading = await self._read()
         since = reading.declared.since_unix_ms if reading.declared else 0
         state = verdict(self.condition, reading.met, reading.values, reading.epoch.unix_ms)
@@ -210,10 +213,11 @@ class Gate:
         """Open the gate regardless of its condition. `by` says who did so.
 
         Returns:
-            The opening; the earlier one if the gate is already open for good.
+            The record of this opening, or of the earlier one if the gate is already permanently
+            open.
 
         Raises:
-            NotLeader: the `guards` do not hold; nothing was written.
+            NotLeader: one of the `guards` is false; nothing was written.
         """
         now = self._timer.now_unix_ms()
         reading = await self._read()

@@ -18,7 +18,7 @@ from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch,
 
 
 class SignalGate:
-    """One gate, open while its key exists. `coord put KEY` opens it too."""
+    """A gate that is open while its key exists. `coord put KEY` opens it too."""
 
     def __init__(self, client: KeyStore, key: Text) -> None:
         self._client = client

@@ -39,7 +39,7 @@ Also = Callable[[str, Opening], Sequence[TxnOp]]
 
 
 class GateWatch:
-    """The gates whose names begin with a prefix.
+    """Watches all gates under a prefix, and opens each when its condition is met.
 
     Args:
         client: sends the requests.
@@ -50,7 +50,7 @@ class GateWatch:
             opening.
 
     Attributes:
-        broken: for each gate that cannot be watched, by name, the reason.
+        broken: maps the name of each gate that cannot be watched to the reason.
     """
 
     def __init__(
@@ -80,7 +80,7 @@ class GateWatch:
         return tuple(sorted(map(_name_of, names)))
 
     async def run(self) -> None:
-        """Watch the gates until cancelled, also through outages and a withdrawn permission.
+        """Watch the gates until cancelled. Keeps retrying during outages and permission errors.
 
         Raises:
             NotLeader: a guard does not hold; nothing was written.

@@ -1,1 +1,1 @@
-"""The parts that recipes are built from: claims, lines, waits, and the interface to a client."""
+"""Building blocks of recipes: claims, wait queues, timeouts, and the client interface."""

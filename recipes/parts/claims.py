@@ -48,12 +48,12 @@ class Shape(Protocol):
 class Claimer:
     """Claims keys from `source` to `target` under a session, while all of `guards()` hold.
 
-    Others may also put keys under the target prefix that are already claimed for this session, with
-    a note of the same name under `notes`. Whoever reads the notes calls `note`. Such a key is never
-    mistaken for a claim whose answer was lost. The same applies to the keys in `expected`, which
-    this process is claiming in another way.
+    Another client can put a key under the target prefix that is already claimed for this session,
+    together with a note of the same name under `notes`. The code that reads the notes must call
+    `note`. Such a key is never mistaken for a claim whose response was lost. Neither are the keys
+    in `expected`, which this process is claiming in another way.
 
-    What a cancelled call has claimed is passed to `give_back`. By default, the key returns to its
+    Keys claimed by a cancelled call are passed to `give_back`. By default, each key returns to its
     old place, and the claim counts as an attempt.
 
     Attributes:
@@ -95,11 +95,11 @@ class Claimer:
 
     @property
     def holding(self) -> Mapping[bytes, KeyValue]:
-        """The claimed keys that were not let go, by name, oldest claim first."""
+        """The claimed keys not yet passed to `let_go`, by name, oldest claim first."""
         return MappingProxyType(self._holding)
 
     def let_go(self, key: bytes) -> None:
-        """Note that a claim has ended, for whatever reason."""
+        """Record that a claim has ended, for whatever reason."""
         self._holding.pop(key, None)
 
     def claiming(self, limit: int = 1) -> TxnOp:
@@ -118,12 +118,12 @@ class Claimer:
         return ops.missing(self.source, prefix=True)
 
     def taken(self, reply: ClaimReply) -> list[KeyValue]:
-        """Note the claims of your own transaction, and return the keys that were not yet known."""
+        """Record the claims of your own transaction, and return the newly claimed keys."""
         self.revision = reply.revision
         return self._hold(reply.kvs)
 
     def note(self, kv: KeyValue) -> bool:
-        """Note a key that was claimed by others for this session. Return whether it is new."""
+        """Record a key that was claimed by others for this session. Return whether it is new."""
         return bool(self._hold((kv,)))
 
     def _hold(self, kvs: Sequence[KeyValue]) -> list[KeyValue]:
@@ -139,11 +139,11 @@ class Claimer:
 
     @property
     def is_in_doubt(self) -> bool:
-        """Whether there may be an unknown claim."""
+        """Whether a claim may have succeeded without this object knowing."""
         return self._in_doubt
 
     def doubt(self) -> None:
-        """Note that there may be an unknown claim. The next call looks for it."""
+        """Record that there may be an unknown claim. The next call looks for it."""
         self._in_doubt = True
 
     async def try_claim(
@@ -154,7 +154,7 @@ class Claimer:
         Args:
             limit: how many keys. More are returned if the answer to an earlier claim was lost.
             before: operations of the same transaction that run before the claim. They are repeated
-                if the answer is lost, so they must allow that: reads, puts, deletes.
+                if the answer is lost, so they must be safe to repeat: reads, puts, deletes.
             after: the same, but they run after the claim.
 
         Returns:

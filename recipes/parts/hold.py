@@ -40,10 +40,13 @@ TurnCome = Callable[[Entered], Awaitable[bool]]
 
 
 class Hold:
-    """Something held until it is released, taken away or lost with the session.
+    """An acquired lock, permit or leadership.
 
-    `async with hold:` releases it at the end; during an outage, as soon as the cluster is back. If
-    it was lost before that, it raises an error, unless the block has already raised another one.
+    It lasts until it is released, its key is deleted, or its session ends.
+
+    `async with hold:` releases it at the end of the block or, during an outage, as soon as the
+    cluster is available again. If the hold was lost earlier, leaving the block raises an error,
+    unless the block has already raised another one.
     """
 
     def __init__(self, holds: Holds, session: KeptLease, place: Place) -> None:
@@ -52,12 +55,12 @@ class Hold:
 
     @property
     def key(self) -> bytes:
-        """The key of its place in line."""
+        """The key that represents this holder in the wait queue."""
         return self._place.key
 
     @property
     def token(self) -> int:
-        """The fencing token: larger than those of all earlier places in the line."""
+        """The fencing token, which is larger than that of every earlier entry in the wait queue."""
         return self._place.token
 
     def guard(self) -> Compare:

@@ -40,14 +40,15 @@ Listen = Callable[[], Awaitable[None]]
 
 
 class IdleLine:
-    """One claimer's access to the line of all claimers of the same source.
+    """Lets a claimer wait for work in line with the other idle claimers of the same source.
 
     Args:
         client: sends the requests.
         claimer: makes the claims.
         folder: prefix of the line's keys, the same for all claimers of one source.
         name: unique among the claimers with the same session and source.
-        opening: waits until the claimer's guards may hold, after one did not.
+        opening: called after a guard of the claimer failed; waits until the guards may be true
+            again.
         arrival: waits until there may be something to claim; by default, the claimer's own
             `arrival`.
         room: returns how many keys the claimer can take now. It is called before each claim in
@@ -97,7 +98,7 @@ class IdleLine:
             before: operations that run before the claim; see `Claimer.try_claim`.
             after: operations that run after the claim.
             seen_empty: the claimer's last claim found nothing, and all guards held. Enter the line
-                without trying again, unless an earlier claim is in doubt.
+                without trying again, unless the outcome of an earlier claim is unknown.
 
         Returns:
             The keys, or an empty list if there was no room left when something arrived.

@@ -1,6 +1,6 @@
-"""Where a client connects, and as whom.
+"""Client configuration: cluster addresses and credentials.
 
 settings, credentials  from arguments and the environment
 url, connection        the `coord://` URL; the form that is passed to another process
-embedded               the store that starts by itself on this machine
+embedded               the store that starts automatically on this machine
 """

@@ -3,6 +3,6 @@
 core                        joins the parts below
 routes, authenticator       choose a node for each request, and log in there
 writes, write_queue, reads  number, pack, send and repeat requests
-packets, answers, backoff   the requests of one frame, their callers, and the waits between
-watches, claims, leases     what goes on across disconnects
+packets, answers, backoff   the requests of one frame, their callers, and retry delays
+watches, claims, leases     state that survives a disconnect
 """

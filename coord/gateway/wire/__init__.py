@@ -1,4 +1,4 @@
-"""The protocols below the services.
+"""The gateway's network protocols: HTTP/1, HTTP/2 and WebSockets.
 
 one_port                                  tells the protocols apart on one port
 http2, header_decoder                     HTTP/2 and HPACK

@@ -1,1 +1,1 @@
-"""The clients part of a node: log-ins, writes, reads and watches. Start at frontend.py."""
+"""Handles client requests in a node: logins, writes, reads and watches. Start at frontend.py."""

@@ -1,1 +1,1 @@
-"""The data folder as a whole: its first start, restoring, reading offline, and repairs."""
+"""Initializes, restores and repairs a member's data folder, and reads it offline."""

@@ -1,1 +1,1 @@
-"""The log part of a node: the Raft core with its effects, read indexes, and cluster time."""
+"""Runs the Raft core in a node: executes its effects, and tracks read indexes and cluster time."""

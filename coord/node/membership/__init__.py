@@ -1,1 +1,1 @@
-"""The members part of a node: the member list, and each one's health. Start at group.py."""
+"""Tracks the cluster's members and their health in a node. Start at group.py."""

@@ -1,1 +1,1 @@
-"""What a node needs as a real process, and the simulator does not: ports, log, metrics."""
+"""Ports, logging and metrics of a real node process. The simulator does not use these."""

@@ -1,1 +1,1 @@
-"""The state part of a node: entries applied to the store, and snapshots. Start at replica.py."""
+"""Applies log entries to a node's store, and takes snapshots. Start at replica.py."""

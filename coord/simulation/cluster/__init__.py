@@ -1,7 +1,8 @@
 """Simulates a cluster deterministically: `python -m coord.simulation.cluster`.
 
-A campaign runs a world for each seed. The seed draws the faults, which the nemesis injects into the
-machines while clients run a workload. Checks compare what they saw with a reference store.
+A campaign simulates one cluster (a "world") for each seed. The seed selects the faults, which a
+fault injector (the "nemesis") applies to the machines while clients run a workload. Checks compare
+the clients' results with a reference store.
 
 campaign, checkpoint, report  many seeds, their record, and their output
 world                         one cluster with its clients

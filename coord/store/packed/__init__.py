@@ -1,7 +1,7 @@
-"""Keys that nobody changes, compressed in blocks of neighbours.
+"""Compresses rarely changed keys into blocks of adjacent keys.
 
-What a member has packed is its own business: no answer, event or digest depends on it. This rests
-on three rules.
+Each member decides independently which keys to pack: no reply, event or digest depends on it. Three
+rules ensure this.
 
 1. Only versions older than all history in memory are packed, and no claimed keys. A packed key thus
    looks the same at every revision that can be read without the archive.

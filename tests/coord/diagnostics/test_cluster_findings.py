@@ -268,10 +268,12 @@ def test_versions_in_a_rolling_update_are_a_note_with_what_is_left_to_do() -> No
         (5, 5, []),
         (1, 1, ["note cluster: with 1 voter the cluster cannot survive the loss of any member"]),
         (2, 2, ["note cluster: with 2 voters the cluster cannot survive the loss of any member"]),
-        (4, 4, ["note cluster: the cluster survives the loss of any 1 of n1, n2, n3 and n4: 3 voters would tolerate as many failures, so add one or remove one"]),
+        (4, 4, ["note cluster: the cluster survives the loss of any 1 of n1, n2, n3 and n4: 3"
+         " voters would tolerate as many failures, so add one or remove one"]),
         (5, 4, ["note cluster: n5 does not answer; the cluster survives the loss of any 1 of n1,"
                 " n2, n3 and n4"]),
-        (5, 3, ["warning cluster: n4 and n5 do not answer; if one more member is lost, the cluster cannot accept writes"]),
+        (5, 3, ["warning cluster: n4 and n5 do not answer; if one more member is lost, the"
+         " cluster cannot accept writes"]),
         (5, 2, ["error cluster: 2 of 5 voters answer; 3 are needed: start n3, n4 and n5"]),
     ],
 )  # fmt: skip

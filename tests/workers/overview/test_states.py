@@ -718,7 +718,7 @@ of_members(
 )
 of_backup("a_backup_has_never_saved", "has saved nothing")
 of_backup("a_backup_has_stopped", "behind", saved_unix_ms=NOW_MS - HOUR_MS)
-of_backup("a_backup_was_never_checked", "no check", saved_unix_ms=NOW_MS)
+of_backup("a_backup_was_never_checked", "not been verified", saved_unix_ms=NOW_MS)
 of_backup("a_backup_is_damaged", "has failed", saved_unix_ms=NOW_MS, faults=1)
 
 

@@ -1,7 +1,7 @@
 """The kinds of runs in a campaign. Most seeds are short runs.
 
-short_runs, gray_failures  a few kinds of faults; machines that are often sick
+short_runs, gray_failures  a few kinds of faults; machines that are often degraded
 overload, costs            a client that strains the members; what memory and time cost
-filling                    disks that the members' own data fill, and the way out
+filling                    disks that fill up with the members' data, and recovery from that
 restores                   backups and restores under load
 """

@@ -1,1 +1,1 @@
-"""A simulation in which each seed draws a combination of job features; see `run`."""
+"""A simulation in which each seed selects a combination of job features; see `run`."""

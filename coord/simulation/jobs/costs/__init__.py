@@ -1,5 +1,5 @@
-"""What faults cost: slots that stand idle beside runnable jobs, and work that is thrown away.
+"""Measures the cost of faults: slots that are idle while jobs could run, and discarded work.
 
-`scenarios` lists the faults, `meter` counts, and `run` plays them in virtual time. The drill
-`coord.simulation.chaos.jobs.cost_drill` plays the same with real processes.
+`scenarios` lists the faults, `meter` measures their cost, and `run` runs them in virtual time.
+`coord.simulation.chaos.jobs.cost_drill` runs the same scenarios with real processes.
 """
