@@ -48,20 +48,20 @@ class AtomicValue:
     def replace(self, seen: Versioned, value: Text) -> Versioned | None:
         """Write `value` if the key has not been written, deleted or created since `seen`."""
     def update(self, change: Callable[[bytes | None], Text]) -> Versioned:
-        """Replace the value by the result of `change`. Repeated until no other write interferes."""
+        """Replace the value with the result of `change`, retrying after a conflicting write."""
 
 class Barrier:
-    """One barrier, closed while its key exists."""
+    """A barrier that blocks waiters while its key exists."""
     def __init__(self, client: Client | BlockingProxy, /, key: Text) -> None: ...
     def shut(self, session: Session | None = ...) -> None:
-        """Close it. With a session, it opens by itself when the session ends."""
+        """Close the barrier. With a session, it opens automatically when the session ends."""
     def open(self) -> None:
-        """Open it, so that all waiters pass."""
+        """Open the barrier, which releases all waiters."""
     def wait(self) -> None:
-        """Return once the barrier is open, or was open in the meantime."""
+        """Wait until the barrier opens, even if it closes again immediately."""
 
 class BatchGate(Gate):
-    """The gate of one queue. `condition` counts from the last opening."""
+    """A gate that releases the items of a queue in batches."""
     def __init__(
         self,
         queue: Queue,
@@ -85,15 +85,15 @@ class BatchGate(Gate):
         """Return when the batch may have grown by `arrival`, or another batch was let through."""
 
 class Board(View):
-    """The tasks under a prefix, live. Use as `async with Board(client, prefix) as board`."""
+    """A live view of the progress of all tasks under a prefix."""
     def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
     @property
     def tasks(self) -> dict[str, Progress]:
-        """The progress of each task, by name. Values that are not reports are left out."""
+        """The progress of each task, by name. Values that are not reports are skipped."""
     def change(self) -> None:
-        """Wait until something has changed since the last call, or at first since entering."""
+        """Wait for a change since the previous call, or since the start of the block."""
 
 class Build:
     """One build and its versions."""
@@ -197,11 +197,11 @@ class Consumer:
     def complete(self, item: Claimed, result: object = ..., also: Iterable[TxnOp] = ...) -> int:
         """Complete an item, in one transaction with `also`, and end its claim."""
     def give_back(self, item: Claimed) -> bool:
-        """Return an item to its old place in the queue at once. The attempt counts."""
+        """Return an item to its old position in the queue now. This counts as an attempt."""
     def fail(self, item: Claimed, cause: str) -> bool:
-        """Record a failed attempt. The item returns to the queue or, after its last one, is dead."""
+        """Record a failed attempt."""
     def bury(self, item: Claimed, cause: str) -> None:
-        """Move an item to the dead ones, even if it has attempts left."""
+        """Mark an item as dead, even if it has attempts left."""
     def settle(self, item: Claimed, steps: Iterable[TxnOp], marker: Marker) -> int:
         """End an item's claim with operations of your own, in one transaction guarded by the claim."""
     def recover(self) -> tuple[Claimed, ...]:
@@ -216,7 +216,7 @@ class Counter:
         """Add `by`, which may be negative."""
 
 class DelayQueue(Queue):
-    """One queue. Its consumers are those of `Queue`. It needs at least one running `Mover`."""
+    """A queue whose items become available at a given time."""
     def __init__(
         self,
         client: Client | BlockingProxy,
@@ -259,7 +259,7 @@ class DelayQueue(Queue):
         """Delete an item that is not yet due. Return False if there is none."""
 
 class DoubleBarrier:
-    """One double barrier. Its keys are NAME/inside/LEASE and NAME/together."""
+    """A barrier that a fixed number of participants enter and leave together."""
     def __init__(
         self, client: Client | BlockingProxy, /, name: Text, participants: int
     ) -> None: ...
@@ -270,22 +270,22 @@ class DoubleBarrier:
         *,
         timeout: Duration | None = ...,
     ) -> Inside:
-        """Enter, and wait until all participants have. If cancelled, this one has not entered."""
+        """Enter the barrier, and wait until all participants have entered."""
 
 class Election:
-    """One election. All who use the same prefix take part in it."""
+    """A leader election among all clients that use the same prefix."""
     def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     def campaign(self, session: Session, value: Text = ...) -> Leadership:
-        """Wait in line until this session leads."""
+        """Become a candidate, and wait until this session is the leader."""
     def hold(self, session: Session, value: Text = ...) -> Hold:
         """Campaign for a leadership that ends when the last task that holds it has released it."""
     def leader(self) -> Leader | None:
         """Return the current leader, or None."""
     def observe(self) -> Iterator[Leader]:
-        """Yield the current leader, then each later leader and proclamation, in order."""
+        """Yield the current leader, then each new leader and each new value from `proclaim`."""
 
 class Gate:
-    """One gate, with its state in keys below its name."""
+    """A gate that opens when its condition is met. Its state is stored in keys under its name."""
     def __init__(
         self,
         client: Client | BlockingProxy,
@@ -311,18 +311,18 @@ class Gate:
     def declare(self) -> None:
         """Store the gate's condition and the current time, unless the gate is already declared."""
     def passed(self) -> bool:
-        """Tell whether the gate is open. Open it if its condition is met. 1 or 2 round trips."""
+        """Open the gate if its condition is met, and return whether it is open."""
     def wait(self) -> Opening:
         """Wait until the gate is open."""
     def explain(self) -> Explanation:
-        """Return the parts of the condition and how far each is. One round trip."""
+        """Return the progress of each part of the condition. Costs one round trip."""
     def force(self, by: str) -> Opening:
         """Open the gate regardless of its condition. `by` says who did so."""
     def remove(self) -> None:
         """Delete the gate. Later, it counts as closed and undeclared."""
 
 class Group(View):
-    """One group. Its keys begin with `prefix`, best with a final slash. `async with` follows it."""
+    """A group whose live members can be listed and watched."""
     def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     def join(
         self, name: str, value: Text = ..., *, ttl: Duration | None = ..., ttl_ms: int = ...
@@ -334,12 +334,12 @@ class Group(View):
     def members(self) -> tuple[Member, ...]:
         """The members at `revision`, the oldest first."""
     def change(self) -> tuple[Member, ...]:
-        """Wait until the list differs from the last result, or at first from that on entering."""
+        """Wait until the member list differs from the result of the previous call."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
 
 class HandOver:
-    """The requests concerning one name. Their keys are NAME~asked/LEASE."""
+    """Lets a client ask the current holder to release a lock or leadership."""
     def __init__(self, client: Client | BlockingProxy, /, name: Text) -> None: ...
     def ask(self, session: Session, token: int, message: str = ...) -> None:
         """Ask the holder with this token to release it. Replaces the session's previous request."""
@@ -356,16 +356,16 @@ class HandOver:
         *,
         timeout: Duration | None = ...,
     ) -> Hold:
-        """Acquire `lock`. If somebody holds it, ask for its release. Others in line come first."""
+        """Acquire `lock`, asking its holder to release it. Earlier waiters still come first."""
 
 class Hold:
-    """Something held until it is released, taken away or lost with the session."""
+    """An acquired lock, permit or leadership."""
     @property
     def key(self) -> bytes:
-        """The key of its place in line."""
+        """The key that represents this holder in the wait queue."""
     @property
     def token(self) -> int:
-        """The fencing token: larger than those of all earlier places in the line."""
+        """The fencing token, which is larger than that of every earlier entry in the wait queue."""
     def guard(self) -> Compare:
         """Return the condition that makes a transaction fail once this hold has ended."""
     def release(self) -> None:
@@ -378,19 +378,19 @@ class Hold:
     def __exit__(self, *error: object) -> None: ...
 
 class IdQueue(Queue):
-    """One queue. Its consumers are those of `Queue`, and find the name in `Claimed.name`."""
+    """A queue whose items have unique names."""
     def putting(self, body: Text, *, first: bool = ...) -> Put:
         """Not supported, because putting an item takes more than one operation."""
     def put(self, body: Text, *, first: bool = ..., name: str = ..., replace: bool = ...) -> str:
         """Append an item with the name `name`, and return its ID."""
     def find(self, name: str) -> str | None:
-        """Return the ID of the item with this name, in whatever place it is, or None."""
+        """Return the ID of the item with this name, whatever its state, or None."""
     def remove(self, name: str) -> bool:
         """Remove the item with this name, unless it is held."""
     def packed(self, item: Claimed) -> bytes:
         """Return the stored value of an item."""
     def unpacked(self, item: Claimed) -> Claimed:
-        """Return an item for its consumer, given the item with its stored value as the body."""
+        """Convert a claimed item from its stored form to the form that the consumer receives."""
     def completing(self, item: Claimed) -> list[TxnOp]:
         """Return the additional operations for the completion of an item, which free its name."""
 
@@ -412,7 +412,7 @@ class Instances(View):
         """Wait until the list differs from the last result, or at first from that on entering."""
 
 class Latch(View):
-    """Use as `async with Latch(client, "office/", "worker-7") as latch`."""
+    """Takes part in a leader election in the background."""
     def __init__(
         self,
         client: Client | BlockingProxy,
@@ -435,24 +435,24 @@ class Latch(View):
     def __exit__(self, *error: object) -> None: ...
 
 class Leadership:
-    """A leadership won in an election, until resigned, taken away or lost with the session."""
+    """The leadership won in an election."""
     @property
     def key(self) -> bytes: ...
     @property
     def token(self) -> int: ...
     def has_ended(self) -> bool:
-        """Tell, without a request, whether it is known to have ended. Any thread may ask."""
+        """Return whether the leadership is known to have ended. Thread-safe; sends no request."""
     def guard(self) -> Compare:
         """Return the condition that makes a transaction fail once this leadership has ended."""
     def proclaim(self, value: Text) -> int:
         """Change the value that observers see."""
     def resign(self) -> None:
-        """End the leadership, so that the next in line leads. No effect if it has already ended."""
+        """End the leadership, so that the next candidate leads. Does nothing if it has ended."""
     def ended(self) -> None:
         """Return when the leadership has ended, for whatever reason."""
 
 class Live(View):
-    """Use as `async with Live(client, "members/") as live`."""
+    """A local copy of keys that is updated in the background."""
     def __init__(
         self,
         client: Client | BlockingProxy,
@@ -467,7 +467,7 @@ class Live(View):
         """The keys in the store at `revision`, in no particular order."""
 
 class Lock:
-    """One lock. Its keys are NAME/LEASE, the layout of etcd's lock."""
+    """A distributed lock. Its keys are NAME/LEASE, as in etcd's lock."""
     def __init__(
         self,
         client: Client | BlockingProxy,
@@ -484,14 +484,14 @@ class Lock:
         *,
         timeout: Duration | None = ...,
     ) -> Hold:
-        """Wait until this session holds the lock. If cancelled, no place in line is left behind."""
+        """Wait until this session holds the lock. If cancelled, the caller leaves the wait queue."""
     def try_acquire(self, session: Session) -> Hold | None:
-        """Take the lock if it is free and nobody waits, else return None and leave no place."""
+        """Acquire the lock if it is free and has no waiters; otherwise return None."""
     def contenders(self) -> tuple[Contender, ...]:
         """Return the holder, then the waiting sessions in order."""
 
 class Mirror:
-    """Use as `async with Mirror(client, "config/") as mirror`. Read `keys`, await `change`."""
+    """A local copy of keys that is updated each time you await `change`."""
     def __init__(
         self, client: Client | BlockingProxy, /, key: Text, *, prefix: bool = ...
     ) -> None: ...
@@ -502,16 +502,16 @@ class Mirror:
         """The keys in the store at `revision`, in no particular order."""
     @property
     def staleness(self) -> timedelta:
-        """How long ago the cluster was last heard from; it also grows while `change` is far behind."""
+        """The time since the last message from the cluster."""
     def patient(self) -> Self:
-        """Let `async with` succeed while the cluster is away, and return this mirror."""
+        """Let `async with` succeed while the cluster is unreachable, and return this mirror."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
     def change(self) -> tuple[Event, ...]:
         """Wait for the next changes and apply them to `keys`."""
 
 class Monitor(View):
-    """Use as `async with Monitor(client, "services/") as monitor`."""
+    """Calls handlers when keys under a prefix appear, change or disappear."""
     def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     @property
     def present(self) -> tuple[str, ...]:
@@ -520,13 +520,13 @@ class Monitor(View):
         """Call `handler` on the event loop for each change, or only for the given kinds."""
 
 class Mover:
-    """Makes the items of a delay queue ready when they are due, if it is elected."""
+    """Makes the items of a delay queue ready when they are due."""
     def __init__(self, queue: DelayQueue, /, session: Session) -> None: ...
     def run(self) -> None:
         """Take part in the election and, when elected, move items. Runs until cancelled."""
 
 class MultiHold:
-    """Several holds that are released together, also at the end of `async with`."""
+    """Several acquired locks that are released together by `release` or `async with`."""
     @property
     def holds(self) -> tuple[AsyncHold, ...]: ...
     def guards(self) -> tuple[Compare, ...]:
@@ -537,7 +537,7 @@ class MultiHold:
     def __exit__(self, *error: object) -> None: ...
 
 class MultiLock:
-    """Several locks. Each is the `Lock` of its name, which others may also take alone."""
+    """Acquires several locks together."""
     def __init__(
         self,
         client: Client | BlockingProxy,
@@ -559,7 +559,7 @@ class MultiLock:
         """Take all locks if each is free. Otherwise, return None and hold none."""
 
 class NoticeBoard:
-    """One board. The notices are the keys under `prefix`, which should end with a slash."""
+    """A board of notices that readers can follow."""
     def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     def write(self, subject: str, body: Text, *, lease: int = ...) -> int:
         """Write a notice on a subject, which replaces the previous one. Return the revision."""
@@ -573,7 +573,7 @@ class NoticeBoard:
         """Yield the changes after `bookmark` in order, as they happen."""
 
 class Presence:
-    """Use as `async with Presence(client, "members/me", "10.0.0.7:80") as presence`."""
+    """Keeps a key in the store while this process is alive and inside the block."""
     def __init__(
         self,
         client: Client | BlockingProxy,
@@ -599,7 +599,7 @@ class Presence:
     def lease(self) -> int:
         """The lease of the key, or 0 while it does not exist."""
     def patient(self) -> Self:
-        """Let `async with` succeed while the cluster is away, and return this presence."""
+        """Let `async with` succeed while the cluster is unreachable, and return this presence."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
     def here(self) -> None:
@@ -608,14 +608,14 @@ class Presence:
         """Change the value. One round trip."""
 
 class PriorityQueue(Queue):
-    """One queue with priorities from 0 (taken last) to 9. Its consumers are those of `Queue`."""
+    """A queue with priorities from 0 (taken last) to 9. Consume it like a `Queue`."""
     def putting(self, body: Text, *, first: bool = ..., priority: int = ...) -> Put:
         """Return the operation that puts an item, for a transaction of your own."""
     def put(self, body: Text, *, first: bool = ..., priority: int = ...) -> str:
         """Put an item into the queue by its priority, and return its ID."""
 
 class Queue:
-    """One queue. Its keys begin with `prefix`, which should end with a slash."""
+    """A work queue. Its keys begin with `prefix`, which should end with a slash."""
     def __init__(
         self, client: Client | BlockingProxy, /, prefix: Text, settings: QueueSettings | None = ...
     ) -> None: ...
@@ -647,22 +647,22 @@ class Queue:
     def put(self, body: Text, *, first: bool = ...) -> str:
         """Append an item, or put it before the others with `first`. Return its ID."""
     def put_all(self, bodies: Iterable[Text]) -> list[str]:
-        """Append up to 1024 items in one revision, all or none. Return their IDs."""
+        """Append up to 1024 items atomically, in one revision. Return their IDs."""
     def claiming(self, claim: Claim, consumer: str) -> TxnOp:
         """Return the operation with which a consumer claims from this queue."""
     def packed(self, item: Claimed) -> bytes:
         """Return the stored value of an item."""
     def unpacked(self, item: Claimed) -> Claimed:
-        """Return an item for its consumer, given the item with its stored value as the body."""
+        """Convert a claimed item from its stored form to the form that the consumer receives."""
     def completing(self, item: Claimed) -> list[TxnOp]:
         """Return the additional operations for the completion of an item."""
     def counts(self) -> Counts:
-        """Count the items in each place, at one revision."""
+        """Count the items in each state, at one revision."""
     def revive(self, item: str) -> bool:
         """Return a dead item to its old place in the queue. Its attempts count from 0 again."""
 
 class RWLock:
-    """One read-write lock. Its keys are NAME/read/LEASE and NAME/write/LEASE."""
+    """A distributed read-write lock. Its keys are NAME/read/LEASE and NAME/write/LEASE."""
     def __init__(
         self,
         client: Client | BlockingProxy,
@@ -679,9 +679,9 @@ class RWLock:
         *,
         timeout: Duration | None = ...,
     ) -> Hold:
-        """Wait until no earlier writer holds it or waits, and hold it together with other readers."""
+        """Acquire the lock in shared mode, after all earlier writers have finished."""
     def try_read(self, session: Session) -> Hold | None:
-        """Hold it for reading if that is possible at once, else return None and leave no place."""
+        """Acquire the read lock if that needs no waiting; otherwise return None."""
     def write(
         self,
         session: Session,
@@ -689,9 +689,9 @@ class RWLock:
         *,
         timeout: Duration | None = ...,
     ) -> Hold:
-        """Wait until all earlier holders and waiters are gone, and hold it alone."""
+        """Acquire the lock exclusively, after all earlier holders and waiters have finished."""
     def try_write(self, session: Session) -> Hold | None:
-        """Hold it for writing if that is possible at once, else return None and leave no place."""
+        """Acquire the write lock if that needs no waiting; otherwise return None."""
 
 class Registry:
     """The services under one prefix. The keys are PREFIX + SERVICE/ADDRESS, the values JSON."""
@@ -701,14 +701,14 @@ class Registry:
     ) -> Presence:
         """Create a registration for `async with`, which lasts while the instance serves."""
     def lookup(self, service: str) -> tuple[Instance, ...]:
-        """Return the living instances, by address."""
+        """Return the live instances, by address."""
     def services(self) -> dict[str, tuple[Instance, ...]]:
         """Return the instances of every service that has any, by name."""
     def follow(self, service: str) -> Instances:
         """Create a live list of a service's instances, for `async with`."""
 
 class Reporter:
-    """Reports tasks. Use as `async with Reporter(client, None, prefix)`."""
+    """Reports the progress of tasks. Use as `async with Reporter(client, None, prefix)`."""
     def __init__(
         self,
         client: Client | BlockingProxy,
@@ -719,16 +719,16 @@ class Reporter:
     ) -> None: ...
     @property
     def error(self) -> CoordError | None:
-        """Why reports do not arrive, or None. `SessionLost` of a given session is final."""
+        """The error that prevents reports from being stored, or None."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
     def report(self, task: str, done: int, total: int = ..., message: str = ...) -> None:
-        """Report the progress of `task`. Returns at once, and any thread may call it."""
+        """Report the progress of `task`. Thread-safe; returns immediately."""
     def clear(self, task: str) -> None:
-        """Remove `task` from the board. Returns at once, and any thread may call it."""
+        """Remove `task` from the board. Thread-safe; returns immediately."""
 
 class Semaphore:
-    """One semaphore. Its keys are NAME/limit and NAME/permits/LEASE-NUMBER."""
+    """A distributed semaphore. Its keys are NAME/limit and NAME/permits/LEASE-NUMBER."""
     def __init__(self, client: Client | BlockingProxy, /, name: Text, limit: int) -> None: ...
     @property
     def limit(self) -> int: ...
@@ -739,14 +739,14 @@ class Semaphore:
         *,
         timeout: Duration | None = ...,
     ) -> Hold:
-        """Wait until a permit is free. If cancelled, no place in line is left behind."""
+        """Wait until a permit is free. If cancelled, the caller leaves the wait queue."""
     def try_acquire(self, session: Session) -> Hold | None:
-        """Take a permit if one is free. Otherwise, return None and leave no place in line."""
+        """Acquire a permit if one is free; otherwise return None without joining the wait queue."""
     def in_use(self) -> int:
         """Return how many permits are held now."""
 
 class ShardedQueue(Queue):
-    """One queue with `shards` shards, the same for all users. Its consumers are those of `Queue`."""
+    """A queue that is split into shards."""
     def __init__(
         self,
         client: Client | BlockingProxy,
@@ -767,7 +767,7 @@ class ShardedQueue(Queue):
         """Return a claim from the consumer's own shard, or from all if that is empty."""
 
 class SignalGate:
-    """One gate, open while its key exists. `coord put KEY` opens it too."""
+    """A gate that is open while its key exists. `coord put KEY` opens it too."""
     def __init__(self, client: Client | BlockingProxy, /, key: Text) -> None: ...
     def guard(self) -> Compare:
         """Return the condition that makes a transaction fail while this gate is closed."""
@@ -800,20 +800,20 @@ class Transaction:
         """Delete a key when the transaction is committed."""
 
 class View:
-    """A local copy of keys that follows them inside `async with`, and knows when it is stale."""
+    """A local copy of keys that is updated inside `async with`, and reports when it is stale."""
     @property
     def revision(self) -> int:
         """The revision up to which changes are known."""
     @property
     def staleness(self) -> timedelta:
-        """How long ago the cluster was last heard from; normally below about a second."""
+        """The time since the last message from the cluster; normally below about a second."""
     @property
     def error(self) -> CoordError | None:
-        """Why the contents may be out of date, or None. Five seconds without news are an error."""
+        """Why the contents may be out of date, or None."""
     def patient(self) -> Self:
-        """Let `async with` succeed while the cluster is away, and return this view."""
+        """Let `async with` succeed while the cluster is unreachable, and return this view."""
     def until(self, holds: Callable[[], bool]) -> None:
-        """Wait until `holds()` is true. It is called after every change, also that of `error`."""
+        """Wait until `holds()` is true. It is checked whenever the contents or `error` change."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
 

@@ -146,8 +146,8 @@ class Client(NodeCalls):
     ) -> str:
         """Return a token with which others can log in as this user, without its password.
 
-        It is for `connect(token=...)`. A new password ends it. Within a twentieth of the time to
-        live, all calls without a lease return the same token.
+        Pass it to `connect(token=...)`. Changing the password invalidates it. Calls without a lease
+        return the same token for a period of up to 5% of `ttl`.
 
         Args:
             ttl: the minimum lifetime of the token. It may be valid for up to 5% longer.
