@@ -196,14 +196,16 @@ def _settle_identity(
     if stored is not None:
         check_identity(stored[0], identity)
         if not numbers:
-            raise Corruption(f"{segment_name(1)}: the log is missing, {IDENTITY_NAME} is there")
+            raise Corruption(
+                f"{segment_name(1)}: the log is missing, although {IDENTITY_NAME} exists"
+            )
         return stored[1]
     was_used = any(
         is_snapshot_name(name) or is_part_name(name) or name == WATERMARK_NAME
         for name in disk.list()
     )
     if was_used or numbers not in ([], [1]):
-        raise Corruption(f"{IDENTITY_NAME}: missing beside a log or snapshot")
+        raise Corruption(f"{IDENTITY_NAME}: missing, although a log or snapshot exists")
     if numbers:
         # After a crash between creating the first segment and the identity, nothing was written
         # yet.
@@ -213,7 +215,7 @@ def _settle_identity(
         found = recover_log(disk, identity, log_id, numbers, settings.fill_bytes)
         found.segment.file.close()
         if found.link.sequence != 2:
-            raise Corruption(f"{IDENTITY_NAME}: missing beside a log in use")
+            raise Corruption(f"{IDENTITY_NAME}: missing, although the log has been used")
     else:
         log_id = disk.token()
         state = LogState(Link(log_id, 1, 0), HardState(), None, 0)

@@ -386,7 +386,7 @@ async def test_a_named_version_is_withdrawn_once_and_no_other(tmp_path) -> None:
     for version in (0, 2, 3, 5):
         with pytest.raises(Contended, match="the newest version is 4"):
             await site.build.roll_back(version=version)
-    with pytest.raises(Misuse, match="version -1"):
+    with pytest.raises(Misuse, match=r"version must be .* got -1"):
         await site.build.roll_back(version=-1)
     assert await site.build.revision() == revision
 

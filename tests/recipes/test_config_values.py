@@ -109,7 +109,7 @@ async def test_an_infinite_default_makes_only_that_infinity_valid() -> None:
             await config.set("timeout", value)
             await config.until(lambda value=value: timeout.value == value)  # type: ignore[misc]
         for name, bad in (("timeout", math.nan), ("r", math.inf), ("unknown", [math.inf])):
-            with pytest.raises(Misuse, match=r"(got|has no) (NaN|inf)"):
+            with pytest.raises(Misuse, match=r"(got|cannot represent) (NaN|inf)"):
                 await config.set(name, bad)
         await client.put("c/r", "nan")
         await config.until(lambda: bool(config.problems))

@@ -72,9 +72,9 @@ def test_every_fault_names_its_file(authority: Authority, tmp_path: Path) -> Non
     fault = _refused(replace(files, key_file=other.key_file))
     assert f"{other.key_file!r} does not match it" in fault
     fault = _refused(replace(files, cert_file=files.key_file))
-    assert f"{files.key_file!r} holds no CERTIFICATE" in fault
+    assert f"{files.key_file!r} contains no CERTIFICATE" in fault
     fault = _refused(replace(files, ca_file=files.key_file))
-    assert f"{files.key_file!r} holds no CERTIFICATE" in fault
+    assert f"{files.key_file!r} contains no CERTIFICATE" in fault
     assert "no certificate is configured" in _refused(TlsFiles())
     assert "no certificate is configured" in _refused(None, listens=False)
 
@@ -128,7 +128,7 @@ def test_new_files_hold_for_new_connections_and_broken_ones_are_told(
     net.route(node, late)
     (told,) = net.refusals
     assert "half a file" not in told.reason
-    assert f"{files.cert_file!r} holds no CERTIFICATE" in told.reason
+    assert f"{files.cert_file!r} contains no CERTIFICATE" in told.reason
     assert "the previous files stay in use" in told.reason
 
 
@@ -141,7 +141,7 @@ def test_a_client_tells_of_its_own_files_when_it_cannot_connect(
     net.settle(lambda: channel.link_events() == [] and channel.fault != "")
     assert channel.fault == "this side's certificate has expired"
     Path(files.cert_file).write_text("a new one, copied in part")
-    net.settle(lambda: channel.link_events() == [] and "holds no CERTIFICATE" in channel.fault)
+    net.settle(lambda: channel.link_events() == [] and "contains no CERTIFICATE" in channel.fault)
     authority.client()  # the same files
     net.route(node, channel)
     assert channel.fault == ""

@@ -215,7 +215,7 @@ def test_what_was_too_much_to_compare_is_a_note() -> None:
         ({"machine": MachineStatus(data_bytes=GIB, data_limit_bytes=GIB, memory_alarm=1)},
          "error member n3: refuses writes that need more memory. It holds 1,024 MiB of data, and"
          " the members' memory allows 1,024 MiB: start workers, delete keys, keep results for a"
-         " shorter time, or give the members more"),
+         " shorter time, or give the members more memory"),
         ({"sync_ms": 256.0},
          "warning member n3: has a slow disk: half of the writes to its log take 128 ms or more;"
          " iostat -x 1 shows its load"),
@@ -307,7 +307,7 @@ def test_a_lack_of_cpu_is_not_blamed_on_disks_or_cables(symptom: dict[str, Any])
         (15, ""),
         (3, "warning member n3: a certificate in n3.crt expires in 3"),
         (1, "error member n3: a certificate in n3.crt expires in"),
-        (-1, "error member n3: a certificate in n3.crt has expired"),
+        (-1, "error member n3: a certificate in n3.crt expired"),
         (-100, "error member n3: cannot read n3.crt"),
     ],
 )
