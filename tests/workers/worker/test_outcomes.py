@@ -69,7 +69,7 @@ async def test_a_result_that_cannot_be_kept_is_dead_at_once_and_says_why(
     assert ending.state is large.state is at_edge.state is State.DEAD
     assert "cannot be kept" in ending.cause
     assert "bytes" in large.cause
-    assert "the maximum is" in at_edge.cause
+    assert "are allowed" in at_edge.cause
     assert after.state is State.DONE
 
 
