@@ -15,7 +15,8 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.workers.flows.records import Kind, decode_record
 from coord.workers.jobs.errors import NotReplayable
-from coord.workers.jobs.job import DAY_MS, FLOW_GROUPS, PIPELINE_GROUPS, Job, JobId, JobOutcome
+from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS
+from coord.workers.jobs.job import DAY_MS, Job, JobId, JobOutcome
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.durable import NOTES, RECORDS, FlowKeys
 from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move

@@ -74,7 +74,7 @@ def role_findings(facts: RoleFacts, places: Places) -> Iterator[Finding]:
         yield note("roles", "only those of this user were checked; root can check all")
     for each in facts.roles:
         about = f"role {each.before.name}"
-        if each.stalled_subjects is Standing.OUTDATED:
+        if each.standing is Standing.OUTDATED:
             yield warning(about, "is outdated; as root, run coord role renew")
         elif each.resembles is not None:
             yield note(about, f"does not follow releases, and {each.hint}")

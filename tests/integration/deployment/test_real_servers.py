@@ -30,6 +30,7 @@ from tests.integration.real_machines import (
 )
 from tests.releases.shop_site import PREVIOUS_COMMIT
 from tests.violations import guaranteed
+from tests.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(2400)]
 FIRST_SERVER = (CHECKOUT / "docs/guide/first-server.md").read_text()
@@ -295,19 +296,20 @@ def test_the_backup_is_complete_after_a_poweroff(reader):
     log = "journalctl -u coord-backup-follow"
     wait_for(lambda: "backup continues" in server.run(log), 300, server.logs)
     long_job = begins_long_job(server, server)
-    python(server, "for _ in range(20): release.options(delay=86400, queue='later').enqueue()")
+    python(server, "for _ in range(20): release.options(delay=86400).enqueue()")
     server.run("systemctl disable coord-backup-follow coord-worker@app")  # for the next boot
     with ThreadPoolExecutor() as pool:
         poweroff = pool.submit(server.shut_down)
-        state = "systemctl is-active coord-worker@app coord-console coord-backup-follow"
-        stopping = ["deactivating", "inactive", "active"]
-        wait_for(lambda: server.call(state).stdout.split() == stopping, 50, server.logs)
+        state = "systemctl is-active coord-worker@app coord-passwords coord-backup-follow"
+        # A service that nothing waits for has stopped, and the backup still waits for the worker.
+        stopping = "deactivating\n(inactive|failed)\nactive\n"
+        until(lambda: re.fullmatch(stopping, server.call(state).stdout), server.logs)
         server.file("/var/lib/coord-worker/finish").touch()
         poweroff.result()
     server.boot()
     server.run(f"coord member restore {BACKUP} --wait 300")
     with guaranteed():
-        assert python(server, "print(sum(app.jobs.counts('later').values()))") == "20"
+        assert python(server, "print(len(app.jobs.list('default', 'later').jobs))") == "20"
         assert result(server, long_job) == "1"  # no worker runs, so this is the stored result
 
 
