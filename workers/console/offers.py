@@ -79,10 +79,11 @@ def make_up_offer(lost: LostDue) -> Offer:
     """Return the offer to start the run that a schedule has lost."""
     schedule, due = lost.listed.schedule, due_text(lost.due)
     for_due = {} if lost.is_for_now else {"due": lost.due.isoformat()}
+    only_once = {"repair": True} if for_due and schedule.pipeline is None else {}
     return Offer(
         "Run it late",
         f"/api/v1/schedules/{schedule.name}/run",
-        {"revision": lost.listed.revision, **for_due},
+        {"revision": lost.listed.revision, **for_due, **only_once},
         f"Make up for {schedule.title or schedule.name} of {due}?",
         ((f"Run of {due}", lost.how, "starts now"),),
         f"It runs {schedule.runs} once, with the settings that the schedule has now.",

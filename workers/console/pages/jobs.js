@@ -19,10 +19,9 @@ import {
   tabs,
 } from "./components.js";
 import { formatNumber, plural } from "./format.js";
-import { checkedJobChange } from "./questions.js";
+import { checkedJobChange, RETRY } from "./questions.js";
 import { savedFilters } from "./saved_filters.js";
 
-const RETRY = "/api/v1/bulk/jobs/retry";
 const COUNTED = ["held", "ready", "later", "parked", "dead"];
 const STATES = [...COUNTED, "done", "cancelled", "expired"];
 const ACTIONS = {

@@ -20,6 +20,7 @@ const ACTIONS = {
   ],
   delete: ["deleted", "A job is gone for good, with its arguments, result and logs."],
 };
+export const RETRY = "/api/v1/bulk/jobs/retry";
 const CHECKED_MAX = 5_000; // jobs in the preview of a retry
 const SKIPPED_UNDOS =
   "A durable function that is deleted never runs its planned undos. To run them, cancel it while it waits, " +
@@ -130,7 +131,10 @@ export const reasonField = (required = true) =>
 export const offerButton = ({ label, path, body, question, changes, effect, arguments: args, subject }, onDone) =>
   actionButton(label, path, body, {
     question,
-    details: changes.length > 0 && beforeAndAfter([...changes, ...argumentRows(args)], effect),
+    details: () =>
+      path === RETRY
+        ? checkedJobChange("retry", path, body, changes[0][0], "dead")
+        : changes.length > 0 && beforeAndAfter([...changes, ...argumentRows(args)], effect),
     subject: subject || undefined,
     onDone,
   });
