@@ -265,4 +265,4 @@ def test_a_purge_deletes_scheduled_messages_or_says_that_they_stay(
         cluster, prefix = connection.transport.cluster, connection.transport.address.prefix
         keys = cluster.run(cluster.client.get(prefix, prefix=True, keys_only=True)).kvs
     assert len(keys) == (1 if choice else 3 + 3)  # the large body has three parts
-    assert ("2 scheduled messages of queue 'mail' are not" in caplog.text) == (choice is None)
+    assert ("2 scheduled messages of queue 'mail' were not" in caplog.text) == (choice is None)

@@ -71,8 +71,7 @@ def test_a_member_cut_off_from_all_others_is_named_and_keeps_its_data() -> None:
     cut = _answers(3, deaf=_both((1, 3), (2, 3)), leaderless=[3])
     assert _told(cut) == [
         "error member n3: is cut off from n1 and n2 for 12 s; the cluster continues without it."
-        " Keep"
-        " the data, and check the network and firewalls between p3 and the others",
+        " Keep the data, and check the network and firewalls between p3 and the others",
         "warning cluster: n3 is cut off; if one more member is lost, the cluster cannot accept"
         " writes",
     ]

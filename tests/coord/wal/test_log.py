@@ -217,7 +217,7 @@ def test_after_a_cut_the_log_goes_on() -> None:
     tear(disk, name, disk.peek(name).rstrip(b"\0")[:-40])
     wal = opened(disk)
     assert [found.index for found in wal.recovered.entries] == [1, 2]
-    assert "cut" in wal.recovered.note
+    assert "removed" in wal.recovered.note
     wal.log.append([write(9, entry(3, term=2))])
     wal.close()
     recovered = reopen(disk)
