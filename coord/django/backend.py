@@ -36,6 +36,7 @@ from coord.django.options import (
     OF_FUNCTION,
     function_options,
     options_of,
+    partition_of,
     task_class,
     warn_of_ignored,
 )
@@ -417,7 +418,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
                     restartable=own["restartable"],
                 )
                 # Gates must know that the queue is partitioned before its first task arrives.
-                partition = options_of(task, shared.defaults).partition
+                partition = partition_of(task, shared.defaults)
                 shared.app.job(name=name, queue=task.queue_name, partition=partition, **own)(run)
                 shared.app._origins[name] = Origin.of(task.func)  # for messages
 

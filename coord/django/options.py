@@ -116,6 +116,13 @@ def options_of(task: Any, defaults: JobOptions) -> JobOptions:
     return defaults.changed(changes)
 
 
+def partition_of(task: Any, defaults: JobOptions) -> str:
+    """Return the partition template of a task, without validating its other options."""
+    below: str = getattr(task.func, "job_options", {}).get("partition", defaults.partition)
+    own: str | None = getattr(task, "partition", None)
+    return below if own is None else own
+
+
 def function_options(task: Any, defaults: dict[str, Any]) -> dict[str, Any]:
     """Return the options of a task's job function."""
     given = ((name, getattr(each, name, None)) for each in (task.func, task) for name in defaults)
