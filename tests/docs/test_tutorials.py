@@ -26,6 +26,8 @@ def test_a_tutorial_prints_what_it_shows(page: Path, tmp_path: Path) -> None:
             for chapter in CHAPTERS:
                 shell.save_files(chapter.read_text())
         shell.follow(steps)
+        if page == ROOT / "README.md":
+            shell.run("python sales.py")
         if "## Look at it in the console" in steps:
             jobs = httpx.get(f"{shell.wait_for_console()}/api/jobs?state=dead", trust_env=False)
             assert "bad address" in jobs.text
