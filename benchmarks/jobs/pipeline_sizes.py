@@ -10,7 +10,7 @@ from datetime import UTC, date, datetime
 
 import click
 
-from coord.workers import App, Kit, PipelineBuilder, Signal, all_done
+from coord.workers import App, Context, Kit, PipelineBuilder, Signal, all_done
 
 app = App()
 
@@ -34,8 +34,10 @@ def are_in_order(records: list[int]) -> int:
 
 
 @app.job(queue="uploads", partition="{day}/{shop}")
-def upload(day: date, shop: int) -> None:
-    """Stand for the upload of one shop."""
+def upload(ctx: Context, day: date, shop: int, shops: int) -> None:
+    """Stand for the upload of one shop, and let another one arrive a second later."""
+    if shop + 10 < shops:
+        ctx.spawn(upload.options(delay=1).call(day, shop + 10, shops))
 
 
 def run(kit: Kit, builder: PipelineBuilder, expected: int) -> float:
@@ -94,7 +96,7 @@ def partitions(kit: Kit, size: int) -> float:
     app.schedule("nightly", "0 0 * * *", builder.build(), paused=True)
     day = datetime.fromtimestamp(kit.now_unix_ms / 1000, UTC).date()
     made = app.schedules.run("nightly", due=day)
-    app.enqueue_many(upload.options(delay=1 + shop // 10).call(day, shop) for shop in range(size))
+    app.enqueue_many(upload.call(day, shop, size) for shop in range(min(size, 10)))
     kit.advance(seconds=1 + size // 10)
     took_s = time.process_time() - began_s
     stage = app.pipelines.explain(made).stage("last")
