@@ -289,7 +289,7 @@ metadata:
     app.kubernetes.io/version: 0.8.0
     helm.sh/chart: coord-0.8.0
   annotations:
-    coord/pod-checksum: "a5003380089539157813940dfe34867630938e616f792f0f258adc635ab4e2d0"
+    coord/pod-checksum: "e3c86ec0e6c662398e517774af4add8ceee07910e45069467e54edef04c94081"
 spec:
   serviceName: coord-members
   replicas: 3
