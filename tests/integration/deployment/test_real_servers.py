@@ -294,7 +294,7 @@ def test_the_backup_is_complete_after_a_poweroff(reader):
     server.run(f"sed -i '/^ExecStart=/s/$/ --interval 1h/' {unit}; systemctl daemon-reload")
     server.run("systemctl restart coord-backup-follow")
     log = "journalctl -u coord-backup-follow"
-    wait_for(lambda: "backup continues" in server.run(log), 300, server.logs)
+    until(lambda: "backup continues" in server.run(log), server.logs)
     long_job = begins_long_job(server, server)
     python(server, "for _ in range(20): release.options(delay=86400).enqueue()")
     server.run("systemctl disable coord-backup-follow coord-worker@app")  # for the next boot
