@@ -60,7 +60,7 @@ def surroundings() -> list[object]:
     return [getpass.getuser(), shutil.which("pip"), readable]
 
 @app.job(max_attempts=1)
-def convert() -> int:
+def long_task() -> int:
     script = "touch begun; until [ -e finish ]; do sleep 0.2; done; rm begun finish"
     subprocess.run(["sh", "-c", script], cwd=pathlib.Path.home(), check=True)
     return RELEASE
@@ -246,7 +246,7 @@ def refuses_strangers(stranger: RealMachine, number: int) -> None:
 
 
 def begins_long_job(program: RealMachine, server: RealMachine) -> str:
-    job = python(program, "print(convert.enqueue().id)")
+    job = python(program, "print(long_task.enqueue().id)")
     wait_for(server.file("/var/lib/coord-worker/begun").exists, 300, server.logs)
     return f"app.handle({job!r})"
 
