@@ -18,6 +18,7 @@ from coord.client.config.connection import Connection
 from coord.old_names.renamed import add_old_names
 from coord.workers.events.subscription import Subscription
 from coord.workers.jobs.calls.new_job import WhenTaken
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fleet.functions import Batching, Parameters
 from coord.workers.jobs.states import State
 
@@ -142,6 +143,7 @@ class OutcomeStored(msgspec.Struct, frozen=True, array_like=True, tag=47):
     cause: str
     took_ms: int
     reported_by: frozenset[str]
+    cause_code: str = ""
 
 
 # --- from the child -----------------------------------------------------------------------------
@@ -213,6 +215,7 @@ class ProgressReport(msgspec.Struct, frozen=True, array_like=True, tag=12):
     done: int
     total: int
     message: str
+    code: str = cause_codes.OTHER
 
 
 class Spawned(msgspec.Struct, frozen=True, array_like=True):

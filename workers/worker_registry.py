@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable, Sequence
 from enum import Enum
+from typing import Annotated
 
 import msgspec
 from attrs import frozen
@@ -14,6 +15,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
 from coord.version import VERSION
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fleet.functions import (
     KnownFunctions,
     Wanted,
@@ -44,6 +46,8 @@ class CurrentJob(msgspec.Struct, frozen=True):
     """When it was started; 0 while it waits for a child process."""
     progressed_unix_ms: int = 0
     """The second of its last report of progress, checkpoint or durable call; 0 for none."""
+    progress_code: Annotated[str, Since(4, is_optional=True)] = ""
+    """What the message of its last progress report means; see `cause_codes`."""
 
 
 class WorkerEntry(msgspec.Struct, frozen=True):

@@ -14,6 +14,7 @@ from coord.django.framework import framework_of
 from coord.workers.app.handle import result_of
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import Attempt
 from coord.workers.jobs.queries.lookup import JobStatus
@@ -111,18 +112,20 @@ def add_attempts(result: Any, ended: Sequence[Attempt], count: int, worker: str)
     change(
         result,
         worker_ids=[by_number.get(number, "") for number in range(1, count + 1)],
-        errors=[error_of(result.task, each.cause) for each in ended if each.cause],
+        errors=[error_of(result.task, each) for each in ended if each.cause],
         started_at=moment(starts[0] if starts else 0),
         last_attempted_at=moment(starts[-1] if starts else 0),
     )
 
 
-def error_of(task: Any, cause: str) -> Any:
+def error_of(task: Any, failure: cause_codes.HasCause) -> Any:
     """Return the cause of a failed attempt as a TaskError."""
+    cause = failure.cause
     named = (
         _CLASS.match(headline(cause[cause.find("Traceback") :])) if "Traceback" in cause else None
     )
-    unnamed = "TypeError" if cause.startswith("bad arguments: ") else _NO_EXCEPTION
+    has_bad_arguments = cause_codes.code_of(failure) == cause_codes.BAD_ARGUMENTS
+    unnamed = "TypeError" if has_bad_arguments else _NO_EXCEPTION
     path = unnamed if named is None else named[1]
     return framework_of(task).base.TaskError(
         exception_class_path=path if "." in path else f"builtins.{path}",
@@ -146,7 +149,7 @@ def result_for(found: JobStatus, task: Any, alias: str, codecs: Codecs | None) -
         if ending.state is State.DONE:
             change(result, _return_value=result_of(found.id, ending, codecs=codecs))
         elif not ending.attempt:
-            result.errors.append(error_of(task, ending.cause))
+            result.errors.append(error_of(task, ending))
     return result
 
 

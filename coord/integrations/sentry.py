@@ -21,6 +21,7 @@ from coord.workers.app.call import Call
 from coord.workers.app.context import Context, Retry, Suspension
 from coord.workers.app.hooks import EndedJob, Hooks, Loss, RunningStep
 from coord.workers.errors import SoftLimitExceeded
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.encoded import described, described_args
 from coord.workers.jobs.fields.headers import SCHEDULE_JITTER, SCHEDULE_RULE, trace_id_of
 from coord.workers.jobs.fields.tracebacks import headline
@@ -125,7 +126,9 @@ class Sentry(Hooks):
         job, is_news = ended.job, ended.state is State.DEAD and __name__ not in ended.reported_by
         if is_news or SCHEDULE_RULE in job.headers:
             with self._scope(ended.id, job, ended.attempt) as scope:
-                if is_news:
+                if is_news and cause_codes.code_of(ended) == cause_codes.BAD_ARGUMENTS:
+                    _capture_cause(scope, job, "bad arguments")  # the details may quote a value
+                elif is_news:
                     _capture_cause(scope, job, ended.cause)
                 status = "ok" if ended.state is State.DONE else "error"
                 self._check_in(ended.id, job, status, ended.took.total_seconds() or None)
@@ -263,10 +266,7 @@ def _capture_cause(scope: Any, job: Job, cause: str) -> None:
     text = described(headline(cause))
     kind = re.split(r"[:,\d]", text)[0].strip()
     scope.fingerprint = ["coord", kind, job.name]
-    # What is wrong with an argument may quote it.
-    sentry_sdk.capture_message(
-        f"job {job.name}: {kind if kind == 'bad arguments' else text}", "error"
-    )
+    sentry_sdk.capture_message(f"job {job.name}: {text}", "error")
 
 
 def _runtime_ms(job: Job) -> int:

@@ -24,6 +24,7 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
 from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_whole
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.limit_names import limit_name
 from coord.workers.jobs.job import WAITS_FOR, Job, JobId
 from coord.workers.jobs.run_info import RunInfo, is_shared_by_runs, run_of
@@ -271,7 +272,9 @@ class Running(Protocol):
         """Report that the function itself starts now, if a rate counts that."""
         ...
 
-    def progress(self, done: int, total: int = 0, message: str = "") -> None:
+    def progress(
+        self, done: int, total: int = 0, message: str = "", code: str = cause_codes.OTHER
+    ) -> None:
         """Report the progress of the job."""
         ...
 
@@ -476,6 +479,10 @@ class Context(HidesPlumbing):
         """
         self._running.checkpoint(position)
 
+    def _report_wait(self, job_id: JobId) -> None:
+        done, total, _ = self._told
+        self._running.progress(done, total, f"{WAITS_FOR}{job_id}", cause_codes.WAITING_FOR_JOB)
+
     def say(self, message: str | None) -> None:
         """Replace the message of the last progress report; None restores it."""
         done, total, own = self._told
@@ -641,7 +648,7 @@ def report_wait(job_id: str, timeout_s: float | None) -> Iterator[None]:
     def report() -> None:
         nonlocal is_reported
         is_reported = True
-        job.say(f"{WAITS_FOR}{job_id}")
+        job._report_wait(job_id)
 
     timer = asyncio.get_running_loop().call_later(REPORT_AFTER_S, report)
     try:

@@ -59,6 +59,7 @@ class EndedJob:
         took: the duration of its last attempt; zero if that is unknown.
         reported_by: the names that hooks have added to `Context.reported_by` in that attempt, if it
             failed.
+        cause_code: internal; read it with `cause_codes.code_of`.
     """
 
     id: JobId
@@ -68,6 +69,7 @@ class EndedJob:
     cause: str
     took: timedelta
     reported_by: frozenset[str]
+    cause_code: str = ""
 
 
 @frozen

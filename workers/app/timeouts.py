@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 from coord.errors import CoordError
 from coord.workers.codecs.chain import Codecs
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId
 
@@ -29,9 +30,10 @@ async def explained(
             why = "; ".join(each.words for each in (await explain_job(pipelines, job_id)).reasons)
             found = await store.find(job_id)
         if found is not None and found.job is not None and found.job.history:
-            cause = found.job.history[-1].cause.strip("\n")
+            last = found.job.history[-1]
+            cause = last.cause.strip("\n")
             cause = cause if codecs is None else codecs.decode_output(found.name, cause)
-            why += f"; its last attempt {_ending(cause)}"
+            why += f"; its last attempt {_ending(cause, cause_codes.code_of(last))}"
     except (CoordError, TimeoutError) as fault:
         why = f"its state could not be read ({str(fault) or 'no answer in time'})"
     location = getattr(store.client, "location", "a store for tests")
@@ -42,9 +44,7 @@ async def explained(
     return late
 
 
-def _ending(cause: str) -> str:
-    from coord.workers.jobs.lifecycle.attempts import LOST  # late, like the others
-
-    if cause.startswith(LOST):
+def _ending(cause: str, code: str) -> str:
+    if code in cause_codes.LOSSES:
         return "was lost with its worker"
     return f"has ended with {line}" if (line := headline(cause)) else "was interrupted"

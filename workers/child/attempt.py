@@ -66,6 +66,7 @@ from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.checkpoints import encode_position
 from coord.workers.jobs.errors import KeyClash
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.fillings import clashes, template_hash
 from coord.workers.jobs.fields.headers import trace_id_of
 from coord.workers.jobs.fleet.functions import Parameters
@@ -318,13 +319,16 @@ class JobContext:
         """See Running."""
         return self.job if self.job.needs_hooks else None
 
-    def progress(self, done: int, total: int = 0, message: str = "") -> None:
+    def progress(
+        self, done: int, total: int = 0, message: str = "", code: str = cause_codes.OTHER
+    ) -> None:
         """Report the progress of the job. This is cheap; the report is lost if the worker is.
 
         Args:
             done: the amount done.
             total: the total amount; 0 if unknown.
             message: what the job is doing; cut after MESSAGE_CHARS_MAX characters.
+            code: what the message means; see `cause_codes`.
 
         Raises:
             Misuse: a number is below 0 or has more than 63 bits.
@@ -333,7 +337,7 @@ class JobContext:
         ops.natural(done=done, total=total)
         self._has_reported = True  # first, as another thread may be in `close`
         if not self._is_closed:
-            self._reports.report(done, total, sendable(str(message)[:MESSAGE_CHARS_MAX]))
+            self._reports.report(done, total, sendable(str(message)[:MESSAGE_CHARS_MAX]), code)
 
     def enqueue_when_done(
         self,
@@ -402,9 +406,9 @@ class Reports:
         self._unsent: ProgressReport | None = None
         self._timer: threading.Timer | None = None
 
-    def report(self, done: int, total: int, message: str) -> None:
+    def report(self, done: int, total: int, message: str, code: str = cause_codes.OTHER) -> None:
         """Send this report now, or the newest one a little later."""
-        report = self.last = ProgressReport(self._run, done, total, message)
+        report = self.last = ProgressReport(self._run, done, total, message, code)
         now_s = time.monotonic()
         with self._lock:
             if now_s < self._next_s:

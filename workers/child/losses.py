@@ -31,7 +31,7 @@ def report_outcome(functions: object, stored: OutcomeStored) -> None:
     assert job is not None, "the worker has decoded it"
     ended = EndedJob(
         JobId.parse(stored.id), job, stored.state, stored.attempt, stored.cause,
-        timedelta(milliseconds=stored.took_ms), stored.reported_by,
+        timedelta(milliseconds=stored.took_ms), stored.reported_by, stored.cause_code,
     )  # fmt: skip
     for each in reversed(getattr(functions, "hooks", ())):
         try:

@@ -222,7 +222,7 @@ def _detail(finding: Finding, queue: QueueView | None) -> str:
 
 def _pause_text(queue: QueueView) -> str:
     reason = queue.shut["pause"]
-    if reason.startswith("by "):  # the console's default
+    if reason == f"by {queue.paused_by}":  # the console's default would repeat the name
         return f"Paused {reason}"
     paused = f"Paused by {queue.paused_by}" if queue.paused_by else "Paused"
     return f"{paused}: {reason}" if reason else paused

@@ -167,6 +167,7 @@ class Attempt(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     started_unix_ms: int = 0
     ended_unix_ms: int = 0
     log: str = ""
+    cause_code: Annotated[str, Since(4, is_optional=True)] = ""
 
 
 class JournalLine(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -366,6 +367,7 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
         moved_to: the id under which the job goes on, in another queue or with another priority.
         saved_job: internal; what `coord queue uncancel` needs besides the other fields. It is
             empty if the job was too large, and None unless the job was cancelled on request.
+        cause_code: internal; read it with `cause_codes.code_of`.
     """
 
     state: State
@@ -392,11 +394,13 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     skipped: str = ""
     moved_to: str = ""
     saved_job: Annotated[bytes | None, Since(4, is_optional=True)] = None
+    cause_code: Annotated[str, Since(4, is_optional=True)] = ""
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield all details by name in plain form, so that `dict(ending)` is ready for JSON."""
         shown = msgspec.structs.asdict(self)
         del shown["result_msgpack"], shown["pages"], shown["moved_to"], shown["saved_job"]
+        del shown["cause_code"]
         shown.update(
             state=self.state.value,
             result=plain_result(self),
@@ -472,7 +476,10 @@ def is_json(found: object) -> bool:
 
 
 def _details(attempts: Iterable[Attempt | JournalLine]) -> list[dict[str, Any]]:
-    return [msgspec.structs.asdict(attempt) for attempt in attempts]
+    details = [msgspec.structs.asdict(attempt) for attempt in attempts]
+    for fields in details:
+        fields.pop("cause_code", None)  # internal
+    return details
 
 
 def plain_value(value: object) -> Any:

@@ -15,7 +15,10 @@ from coord.diagnostics.cluster_findings import cluster_findings, off_text, versi
 from coord.diagnostics.finding import Finding, Severity, error, note, warning
 from coord.durations import span_text
 from coord.old_names.renamed import add_old_names
+from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.lifecycle.error_kinds import last_failure
 from coord.workers.jobs.queries.error_groups import ErrorGroup
+from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.queries.queues import PAUSE
 from coord.workers.jobs.quota import QUEUE_PREFIX
 from coord.workers.jobs.states import State
@@ -30,7 +33,7 @@ from coord.workers.overview.backlog import (
 )
 from coord.workers.overview.builds import build_findings
 from coord.workers.overview.causes import with_causes
-from coord.workers.overview.facts import Facts, QueueFacts, why_in_short
+from coord.workers.overview.facts import Facts, QueueFacts
 from coord.workers.overview.relays import relay_findings
 from coord.workers.overview.run_findings import run_findings
 from coord.workers.overview.run_health import RunHealth
@@ -193,6 +196,11 @@ def _expired(facts: Facts) -> Iterator[Finding]:
             yield evolve(found, text=text)
 
 
+def _lacked_function(found: JobStatus) -> bool:
+    failure = found.ending or (last_failure(found.job) if found.job else None)
+    return failure is not None and cause_codes.code_of(failure) == cause_codes.UNKNOWN_FUNCTION
+
+
 def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[Finding]:
     dead = queue.view.counts[State.DEAD]
     if not dead:
@@ -200,11 +208,9 @@ def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[F
     if queue.is_made_up:
         yield note(about, f"{_jobs(dead)} dead, of work that has since been run again")
         return
-    causes = [(found.name, why_in_short(found)) for found in queue.dead]
-    causes += [(each.name, each.text) for each in groups if each.dead]
     ended = (found.ending.ended_unix_ms for found in queue.dead if found.ending)
     extent = dead, max((*ended, *(each.last_unix_ms for each in groups if each.dead)), default=0)
-    missing = sorted({name for name, cause in causes if cause.startswith("no job function named")})
+    missing = sorted({found.name for found in queue.dead if _lacked_function(found)})
     if missing:
         text = f"jobs died because workers know no function {', '.join(missing)}"
         text += ": start workers with the application that has it"

@@ -3,14 +3,14 @@
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.old_names.renamed import add_old_names
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_each
 from coord.workers.events.subscription import Subscription, decode_subscription
-from coord.workers.jobs.fleet.functions import BAD_ARGUMENTS, Wanted, wanted_by
+from coord.workers.jobs.fleet.functions import Wanted, wanted_by
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.states import State
@@ -35,19 +35,21 @@ class Unrun:
         name: the name of the job function.
         why: why no worker can run them.
         jobs: number of jobs waiting; 0 for a schedule or handler.
+        has_bad_arguments: whether a worker has the function, but rejects the arguments.
     """
 
     about: str
     name: str
     why: str
     jobs: int = 0
+    has_bad_arguments: bool = False
 
     @property
     def text(self) -> str:
         """The finding as text."""
         if self.jobs:
             effect = f"{self.jobs} of them wait"
-        elif self.why.startswith(BAD_ARGUMENTS):  # they wait only if the application checked them
+        elif self.has_bad_arguments:  # they wait only if the application checked them
             effect = "each job of it will fail, or wait for a worker that accepts it"
         else:
             effect = "each job of it will wait"
@@ -90,19 +92,24 @@ def _to_come(
     schedules: Iterable[Listed], handlers: Iterable[Subscription], living: Sequence[WorkerFunctions]
 ) -> Iterator[Unrun]:
     @cache  # most schedules are alike in this
-    def fault(queue: str, wanted: Wanted) -> str:
+    def problem(queue: str, wanted: Wanted) -> Unrun | None:
         serving = [it for it in living if it.worker.runs(queue) and not it.worker.ending]
         is_unrun = serving and nobody_runs(serving, queue, wanted)
-        return serving[0].fault(queue, wanted) if is_unrun else ""
+        why = serving[0].fault(queue, wanted) if is_unrun else ""
+        if not why:
+            return None
+        known = serving[0].known
+        has_function = known is not None and wanted.name in known.functions
+        return Unrun("", wanted.name, why, has_bad_arguments=has_function)
 
     for listed in schedules:
         schedule = listed.schedule
         for queue, job in schedule.kinds_of_jobs if _will_start(listed) else ():
-            if why := fault(queue, wanted_by(job)):
-                yield Unrun(f"schedule {schedule.name}", job.name, why)
+            if found := problem(queue, wanted_by(job)):
+                yield evolve(found, about=f"schedule {schedule.name}")
     for each in handlers:
-        if why := fault(each.queue, wanted_by(Job(each.handler, {each.parameter: None}))):
-            yield Unrun(f"handler {each.handler}", each.handler, why)
+        if found := problem(each.queue, wanted_by(Job(each.handler, {each.parameter: None}))):
+            yield evolve(found, about=f"handler {each.handler}")
 
 
 def _will_start(listed: Listed) -> bool:

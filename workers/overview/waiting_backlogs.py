@@ -25,7 +25,8 @@ from coord.workers.gates.released import Release
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.job import DAY_MS, WAITS_FOR, Job, JobId, decode_job, enqueued_revision
+from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job, enqueued_revision
 from coord.workers.jobs.queries.lookup import JobStatus
 from coord.workers.jobs.queries.queues import PAUSE, QueueView, read_heads
 from coord.workers.jobs.site import Site
@@ -49,7 +50,7 @@ from coord.workers.overview.successes import Successes
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.job_explanation import GATE, Reason, reasons_of
 from coord.workers.pipelines.store import PipelineStore
-from coord.workers.worker_registry import unrun_text
+from coord.workers.worker_registry import CurrentJob, unrun_text
 
 EXPLAINED_MAX = 20  # the oldest; each takes several reads
 BISECTIONS = 24
@@ -326,15 +327,17 @@ class _Reader:
         return any(
             (job.attempt == 1 or is_progressing(job, self._now_unix_ms))
             and job.started_unix_ms
-            and not self._awaits(job.id)
+            and not self._awaits(job)
             for job in self._running.get(head.found.id.queue, ())
             if enqueued_revision(job.id.partition(":")[2].encode()) <= own
         )
 
-    def _awaits(self, job: str) -> str:
+    def _awaits(self, job: CurrentJob) -> str:
         """Return the report of a running job if it waits for the result of another."""
-        report = self._overview.progress.get(job)
-        return report.message if report and report.message.startswith(WAITS_FOR) else ""
+        report = self._overview.progress.get(job.id)
+        message = report.message if report else ""
+        code = job.progress_code or cause_codes.code_of_old_text(message)
+        return message if code == cause_codes.WAITING_FOR_JOB else ""
 
     async def _newest(self, head: KeyValue) -> tuple[int, int]:
         """Return the revision and the time at which the last job of a line was enqueued."""
@@ -376,7 +379,7 @@ class _Reader:
             for worker in self._overview.workers
             if worker.name in self._served_by[queue]
             for job in worker.jobs
-            if (said := self._awaits(job.id))
+            if (said := self._awaits(job))
         ]
         if waits:
             why += f"; slots held by jobs that wait for others' results: {len(waits)}"

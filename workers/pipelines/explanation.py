@@ -24,6 +24,7 @@ from coord.workers.gates.conditions import (
     time_text,
 )
 from coord.workers.jobs.calls.order import dead_heads, order_limit
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.encoded import described, described_args
 from coord.workers.jobs.fields.names import ORDER_LIMITS
 from coord.workers.jobs.job import JobId, decode_ending, decode_job, own_args, plain_value
@@ -45,7 +46,6 @@ from coord.workers.pipelines.run import (
     StageState,
 )
 from coord.workers.pipelines.spec import Pipeline, Stage
-from coord.workers.pipelines.stops import STOPPED
 from coord.workers.pipelines.tally import EMPTY
 from coord.workers.worker_registry import WorkerFunctions, knowing_workers, left_unrun, unrun_text
 
@@ -278,7 +278,9 @@ async def _errors(
     found = [
         await failure_of(site.client, site.places, pipeline, stage, job, ending)
         for job, kv in zip(jobs, kvs, strict=True)
-        if kv and (ending := decode_ending(kv.value)) and not ending.cause.startswith(STOPPED)
+        if kv
+        and (ending := decode_ending(kv.value))
+        and cause_codes.code_of(ending) != cause_codes.PIPELINE_STOPPED
     ]
     return tuple(found)
 

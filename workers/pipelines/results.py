@@ -16,13 +16,13 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages, ask
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.failures import decode_failure
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, encode_ending
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import group_of, stage_of
 from coord.workers.pipelines.result_pages import items_of, pages_prefix
-from coord.workers.pipelines.stops import STOPPED
 
 PAGE_ENDINGS = 64
 PAGE_FAILURES = 1000
@@ -196,7 +196,7 @@ async def failures(
     """
     for state in (State.DEAD, State.EXPIRED, State.CANCELLED):
         async for name, ending in endings(client, places, pipeline, stage, state=state):
-            if ending.cause.startswith(STOPPED):
+            if cause_codes.code_of(ending) == cause_codes.PIPELINE_STOPPED:
                 continue
             yield await failure_of(client, places, pipeline, stage, name, ending)
             cause = "" if name in cause else cause

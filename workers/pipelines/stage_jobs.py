@@ -12,6 +12,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job, encode_ending
 from coord.workers.jobs.lifecycle.transitions import (
     Move,
@@ -104,9 +105,13 @@ class StageJobs:
     async def _ending(self, name: str, found: JobStatus | None, cause: str) -> Move:
         if found is None or found.state in ENDED:
             return self._close(name)
+        code = cause_codes.PIPELINE_STOPPED
         if found.state is State.HELD:
-            return ask_to_end(self.site.places, found.id, found.kv, cause)
-        return await cancelled(self.site, found, cause)
+            return ask_to_end(self.site.places, found.id, found.kv, cause, code)
+        reason = cause_codes.encode_cancel_request(
+            cause, code
+        )  # the same text as for a running job
+        return await cancelled(self.site, found, reason, code=code)
 
     def _close(self, name: str) -> Move:
         """Return the step for a job that is open in its group but was deleted from its queue."""

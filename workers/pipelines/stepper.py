@@ -56,7 +56,7 @@ from coord.workers.pipelines.run import (
 )
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stage_jobs import JOBS_AT_ONCE, JobsGone, RetryChildren, StageJobs
-from coord.workers.pipelines.stops import STOPPED, failed_stages, failure_cause
+from coord.workers.pipelines.stops import failed_stages, failure_cause
 from coord.workers.steward.chore import Tenure
 
 JOBS_A_STEP = 1024  # cancelled or retried at once; other pipelines wait meanwhile
@@ -244,7 +244,7 @@ class Stepper:
 
     async def _end_jobs(self, at: _At, facts: Facts) -> None:
         asked = self._asked.setdefault(at.id, set())
-        cause = STOPPED + (at.run.cause or "a repair runs its stage anew")
+        cause = at.run.cause or "a repair runs its stage anew"
         for name in stopped_stages(at.run, facts):
             jobs = sorted(facts.tally(name).open - asked)
             if jobs:

@@ -14,7 +14,6 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, Range, RangeReply
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.lifecycle.durable import STOPPED as STOPPED
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.run import Run, StageRun, decode_run, decode_unfailed_stages
 

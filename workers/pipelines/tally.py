@@ -5,9 +5,9 @@ from collections.abc import Iterable
 from attrs import define, field
 
 from coord.protocol.model import Event, EventKind, KeyValue
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import decode_ending
-from coord.workers.jobs.lifecycle.durable import STOPPED
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX
 from coord.workers.jobs.states import State
 
@@ -92,7 +92,11 @@ class Tallies:
             if state is not State.DONE:
                 tally.failed.add(job)
                 tally.failed_at[job] = kv.mod_revision
-            if ending is not None and state is State.CANCELLED and ending.cause.startswith(STOPPED):
+            if (
+                ending is not None
+                and state is State.CANCELLED
+                and cause_codes.code_of(ending) == cause_codes.PIPELINE_STOPPED
+            ):
                 tally.stopped.add(job)
 
     def _delete(self, key: bytes) -> None:

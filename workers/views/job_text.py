@@ -6,6 +6,7 @@ from typing import Any
 
 from coord.workers.gates.conditions import time_text
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.encoded import described, described_args
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import Attempt, Job, JobOutcome, own_args, plain_result, plain_value
@@ -80,8 +81,8 @@ def attempts_of(found: JobStatus) -> tuple[Attempt, ...]:
     if ending is None:
         return found.job.history if found.job else ()
     # Numbers repeat after a replay or an interruption.
-    alike = [each.cause for each in ending.history if each.number == ending.attempt]
-    is_known = alike and (ending.state is not State.DEAD or ending.cause.startswith(alike[-1]))
+    alike = [run for run in ending.history if run.number == ending.attempt]
+    is_known = alike and (ending.state is not State.DEAD or _has_same_cause(ending, alike[-1]))
     if not ending.attempt or (is_known and not ending.started_unix_ms):
         return ending.history
     last = Attempt(
@@ -91,8 +92,14 @@ def attempts_of(found: JobStatus) -> tuple[Attempt, ...]:
         ending.started_unix_ms,
         ending.ended_unix_ms,
         ending.log,
+        ending.cause_code,
     )
     return (*ending.history, last)
+
+
+def _has_same_cause(ending: cause_codes.HasCause, attempt: Attempt) -> bool:
+    is_loss = cause_codes.code_of(ending) == cause_codes.code_of(attempt) == cause_codes.WORKER_LOST
+    return is_loss or ending.cause == attempt.cause
 
 
 def _awaited(job: Job) -> str:

@@ -24,6 +24,7 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.flows.recorder import Conduct
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fleet.functions import Wanted
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.job import wait_ms as wait_ms
@@ -106,6 +107,7 @@ class HeldJob(msgspec.Struct, eq=False):
         progressed_unix_ms: see `CurrentJob`.
         last_report: the last report of its progress.
         progress_count: how often it has shown progress.
+        cancel_code: the code of `cancel_reason`; see `cause_codes`.
     """
 
     id: JobId
@@ -139,6 +141,19 @@ class HeldJob(msgspec.Struct, eq=False):
     progressed_unix_ms: int = 0
     last_report: ProgressReport | None = None
     progress_count: int = 0
+    cancel_code: str = cause_codes.OTHER
+
+    def note_cancel_request(self, request: str) -> str:
+        """Take the reason and its code from an encoded request to cancel; return the reason."""
+        reason, self.cancel_code = cause_codes.decode_cancel_request(request)
+        self.cancel_reason = reason
+        return reason
+
+    @property
+    def progress_code(self) -> str:
+        """The code to store for the message of its last progress report."""
+        report = self.last_report
+        return cause_codes.code_to_store(report.message, report.code) if report else ""
 
     def note_progress(self, now_unix_ms: int) -> None:
         """Note a sign of progress. Its time is kept to the second, for the worker's entry."""
@@ -362,12 +377,14 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
     if job.name == NO_JOB:
         return dead_letter(held, "this item is not a job", worker, now_unix_ms)
     if held.attempt > job.attempts_max:
-        count = max(held.losses, sum(run.cause.startswith(LOST) for run in job.history))
+        recorded = sum(cause_codes.code_of(run) in cause_codes.LOSSES for run in job.history)
+        count = max(held.losses, recorded)
         times = "once" if count == 1 else f"{count} times"
         cause = f"{LOST} {times}, and {IN_DOUBT}"
         ending = _ending(held, State.DEAD, worker, now_unix_ms, cause)
-        last = Attempt(held.attempt - 1, ending.cause, worker, 0, now_unix_ms)
-        return End(msgspec.structs.replace(ending, attempt=last.number), last)
+        code = cause_codes.WORKER_LOST
+        last = Attempt(held.attempt - 1, ending.cause, worker, 0, now_unix_ms, cause_code=code)
+        return End(msgspec.structs.replace(ending, attempt=last.number, cause_code=code), last)
     if job.total_limit_ms and job.overdue_unix_ms(now_unix_ms) <= now_unix_ms:
         cause = f"total limit of {job.total_limit_ms} ms exceeded"
         return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms))
@@ -388,23 +405,27 @@ def _undo_warning(held: HeldJob) -> str:
     return f"warning: {which} not run; {undo_advice(held.id)}"
 
 
-def dead_letter(held: HeldJob, cause: str, worker: str, now_unix_ms: int) -> End:
+def dead_letter(
+    held: HeldJob, cause: str, worker: str, now_unix_ms: int, code: str = cause_codes.OTHER
+) -> End:
     """Return the ending of a job that has failed for good."""
-    return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms))
+    return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, code=code))
 
 
 def cancelled(held: HeldJob, worker: str, now_unix_ms: int, log: str = "") -> End:
     """Return the ending of a cancelled job."""
     cause = held.cancel_reason or "cancelled"
     ending = _ending(held, State.CANCELLED, worker, now_unix_ms, cause=cause, log=log)
-    return End(msgspec.structs.replace(ending, saved_job=save_job(attempts.reset(held.job))))
+    code = cause_codes.code_to_store(cause, held.cancel_code)
+    saved_job = save_job(attempts.reset(held.job))
+    return End(msgspec.structs.replace(ending, saved_job=saved_job, cause_code=code))
 
 
 def _dead(held: HeldJob, attempt: Attempt) -> End:
     ending = _ending(
         held, State.DEAD, attempt.worker, attempt.ended_unix_ms, attempt.cause, attempt.log
     )
-    return End(ending, attempt)
+    return End(msgspec.structs.replace(ending, cause_code=attempt.cause_code), attempt)
 
 
 def _done(held: HeldJob, outcome: Finished, worker: str, now_unix_ms: int) -> JobOutcome:
@@ -438,9 +459,15 @@ def _ending(
 
 
 def _came_to_nothing(
-    held: HeldJob, cause: str, worker: str, now_unix_ms: int, log: str = ""
+    held: HeldJob,
+    cause: str,
+    worker: str,
+    now_unix_ms: int,
+    log: str = "",
+    code: str = cause_codes.OTHER,
 ) -> Attempt:
-    return Attempt(held.attempt, cause, worker, held.started_unix_ms, now_unix_ms, log)
+    stored_code = cause_codes.code_to_store(cause, code)
+    return Attempt(held.attempt, cause, worker, held.started_unix_ms, now_unix_ms, log, stored_code)
 
 
 add_old_names(__name__)

@@ -161,6 +161,7 @@ class Worker:
                     job.attempt,
                     job.started_unix_ms,
                     job.progressed_unix_ms,
+                    job.progress_code,
                 )
                 for job in held[:JOBS_LISTED_MAX]
             ),

@@ -13,10 +13,10 @@ from collections.abc import Iterable, Mapping
 from coord.protocol.model import Cause, Event, EventKind
 from coord.simulation.jobs.job_keys import Kind, spot_of
 from coord.simulation.jobs.job_rules import Entry
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
-from coord.workers.worker.held_job import LOST
 from coord.workers.worker_registry import WorkerEntry, read_entry
 
 
@@ -85,10 +85,12 @@ class LossRules:
             if not (self.lost[job_id] and entry.endings):
                 continue
             ending, started = entry.endings[-1], starts.get(job_id, 0)
-            counted = sum(each.cause.startswith(LOST) for each in ending.history)
+            counted = sum(cause_codes.code_of(run) in cause_codes.LOSSES for run in ending.history)
             if counted > self._lost_announced[job_id] and job_id not in self._unprovable:
                 wrong.append(f"{job_id} has lost an attempt that was never started: {ending}")
-            is_dead = ending.state is State.DEAD and ending.cause.startswith(LOST)
+            is_dead = (
+                ending.state is State.DEAD and cause_codes.code_of(ending) in cause_codes.LOSSES
+            )
             self.counts["dead in doubt"] += is_dead
             self.counts["dead in doubt, and never begun"] += is_dead and not started
             if is_dead and entry.job.attempts_max > 1 and self._lost_among_suspects[job_id]:

@@ -37,7 +37,7 @@ class _Running:
     def __init__(self) -> None:
         self.said: list[tuple[int, int, str]] = []
 
-    def progress(self, done: int, total: int = 0, message: str = "") -> None:
+    def progress(self, done: int, total: int = 0, message: str = "", code: str = "") -> None:
         self.said.append((done, total, message))
 
     @property

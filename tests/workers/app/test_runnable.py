@@ -49,7 +49,7 @@ class Attempt:
 
     is_hopeless = is_fatal
 
-    def progress(self, done: int, total: int = 0, message: str = "") -> None:
+    def progress(self, done: int, total: int = 0, message: str = "", code: str = "") -> None:
         self.reports.append((done, total, message))
 
     @property

@@ -55,12 +55,15 @@ def test_a_cancellation_lets_the_running_step_finish(shop: Shop, kit: Kit, durin
     assert (handle.wait().state, shop.effects) == (State.CANCELLED, undone(during))
 
 
-def test_a_cancellation_during_the_first_step_finds_no_mark_yet(shop: Shop, kit: Kit) -> None:
+@pytest.mark.parametrize("reason", ["early", "(without undo) x", "its pipeline was stopped: x"])
+def test_a_cancellation_during_the_first_step_finds_no_mark_yet(
+    shop: Shop, kit: Kit, reason: str
+) -> None:
     async def cancel_async() -> None:
-        await (await shop.app.handle_async(handle.id)).cancel("early")
+        await (await shop.app.handle_async(handle.id)).cancel(reason)
 
     def cancel() -> None:
-        handle.cancel("early")
+        handle.cancel(reason)
 
     async def order(flow: Any) -> None:
         await do(flow.step(cancel_async if shop.is_async else cancel))
@@ -68,7 +71,7 @@ def test_a_cancellation_during_the_first_step_finds_no_mark_yet(shop: Shop, kit:
         await do(flow.sleep(days=1))
 
     handle = shop.durable(order).enqueue()
-    assert (handle.wait().cause, shop.effects, keys(kit)) == ("early", ["undone"], [])
+    assert (handle.wait().cause, shop.effects, keys(kit)) == (reason, ["undone"], [])
 
 
 def test_cancelling_at_once_skips_the_undos(shop: Shop, kit: Kit) -> None:

@@ -6,6 +6,7 @@ fillings                       tells apart values that give one unique key
 owners                         the durable functions that share a job by its unique key
 headers, zones                 the headers of a job; time zones
 encoded, bad_arguments         arguments that codecs have encoded, or that do not fit
+cause_codes                    why an attempt or a job ended, independently of the message
 tracebacks, secret_patterns    the line that names an error; what to hide in it
 stored_fields, unknown_fields  the format level of a field; keeping those of newer releases
 """

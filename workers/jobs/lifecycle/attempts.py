@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import KeyValue
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.job import Attempt, Job
 from coord.workers.jobs.lifecycle import retry_time
 
@@ -84,7 +85,7 @@ def crashes(job: Job) -> int:
 def spared(job: Job) -> int:
     """Return how often the last attempt of a job was repeated, as far as its history shows."""
     last_runs = (run for run in job.history if run.number == job.attempts_max)
-    return sum(run.cause.startswith((LOST_IN_COMPANY, CRASHED_IN_COMPANY)) for run in last_runs)
+    return sum(cause_codes.code_of(run) in cause_codes.UNCOUNTED for run in last_runs)
 
 
 def has_losses(job: Job, claims: int) -> bool:
@@ -136,8 +137,11 @@ def claimed(job: Job, claims: int, *, trusts_records: bool = True) -> Claimed:
     losses = min(max(0, job.lost - unstarted), count)
     is_spared = losses > 0 and job.started_in_company and 1 < job.attempts_max == count
     for number in range(count - losses + 1, count + 1):
-        cause = LOST_IN_COMPANY if is_spared and number == count else LOST
-        job = job.with_run(Attempt(number, cause))
+        if is_spared and number == count:
+            run = Attempt(number, LOST_IN_COMPANY, cause_code=cause_codes.WORKER_LOST_UNCOUNTED)
+        else:
+            run = Attempt(number, LOST, cause_code=cause_codes.WORKER_LOST)
+        job = job.with_run(run)
     if losses:
         job = retry_time.after_crash(job, count - losses + 1)
     count -= is_spared

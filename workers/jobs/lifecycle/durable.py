@@ -14,6 +14,7 @@ from coord.client import ops
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.protocol.requests import Compare, CompareResult, CompareTarget, Put, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.names import FLOW_GROUPS, check_name
 from coord.workers.jobs.job import (
     FLOW,
@@ -33,8 +34,6 @@ from coord.workers.jobs.states import State
 RECORDS, NOTES, ACTS, DEAD = "record/", "note/", "act/", "dead"  # under the prefix of a job
 STATES, STREAM_ENDS = "state/", "stream/"  # likewise
 UNDO = "undo/"  # under cancel/, where workers of older versions do not take it for a job
-AT_ONCE = "(without undo) "  # begins the reason of a request that also ends a durable function
-STOPPED = "its pipeline was stopped: "  # begins the cause of each job that is cancelled for it
 # Said wherever repeating recorded steps is offered: people would rely on their idempotency keys.
 WITH_NEW_KEYS = "with new values of flow.key"
 DEAD_ENDING = encode_ending(JobOutcome(State.DEAD, "")).partition(b",")[0]  # how each one begins
@@ -100,7 +99,11 @@ def origins_under(parent_id: str, parent: Job) -> tuple[str, ...]:
 
 def is_interrupted(job: Job, ending: JobOutcome) -> bool:
     """Tell whether its pipeline has stopped a job, which then keeps its journal for a retry."""
-    return job.is_staged and ending.state is State.CANCELLED and ending.cause.startswith(STOPPED)
+    return (
+        job.is_staged
+        and ending.state is State.CANCELLED
+        and cause_codes.code_of(ending) == cause_codes.PIPELINE_STOPPED
+    )
 
 
 class Start(msgspec.Struct, frozen=True, array_like=True):
@@ -366,7 +369,8 @@ def to_undo(keys: FlowKeys, reason: str, now_unix_ms: int) -> TxnOp:
     """Return the operation that turns a request to end a running job into one to undo its work."""
     plain = keys.places.cancel(keys.id)
     asking = keys.asking_to_undo(UserAction(reason, unix_ms=now_unix_ms))
-    return ops.txn([ops.value(plain, "==", reason)], [ops.delete(plain), asking])
+    request = cause_codes.encode_cancel_request(reason)
+    return ops.txn([ops.value(plain, "==", request)], [ops.delete(plain), asking])
 
 
 def undo_advice(job_id: JobId) -> str:

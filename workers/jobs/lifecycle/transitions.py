@@ -24,6 +24,7 @@ from coord.protocol.requests import (
     TxnOp,
 )
 from coord.workers.jobs.calls import order
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.owners import new_entry
 from coord.workers.jobs.fleet.functions import Wanted, wanted_by
@@ -899,7 +900,9 @@ def end_waiting(
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), tuple(steps))
 
 
-def ask_to_end(places: Places, job_id: JobId, held: KeyValue, reason: str) -> Move:
+def ask_to_end(
+    places: Places, job_id: JobId, held: KeyValue, reason: str, code: str = cause_codes.OTHER
+) -> Move:
     """Return the step that requests the cancellation of a running job with the key `held`.
 
     The request is stored. The job's worker sees it by watch; if that worker is lost, the next one
@@ -907,5 +910,5 @@ def ask_to_end(places: Places, job_id: JobId, held: KeyValue, reason: str) -> Mo
     """
     return Move(
         (ops.created(held.key, "==", held.create_revision),),
-        (ops.put(places.cancel(job_id), reason),),
+        (ops.put(places.cancel(job_id), cause_codes.encode_cancel_request(reason, code)),),
     )

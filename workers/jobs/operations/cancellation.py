@@ -9,10 +9,11 @@ from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import Compare
 from coord.recipes.errors import Contended
 from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.lifecycle import attempts
-from coord.workers.jobs.lifecycle.durable import AT_ONCE, FlowKeys
+from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.transitions import Move, ask_to_end, cancel_dead_job, end_waiting
 from coord.workers.jobs.lifecycle.uncancel import save_job
 from coord.workers.jobs.operations.wakeup import act, resuming
@@ -52,7 +53,8 @@ async def try_cancel(
     if found.job is not None and found.job.is_durable and not now:
         move = await undoing(site, found, reason, by)
     elif found.state is State.HELD:
-        move = ask_to_end(site.places, found.id, found.kv, AT_ONCE * now + reason)
+        code = cause_codes.WITHOUT_UNDO if now else cause_codes.OTHER
+        move = ask_to_end(site.places, found.id, found.kv, reason, code)
     else:
         move = await cancelled(site, found, reason, is_requested=True)
         state = State.CANCELLED
@@ -70,6 +72,7 @@ async def cancel_dead(site: Site, job_id: JobId, reason: str) -> State:
             failure or JobOutcome(State.DEAD, job.name),
             state=State.CANCELLED,
             cause=f"{reason}; it was dead" + (f": {headline(failure.cause)}" if failure else ""),
+            cause_code=cause_codes.OTHER,
             ended_unix_ms=site.timer.now_unix_ms(),
         )
         lease = await site.leases.lease_for(job.kept_ms) if job.kept_ms else 0
@@ -110,6 +113,7 @@ async def cancelled(
     *,
     is_bare: bool = False,
     is_requested: bool = False,
+    code: str = cause_codes.OTHER,
 ) -> Move:
     """Return the step that ends a waiting job as cancelled.
 
@@ -128,6 +132,7 @@ async def cancelled(
         job.name,
         attempt=found.attempt,
         cause=reason,
+        cause_code=cause_codes.code_to_store(reason, code),
         log=log,
         created_unix_ms=job.created_unix_ms,
         ended_unix_ms=now,

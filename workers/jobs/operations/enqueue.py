@@ -39,6 +39,7 @@ from coord.workers.jobs.calls.isolation import explain_denial
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.calls.order import check_order, order_limit
 from coord.workers.jobs.errors import BeingCancelled, DuplicateJob, QuotaExceeded
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.owners import inherited, owners_in
 from coord.workers.jobs.job import JobId, encode_job, rank
@@ -334,7 +335,8 @@ async def _replace(site: Site, new: NewJob, taken: KeyValue, found: JobStatus) -
     if found.job and found.job.is_staged:  # its stage would count a cancelled job as a failure
         leaving = (ops.delete(site.places.group_open(found.job.group) + found.id.encode()),)
         found = evolve(found, job=replace(found.job, group=""))
-    end = await cancelled(site, found, f"replaced by another {new.job.name}")
+    reason = f"replaced by another {new.job.name}"
+    end = await cancelled(site, found, reason, code=cause_codes.REPLACED)
     end = Move(end.compare, (*end.ops, *leaving))
     if found.job and (until := found.job.unique_until_unix_ms):
         forget = due_delete(site.places, until, found.id, DueKind.FORGET_UNIQUE)

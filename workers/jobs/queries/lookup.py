@@ -15,6 +15,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import ClaimReply, Range, RangeReply, TxnOp, TxnOpReply, TxnReply
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.errors import UnknownJob
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, own_args
 from coord.workers.jobs.keys import QueueKeys
 from coord.workers.jobs.lifecycle import attempts
@@ -155,7 +156,9 @@ async def _find(site: Site, job_ids: Sequence[JobId]) -> tuple[list[JobStatus | 
 def _found(job_id: JobId, at: QueueKeys, kvs: list[KeyValue | None]) -> JobStatus | None:
     """Return a job from the keys read in all its possible places."""
     ready, later, parked, dead, done, cancel, held = kvs
-    reason = cancel.value.decode(errors="replace") if cancel else None
+    reason = None
+    if cancel is not None:
+        reason, _ = cause_codes.decode_cancel_request(cancel.value.decode(errors="replace"))
     for state, kv in ((State.READY, ready), (State.LATER, later), (State.PARKED, parked)):
         if kv is not None:
             # The request was for a worker that has returned the job; the next one will cancel it.

@@ -600,7 +600,9 @@ class ChildPool:
             self._reports.append(Lost(str(held.id), held.kv.value, attempt, cause, is_fatal))
             self._send_reports()
 
-    def report_outcomes(self, jobs: Sequence[HeldJob], state: State, cause: str) -> None:
+    def report_outcomes(
+        self, jobs: Sequence[HeldJob], state: State, cause: str, cause_code: str
+    ) -> None:
         """Tell the application's hooks of stored outcomes, as soon as a child is ready."""
         if not self.application.handles_outcomes:
             return
@@ -610,7 +612,14 @@ class ChildPool:
             attempt = min(held.attempt, held.job.attempts_max)
             self._reports.append(
                 OutcomeStored(
-                    str(held.id), held.kv.value, state, attempt, cause, took_ms, held.reported_by
+                    str(held.id),
+                    held.kv.value,
+                    state,
+                    attempt,
+                    cause,
+                    took_ms,
+                    held.reported_by,
+                    cause_code,
                 )
             )
         self._send_reports()

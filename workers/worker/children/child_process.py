@@ -54,7 +54,7 @@ from coord.workers.child_protocol import (
     pack,
 )
 from coord.workers.flows.messages import Collect, Peek, decode_question
-from coord.workers.jobs.job import WAITS_FOR
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.worker.children.failure_streaks import ChildRecord
 from coord.workers.worker.children.loop_watch import LoopAction, LoopWatch
 from coord.workers.worker.children.owned_programs import OwnedPrograms
@@ -523,7 +523,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
                 self._owner.on_lingering(held, message.kill_after_ms)
 
     def _on_job_event(self, held: HeldJob, event: JobEvent) -> None:
-        is_waiting = isinstance(event, ProgressReport) and event.message.startswith(WAITS_FOR)
+        is_waiting = isinstance(event, ProgressReport) and event.code == cause_codes.WAITING_FOR_JOB
         is_repeated = event == held.last_report  # as by a loop that polls something that hangs
         if isinstance(event, FromFlow) and held.job.name in self.application.progress_timeouts_ms:
             # While one step hangs, other tasks keep polling for their signals and jobs.

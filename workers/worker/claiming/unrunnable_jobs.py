@@ -34,6 +34,7 @@ from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, 
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.released import EVERY_REVISION, PAGE_JOBS, Access, read_access
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fleet.functions import (
     RELEASED,
     KnownFunctions,
@@ -97,7 +98,8 @@ class UnrunnableJobs:
         may_be_mistake = held.job.name in known.functions and not held.job.checked
         others = await self._who_may_run(held.id.queue, wanted, 0.0 if may_be_mistake else FRESH_S)
         if may_be_mistake and not others:
-            return dead_letter(held, why, self._worker, self._timer.now_unix_ms())
+            now_unix_ms = self._timer.now_unix_ms()
+            return dead_letter(held, why, self._worker, now_unix_ms, cause_codes.BAD_ARGUMENTS)
         return Leave(wanted)
 
     async def _who_may_run(self, queue: str, wanted: Wanted, age_s: float) -> list[WorkerFunctions]:

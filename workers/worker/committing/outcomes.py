@@ -16,7 +16,7 @@ from coord.workers.child_protocol import (
     Stopped,
 )
 from coord.workers.flows.recorder import Recorder
-from coord.workers.jobs.fields import partition_names
+from coord.workers.jobs.fields import cause_codes, partition_names
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.states import State
@@ -139,6 +139,7 @@ class Outcomes:
             self._recorder.end_steps(held, outcome.cause, is_shared=outcome.is_shared)
         if held.flow is not None and held.flow.left.cancelled is not None:
             held.cancel_reason = held.flow.left.cancelled
+            held.cancel_code = cause_codes.OTHER
         is_crash = isinstance(outcome, Failed) and outcome.is_shared
         if not isinstance(outcome, Stopped):
             held.job = attempts.crashed(held.job) if is_crash else attempts.ended(held.job)

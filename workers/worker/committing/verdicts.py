@@ -158,6 +158,8 @@ class Verdicts:
         if how is Settled.DONE and context.statistics is not None:
             count_attempts(context.statistics, jobs, verdict)
         if how is Settled.CANCELLED:
-            self._pool.report_outcomes(jobs, State.CANCELLED, first.cancel_reason or "cancelled")
+            reason = first.cancel_reason or "cancelled"
+            self._pool.report_outcomes(jobs, State.CANCELLED, reason, first.cancel_code)
         elif how is Settled.DONE and isinstance(verdict, End):
-            self._pool.report_outcomes(jobs, verdict.ending.state, verdict.ending.cause)
+            ending = verdict.ending
+            self._pool.report_outcomes(jobs, ending.state, ending.cause, ending.cause_code)

@@ -7,7 +7,8 @@ other job is aborted.
 from collections.abc import Callable, Collection, Iterable
 
 from coord.workers.flows.recorder import Recorder
-from coord.workers.jobs.lifecycle.durable import AT_ONCE, STOPPED, UNDO, decode_act, mark_of
+from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.lifecycle.durable import UNDO, decode_act, mark_of
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.held_job import (
     Fetched,
@@ -41,40 +42,44 @@ class Canceller:
                 # Only the newest claim counts: the verdicts on earlier claims of the same job are
                 # already on their way.
                 newest: dict[str, HeldJob] = {held.id: held for held in self._held}
-                for job, reason in requests:
+                for job, request in requests:
                     if (held := newest.get(job.removeprefix(UNDO))) is not None:
-                        self._on_request(held, reason, is_undo=job.startswith(UNDO))
+                        self._on_request(held, request, is_undo=job.startswith(UNDO))
 
     def check(self, jobs: Iterable[HeldJob], fetched: Fetched) -> None:
         """Apply the requests that were made before these jobs were claimed."""
         if not (fetched.cancels or self._cancels.requests.keys):
             return
         for held in jobs:
-            if (reason := self._cancels.reason(held.id)) is None:
-                reason = fetched.cancels.get(held.id)
-            if reason is not None and self._may_undo(held, reason):
-                self._undo(held, reason)
+            if (request := self._cancels.reason(held.id)) is None:
+                request = fetched.cancels.get(held.id)
+            if request is None:
+                held.cancel_reason = None
+            elif self._may_undo(held, request):
+                self._undo(held, request)
             else:
-                held.cancel_reason = reason
+                held.note_cancel_request(request)
 
-    def _on_request(self, held: HeldJob, reason: str, *, is_undo: bool) -> None:
+    def _on_request(self, held: HeldJob, request: str, *, is_undo: bool) -> None:
         if is_undo:
-            act = decode_act(reason.encode())
+            act = decode_act(request.encode())
             self._recorder.notify_cancel(held, act.what if act else "")
-        elif self._may_undo(held, reason):
-            self._undo(held, reason)
+        elif self._may_undo(held, request):
+            self._undo(held, request)
         else:
-            self._abort(held, reason)
+            self._abort(held, request)
 
     def _version(self, held: HeldJob) -> int:
         """Return the version of a job's function in this worker; 0 unless it is durable."""
         parameters = self._pool.known.functions.get(held.job.name)
         return 0 if parameters is None else parameters.version
 
-    def _may_undo(self, held: HeldJob, reason: str) -> bool:
+    def _may_undo(self, held: HeldJob, request: str) -> bool:
         """Tell whether a request to end a job means that it must undo its work first."""
         has_begun = held.job.is_durable or (held.run > 0 and self._version(held) > 0)
-        return has_begun and not reason.startswith((AT_ONCE, STOPPED))
+        _, code = cause_codes.decode_cancel_request(request)
+        return has_begun and code not in (cause_codes.WITHOUT_UNDO, cause_codes.PIPELINE_STOPPED)
 
-    def _undo(self, held: HeldJob, reason: str) -> None:
+    def _undo(self, held: HeldJob, request: str) -> None:
+        reason, _ = cause_codes.decode_cancel_request(request)
         self._recorder.cancel(held, mark_of(held.job, self._version(held) or 1), reason)

@@ -14,6 +14,7 @@ from itertools import takewhile
 
 from coord.errors import Misuse
 from coord.workers.child_protocol import Failed
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.job import Attempt, JobId, encode_job, wait_ms
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.worker.held_job import HeldJob, PutBack
@@ -55,7 +56,8 @@ def spared(held: HeldJob, crash: Failed, worker: str, now_unix_ms: int) -> PutBa
     if not (is_wanted and may_repeat and held.is_last_attempt and attempts.is_in_company(held.job)):
         return None
     cause = f"{attempts.CRASHED_IN_COMPANY}\n{crash.cause}"
-    run = Attempt(held.attempt, cause, worker, held.started_unix_ms, now_unix_ms, crash.log)
+    code = cause_codes.CRASH_UNCOUNTED
+    run = Attempt(held.attempt, cause, worker, held.started_unix_ms, now_unix_ms, crash.log, code)
     try:
         encode_job(held.job.with_run(run))
     except Misuse:  # it has no room for the record, without which it would be spared for ever

@@ -16,12 +16,12 @@ from coord.client.retrying import until_answered
 from coord.protocol.model import EventKind
 from coord.recipes.parts.paging import read_keys
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 from coord.workers.pipelines.stops import (
-    STOPPED,
     Stop,
     failure_cause,
     read_notice,
@@ -51,7 +51,7 @@ class PipelineStops(Requests):
             places: the keys of the space.
             held: all jobs that the worker holds; always up to date.
             checked: gets the jobs given to `check` back; stopped ones have a `cancel_reason`.
-            cancel: cancels a job that was checked earlier, with a reason.
+            cancel: cancels a job that was checked earlier, with an encoded request.
         """
         self._group_open = places.group_open
         self._places = PipelinePlaces(places)
@@ -102,7 +102,7 @@ class PipelineStops(Requests):
             self._late.append((stop, revision))
         for held in list(self._held):
             if _is_stopped(held, stop, revision):
-                self._cancel(held, STOPPED + stop.cause)
+                self._cancel(held, _cancel_request(stop))
 
     async def _check_for_ever(self) -> None:
         while True:
@@ -136,7 +136,7 @@ class PipelineStops(Requests):
             held.stage = stages[pipeline].get(stage)
             for stop, revision in stops:
                 if held.cancel_reason is None and _is_stopped(held, stop, revision):
-                    held.cancel_reason = STOPPED + stop.cause
+                    held.note_cancel_request(_cancel_request(stop))
             if entry is None:
                 held.stage = None
                 held.cancel_reason = held.cancel_reason or "its pipeline does not know this job"
@@ -151,6 +151,10 @@ def stop_by(held: HeldJob, verdict: Verdict) -> Stop | None:
         return None
     pipeline, stage = _family(held)
     return Stop(pipeline, failure_cause(stage, f"job {held.id} is dead"), stage)
+
+
+def _cancel_request(stop: Stop) -> str:
+    return cause_codes.encode_cancel_request(stop.cause, cause_codes.PIPELINE_STOPPED)
 
 
 def _is_stopped(held: HeldJob, stop: Stop, revision: float) -> bool:

@@ -144,11 +144,11 @@ class Runner:
                 self._pool.cancel(held, held.cancel_reason)
         self.queue_all([held for held in jobs if not held.is_regained])
 
-    def _abort(self, held: HeldJob, reason: str) -> None:
+    def _abort(self, held: HeldJob, request: str) -> None:
         """Cancel a job wherever it is: waiting in this process, or in a child."""
         if held.cancel_reason is not None:
             return
-        held.cancel_reason = reason
+        reason = held.note_cancel_request(request)
         if self.dispatcher.remove(held):
             self._queue([held])  # which now ends it
         else:

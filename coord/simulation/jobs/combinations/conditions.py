@@ -25,6 +25,7 @@ from coord.workers.gates.conditions import (
     Time,
     Waited,
 )
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.run import Run, RunState, StageState, decode_run
@@ -58,7 +59,7 @@ def jobs_of(history: History, pipeline: str, stage: str, revision: int) -> list[
         for stay in stays
         if stay and stay.job.group == group_of(pipeline, stage)
         if stay.state is not None or not stay.job.unique
-        if not (stay.ending and stay.ending.cause.startswith("replaced by"))
+        if not (stay.ending and cause_codes.code_of(stay.ending) == cause_codes.REPLACED)
     ]
 
 
