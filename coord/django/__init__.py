@@ -1,11 +1,12 @@
-"""A backend for Django's tasks, and jobs that wait for the commit of a transaction.
+"""A backend for Django tasks, and helpers that enqueue jobs when a transaction commits.
 
 INSTALLED_APPS += ["coord.django"]
 TASKS = {"default": {"BACKEND": "coord.django.Backend", "OPTIONS": {"enqueue": "outbox"}}}
 
-backend.py implements Django's interface, for both frameworks (framework.py). It enqueues at a
-commit through commits.py, runs tasks through running.py, and reads them through results.py.
-In a deploy, signatures.py tells which worker takes a call, and releases.py whose schedules count.
+backend.py implements the backend interface for `django.tasks` and `django_tasks` (framework.py).
+commits.py enqueues tasks on commit, running.py runs them, and results.py reads their results.
+During a deployment, signatures.py decides which workers accept a call, and releases.py decides
+which release's schedules are stored.
 """
 
 from coord.lazy_names import lazy_names

@@ -139,7 +139,7 @@ class _TaskClass:
 
 
 class Backend(_BaseTaskBackend):  # type: ignore[misc]
-    """Runs tasks on coord. Creating it opens no connection."""
+    """Runs Django tasks on coord. Creating the backend does not open a connection."""
 
     task_class = _TaskClass()
     supports_defer = supports_async_task = supports_get_result = supports_priority = True
@@ -148,7 +148,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
 
     @property
     def app(self) -> App:
-        """The application that has its tasks."""
+        """The coord `App` in which this backend declares its tasks."""
         return self._shared.app
 
     @property
@@ -158,7 +158,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
 
     @property
     def outbox_databases(self) -> tuple[str, ...]:
-        """The databases to whose outbox `enqueue` writes; none if it uses no outbox."""
+        """The databases whose outbox `enqueue` writes to; empty if the outbox is not used."""
         return self._shared.databases if self._shared.mode == "outbox" else ()
 
     @cached_property
@@ -180,7 +180,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             return found
 
     def validate_task(self, task: Any) -> None:
-        """Refuse a task that cannot run here; declare any other as a job function."""
+        """Check that coord can run a task, and declare the task as a job function."""
         self._options_of(task)
 
     def _options_of(self, task: Any) -> JobOptions:
@@ -208,7 +208,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
 
         Raises:
             InvalidTask: the task cannot run here.
-            TypeError, ValueError: JSON cannot hold an argument.
+            TypeError, ValueError: an argument is not JSON-serializable.
         """
         options = self._options_of(task)
         self.app.job_type(task.module_path)._check_queue(options.queue)
@@ -236,7 +236,11 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         return call
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
-        """Enqueue a task when the option `enqueue` says; errors as for `App.enqueue`."""
+        """Enqueue a task.
+
+        The backend option `enqueue` decides whether this happens immediately, on commit, or through
+        the outbox. Raises the same errors as `App.enqueue`.
+        """
         shared, app = self._shared, self.app
         databases = () if shared.mode == "immediate" else shared.databases
         using = open_transaction(databases, skip_tests=app.is_borrowed)
@@ -262,10 +266,11 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
     def add_to_outbox(
         self, task: Any, args: Any, kwargs: Any, using: str
     ) -> tuple[Pending[Any], Any]:
-        """Write the row for a task to the database `using`; return it, and the task's result.
+        """Add a task to the outbox of the database `using`; return the row and task result.
 
         Raises:
-            ImproperlyConfigured: a relay could not tell this backend's rows from another's.
+            ImproperlyConfigured: a relay could not distinguish this backend's rows from the rows of
+                another backend.
         """
         self._check_own_space()
         app, call, row_id = self.app, self._dated_call(task, args, kwargs), uuid.uuid4().hex
@@ -283,7 +288,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         return pending, self._new_result(task, call, row_id)
 
     def enqueued(self, task: Any, call: Call[Any], job_id: str) -> Any:
-        """Send the signal that a task is enqueued, and return its result."""
+        """Send Django's `task_enqueued` signal, and return the task's result."""
         result = self._new_result(task, call, job_id)
         send(framework_of(task).signals.task_enqueued, type(self), result)
         return result
@@ -304,10 +309,10 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         return result
 
     def get_result(self, result_id: str) -> Any:
-        """Return the result of a task as it is now.
+        """Return the current result of a task, without waiting.
 
         Raises:
-            TaskResultDoesNotExist: there is no such job any more, or it is not of a known task.
+            TaskResultDoesNotExist: the job no longer exists, or does not belong to a known task.
         """
         # The row first, because it is deleted only after its job exists.
         waiting = self._waiting(result_id)
@@ -325,7 +330,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         return self._result(*given)
 
     def discover(self) -> list[str]:
-        """Import the module or package `tasks` of each app, and the URLs with their views.
+        """Import the `tasks` module or package of each Django app, and the URLconf.
 
         Returns:
             The submodules that cannot be imported.
@@ -353,7 +358,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         return skipped
 
     def check(self, **kwargs: Any) -> Iterator[Any]:
-        """Yield what is wrong with the settings, without connecting."""
+        """Yield problems with the settings, without connecting to the cluster."""
         if self._framework is not MAIN:
             return  # its twin reports the same
         for number, name in enumerate(("coord.django", "django_tasks"), 1):
@@ -526,21 +531,21 @@ def backend_of(alias: str) -> Backend:
 
 
 def get_app(alias: str = "default") -> App:
-    """Return the application of a backend: for schedules, other job functions, and the test kit.
+    """Return a backend's `App`, for use with schedules, other job functions and the test kit.
 
     Raises:
-        ImproperlyConfigured: there is no such backend of coord.
+        ImproperlyConfigured: this alias is not a coord backend.
     """
     return backend_of(alias).app
 
 
 def call_of(task: Any, /, *args: Any, **kwargs: Any) -> Call[Any]:
-    """Return the call of a task: for schedules, pipelines, `enqueue_many` and `spawn`."""
+    """Return a `Call` for a task, to use in schedules, pipelines, `enqueue_many` or `spawn`."""
     return backend_of(task.backend)._checked_call(task, args, kwargs)
 
 
 def job_id_of(result: Any) -> JobId | None:
-    """Return the id of the job for a task's result; None while it waits for a commit or the relay.
+    """Return the job ID for a task result; None while the task waits for a commit or the relay.
 
     Raises:
         CoordError: the cluster cannot be asked.

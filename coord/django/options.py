@@ -58,16 +58,19 @@ def job_options(
     progress_timeout: Duration | None = None,
     **options: Unpack[OptionChanges],
 ) -> Callable[[F], F]:
-    """Give a task options of coord, with any version of Django and any backend; below `@task`.
+    """Set coord's job options on a Django task. Put this decorator below `@task`.
+
+    You can use it with any Django version and any task backend.
 
     Args:
         no_retry_for: exception types after which the task is not retried.
-        restartable: let a task with one attempt begin again if its worker stops, instead of fail.
+        restartable: if the worker shuts down during a task that has one attempt, run the task again
+            instead of failing it.
         progress_timeout: stop an attempt that reports no progress for this long; see `App.job`.
         options: see JobOptions.
 
     Raises:
-        Misuse: an option does not exist, its value is invalid, or this is above `@task`.
+        Misuse: an option is unknown or invalid, or this decorator is above `@task`.
     """
     DEFAULTS.changed(options)
     warn_of_ignored(options)

@@ -37,7 +37,9 @@ def periodic(
     kwargs: Mapping[str, object] | None = None,
     **options: Any,
 ) -> Callable[[T], T]:
-    """Run a task on a schedule, which workers store; above or below `@task`.
+    """Run a task on a schedule. Put this decorator above or below `@task`.
+
+    Workers store the schedule when they start.
 
     Args:
         when: a cron line, a timedelta or a rule, as for `App.schedule`.

@@ -22,11 +22,13 @@ from coord.workers.outbox.rows import TABLE, Table
 def enqueue_on_commit(task: Any, /, *args: Any, using: str | None = None, **kwargs: Any) -> None:
     """Enqueue a task or a job function when the transaction of the database `using` commits.
 
-    Outside of `atomic`, that is now. The job is lost if the process dies right after the commit, or
-    the cluster is down then; `enqueue_in_transaction` has no such gap.
+    Outside `atomic`, the job is enqueued immediately. The job is lost if the process dies right
+    after the commit, or if the cluster is down at that moment. Use `enqueue_in_transaction` to
+    avoid this risk.
 
     Raises:
-        BadArguments, TypeError: the arguments do not fit; this is raised now.
+        BadArguments, TypeError: the arguments are invalid. This is raised by this call, before the
+            commit.
         Misuse: it is neither a task nor a job function.
     """
     _check_task(task, "enqueue_on_commit")
@@ -45,11 +47,12 @@ def enqueue_in_transaction(
 ) -> Pending[Any] | None:
     """Enqueue a task or a job function if, and only if, the transaction of `using` commits.
 
-    A row is written to the outbox, and the job is enqueued after the commit. If that fails or is
-    slow, the relay does it; it also deletes the rows.
+    This writes a row to the outbox, and tries to enqueue the job right after the commit. If that
+    fails or is slow, the relay enqueues the job. The relay also deletes the row.
 
     Returns:
-        The row. None for a task of another backend, as in tests: it is enqueued on commit.
+        The outbox row. None if the task uses another backend, as is common in tests. Such a task is
+        enqueued on commit.
 
     Raises:
         BadArguments, TypeError, Misuse: the job could never be enqueued; nothing was written.
@@ -76,7 +79,7 @@ def _check_task(task: object, method: str) -> None:
 
 
 def create_outbox(table: str = TABLE) -> Any:
-    """Return the operation of a migration that creates the table of an outbox, or updates it."""
+    """Return a migration operation that creates or updates an outbox table."""
 
     def create(apps: object, editor: Any) -> None:
         if editor.connection.vendor in DIALECTS:  # others can still use the rest of coord

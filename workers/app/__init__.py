@@ -1,10 +1,10 @@
-"""What the code of an application works with. `App` itself is in `coord.workers.facade`.
+"""Job functions, calls, handles, contexts and hooks. `App` itself is in `coord.workers.facade`.
 
 function             a declared job function
-batch_function       one that takes many jobs in a call
+batch_function       a function that processes many jobs in one call
 arguments            checks and converts arguments, with `pydantic_types` and `json_form`
 call, stages         a call with its options, as a job or as part of a pipeline
-catalog              declarations for those who know only a name, with `published` and `shapes`
+catalog              looks up declarations by function name, with `published` and `shapes`
 rounding             numbers in requests and files that a float cannot hold
 pipeline_data        a pipeline from a file, completed from the catalog
 handle, timeouts     the result of an enqueued job, and why it is late

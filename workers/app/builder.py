@@ -34,7 +34,10 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class Output(Generic[R_co]):
-    """A stage of a `PipelineBuilder`. Pass what its methods return as arguments of later stages."""
+    """A stage of a `PipelineBuilder`.
+
+    Its methods return placeholders, which you pass as arguments to later stages.
+    """
 
     __slots__ = ("_builder", "name")
 
@@ -49,23 +52,23 @@ class Output(Generic[R_co]):
         raise _invalid(f"{self.name} is a stage, and no text; its name is `.name`")
 
     def result(self) -> R_co:
-        """Stand for the result of its only job; None if that was skipped."""
+        """Return a placeholder for the result of the stage's only job; None if it was skipped."""
         return cast("R_co", Placeholder(self, self.name, "result"))
 
     def results(self) -> list[R_co]:
-        """Stand for the list of the results of all its jobs."""
+        """Return a placeholder for the list of all results of this stage."""
         return cast("list[R_co]", Placeholder(self, self.name, "results"))
 
     def each(self: "Output[Sequence[T]]") -> T:
-        """Stand for each item of the lists that its jobs return; each gets a job."""
+        """Return a placeholder that creates one job per item of the lists this stage returns."""
         return cast("T", Placeholder(self, self.name, "each"))
 
     def each_result(self) -> R_co:
-        """Stand for each result of its jobs that is not None; each gets a job."""
+        """Return a placeholder that creates one job per result of this stage, except None."""
         return cast("R_co", Placeholder(self, self.name, "each_result"))
 
     def failures(self) -> list[Failure]:
-        """Stand for its failed jobs, and what has made any other stage fail."""
+        """Return a placeholder for this stage's failed jobs, and the failures of other stages."""
         return cast("list[Failure]", Placeholder(self, self.name, "failures"))
 
 
@@ -88,10 +91,10 @@ class StageOptions(TypedDict, total=False):
 
 
 class PipelineBuilder:
-    """Collects the stages of a pipeline in which a failure holds back only what depends on it."""
+    """Builds a pipeline stage by stage. A failed stage blocks only the stages that depend on it."""
 
     def __init__(self, name: str, *, timeout: Timeout = 0, keep: Duration | None = None) -> None:
-        """Begin a pipeline; the arguments are those of `Pipeline`."""
+        """Create an empty pipeline. Takes the same arguments as `Pipeline`."""
         self._name = name
         self._timeout = timeout
         self._keep_ms = KEEP_MS_DEFAULT if keep is None else milliseconds("keep", keep)
@@ -103,11 +106,12 @@ class PipelineBuilder:
     ) -> Callable[P, Output[R]]:
         """Return a function that takes the arguments of `job`, and adds a stage with that job.
 
-        It raises BadArguments if they do not match, and Misuse if the name is taken.
+        The returned function raises BadArguments for invalid arguments, and Misuse if the stage
+        name is already in use.
 
         Args:
             job: the job function, with its options.
-            name: the name of the stage; by default, that of the function.
+            name: the name of the stage; by default, the function's name.
             options: see `Stage`.
         """
         name = name or job.name.rpartition(".")[2]

@@ -48,7 +48,7 @@ def new_job(
     Args:
         name: the name of the job function.
         options: the options of the job.
-        args: the checked arguments, in plain form.
+        args: the validated arguments, converted to built-in types.
         now_unix_ms: the current time, from which delays and periods are counted.
         checked: whether the arguments were checked against the function.
         codecs: encode the arguments, after templates and the unique key have used them.
@@ -154,17 +154,17 @@ R_co = TypeVar("R_co", covariant=True)
 
 @frozen
 class Call(Generic[R_co]):
-    """A call, for `enqueue_many` and `Context.spawn`.
+    """A job function with its arguments and options, for `enqueue_many` and `Context.spawn`.
 
     Attributes:
         name: the name of the job function.
-        args: the checked arguments, in plain form.
+        args: the validated arguments, converted to built-in types.
         options: the options of the job.
         returns: the annotated return type of the function.
         checked: whether the arguments were checked against the function.
-        codecs: those of its application, if that has any.
-        created_unix_ms: the time from which its job counts as enqueued; 0 for when it is.
-        module: the module to note in a header of its job, if any; see `namesakes`.
+        codecs: the application's codecs, if it has any.
+        created_unix_ms: the enqueue time to record; 0 to use the actual time.
+        module: the module name to store in a job header, if any; see `name_conflicts`.
         declared: the options that its function declares, if they are known.
     """
 
@@ -179,7 +179,7 @@ class Call(Generic[R_co]):
     declared: JobOptions | None = attrs.field(default=None, eq=False, repr=False)
 
     def with_headers(self, headers: Mapping[str, str]) -> "Call[R_co]":
-        """Return the call with further headers, which replace those of the same names."""
+        """Return a copy with additional headers, replacing headers that have the same names."""
         options = attrs.evolve(self.options, headers={**self.options.headers, **headers})
         return attrs.evolve(self, options=options)
 
@@ -229,7 +229,7 @@ class Sending:
 
     Attributes:
         calls: the calls, as they were given.
-        is_batch: whether they were given as many, even if there is only one.
+        is_batch: whether the calls were passed as a collection, even if it has only one call.
         ids: the ids of their jobs, once they are enqueued; none for spawns and outboxes.
     """
 

@@ -35,9 +35,9 @@ if TYPE_CHECKING:
 
 
 class Retry(Exception):
-    """This attempt has failed; retry `after` so long, or else after the job's backoff.
+    """Raise this to fail the attempt and retry after `after`, or else after the job's backoff.
 
-    It counts as an attempt: after the last one, the job is dead, as after any other error.
+    The attempt counts. If it was the last attempt, the job fails permanently.
     """
 
     def __init__(
@@ -52,7 +52,7 @@ class Retry(Exception):
 
 
 class NoRetry(Exception):
-    """The job has failed for good and is not retried."""
+    """Raise this to fail the job permanently, without a retry."""
 
     def __init__(self, cause: str = "") -> None:
         super().__init__(cause or "the job asked not to be retried")
@@ -64,9 +64,12 @@ class Misfit(BadArguments):
 
 
 class Snooze(Exception):
-    """Run the job again `after` so long. This is no failure: attempts are counted anew.
+    """Raise this to run the job again after `after`.
 
-    `pause` names a limit that admits no job for that time, as after the status 429 of a service.
+    A snooze is not a failure, and it resets the attempt count.
+
+    Set `pause` to the name of a limit to pause all its jobs for the same time, for example after a
+    service has responded with HTTP status 429.
     """
 
     pause = ""
@@ -87,11 +90,13 @@ class Snooze(Exception):
 
 
 class Suspension(Snooze):
-    """How hooks see a durable function that is suspended; its `__cause__` is the error, if any.
+    """The exception that hooks see when a durable function is suspended.
+
+    If an error caused the suspension, it is in `__cause__`.
 
     Attributes:
-        cause: the reason with its line, in words that all jobs with this reason share.
-        is_new: False if the run before was suspended for the same cause.
+        cause: the reason and its source line. All jobs with this reason have the same text.
+        is_new: False if the previous run was suspended for the same cause.
     """
 
     def __init__(self, cause: str, *, after: Duration, is_new: bool) -> None:
@@ -101,10 +106,12 @@ class Suspension(Snooze):
 
 
 class Skip(Exception):
-    """There is nothing to do: the job is done, without a result and without its spawned jobs.
+    """Raise this if there is nothing to do. The job succeeds without a result.
 
-    A stage of a pipeline is skipped if all its jobs raise this, and so are the stages after it; see
-    `Stage.skip_if`. A durable function raises it in its body, and keeps what its steps have done.
+    Jobs that it has spawned are discarded.
+
+    If all jobs of a pipeline stage raise this, the stage and the stages after it are skipped; see
+    `Stage.skip_if`. In a durable function, raise it outside a step. Completed steps are not undone.
     """
 
     def __init__(self, reason: str = "") -> None:
@@ -306,11 +313,11 @@ class Linked(Running, Protocol):
 
 
 class Context(HidesPlumbing):
-    """One attempt of a job, for use by its function.
+    """Gives a running job information about its attempt, and lets it report progress.
 
     Attributes:
-        id: the id of the job, the same in every attempt and after a move; use it to name data
-            written elsewhere.
+        id: the job ID. It is the same in every attempt and after a move, so you can use it to
+            identify data that the job writes to other systems.
         name: the name of the job function.
         queue: the queue of the job.
         attempt: the number of this attempt, from 1.
@@ -359,7 +366,7 @@ class Context(HidesPlumbing):
 
     @property
     def stored_id(self) -> str:
-        """The id with its present queue and priority, which differs from `id` after a move."""
+        """The ID with the job's current queue and priority. It differs from `id` after a move."""
         return self._running.id
 
     @property
@@ -377,9 +384,9 @@ class Context(HidesPlumbing):
         """The run that the job belongs to, with its due time, interval and parameters.
 
         Raises:
-            NoRetry: it belongs to none, or its unique key lets it stand for several, or a
-                parameter is not encrypted although that is required.
-            Undecodable: the key of a parameter is missing.
+            NoRetry: the job is not part of a run, or its unique key lets several runs share it, or
+                encryption is required and a parameter is not encrypted.
+            Undecodable: the encryption key for a parameter is missing.
         """
         if (found := run_of(self.job)) is None:
             raise NoRetry(
@@ -406,21 +413,24 @@ class Context(HidesPlumbing):
 
     @property
     def is_last_attempt(self) -> bool:
-        """Whether the job is dead if this attempt fails, with whatever error."""
+        """Whether any failure of this attempt makes the job fail permanently."""
         return self.attempt >= self.max_attempts
 
     def is_failure(self, error: BaseException | None) -> bool:
-        """Tell whether an exception fails this attempt; a skip, snooze or stop does not."""
+        """Return whether an exception fails this attempt. A skip, snooze or shutdown does not."""
         is_ending = isinstance(error, Skip | Snooze | WorkerStopping | Cancelled | Misfit)
         return not (error is None or is_ending or self._running.is_called_off)
 
     def is_fatal(self, error: BaseException | None) -> bool:
-        """Tell whether the job is dead after this exception."""
+        """Return whether this exception makes the job fail permanently."""
         return error is not None and self.is_failure(error) and self._running.is_fatal(error)
 
     @property
     def reported_by(self) -> set[str]:
-        """A hook that reports a failure adds its name here, and finds it in `after_outcome`."""
+        """The hooks that have reported this attempt's failure.
+
+        A hook adds its own name, and can check for it in `after_outcome` to avoid a second report.
+        """
         return self._running.reported_by
 
     @property
@@ -429,12 +439,12 @@ class Context(HidesPlumbing):
         return self._timer.now_unix_ms() - self.job.created_unix_ms
 
     def is_expected(self, error: BaseException) -> bool:
-        """Tell whether an exception is NoRetry, or one of the function's `no_retry_for`."""
+        """Return whether an exception is NoRetry, or matches the function's `no_retry_for`."""
         return self._running.is_hopeless(error)
 
     @property
     def log_fields(self) -> dict[str, object]:
-        """What the worker's log adds to each line of this attempt; the job may add more.
+        """The fields that the worker adds to each log line of this attempt. You can add more.
 
         They are `job_id`, `job_name`, `queue`, `attempt`, and `trace_id` if the job has a trace.
         """
@@ -465,17 +475,18 @@ class Context(HidesPlumbing):
         return msgspec.json.decode(self._running.position or "null")
 
     def checkpoint(self, position: object) -> None:
-        """Keep the position from which the job continues if it runs again.
+        """Save a position. If the job runs again, it can read that position from `position`.
 
-        This is cheap. The newest position is stored within about three seconds, so that it survives
-        the machine, and when this run ends, even by the death of its process.
+        This call is cheap. The latest position is stored in the cluster within about three seconds,
+        so it survives the loss of the machine. It is also stored when this run ends, even if the
+        job's process crashes.
 
         Args:
-            position: numbers, texts, lists and dicts; at most 4,000 bytes as JSON.
+            position: numbers, strings, lists and dicts; at most 4,000 bytes as JSON.
 
         Raises:
-            Misuse: the position is anything else, or this run has called `spawn`, whose jobs would
-                be lost if it were interrupted. The previous position remains.
+            Misuse: the position is invalid, or this run has called `spawn`. Spawned jobs would be
+                lost if the job resumed after them. The previous position is kept.
         """
         self._running.checkpoint(position)
 
@@ -489,21 +500,22 @@ class Context(HidesPlumbing):
         self._running.progress(done, total, own if message is None else message)
 
     def spawn(self, call: Call[object], stage: str = "") -> None:
-        """Enqueue another job in the transaction that completes this one; not if this one fails.
+        """Enqueue another job when this job succeeds, in the same transaction.
 
-        If its unique key is taken then, its policy applies; with "reject", it is dropped like with
-        "keep". This job's own key is free by then, unless it has a window. For a later stage, the
-        key is unique among the jobs that are added to that stage.
+        If the new job's unique key is taken at that moment, its policy applies. With "reject" or
+        "keep", the new job is dropped. The current job's own key is already free, unless it has a
+        window. With `stage`, the key is unique only among the jobs added to that stage.
 
         Args:
             call: the job.
-            stage: the later stage of this job's pipeline that the new job belongs to; "" for the
-                group of this job, which then ends only after the new job.
+            stage: a later stage of this job's pipeline to add the new job to. With "", the new job
+                joins this job's group, and the group also waits for the new job.
 
         Raises:
             Misuse: this job's stage does not feed the given one, or the jobs exceed one
                 transaction: at most 900 jobs, with 600 KiB in total.
-            BadArguments: this job has given that stage the same unique key for other values.
+            BadArguments: this job has already added a job to that stage with the same unique key,
+                made from different values.
             Exception: whatever a `before_enqueue` hook raises; the job is not spawned.
         """
         with Sending([call]).within(self._hooks) as (call,):
@@ -603,7 +615,7 @@ job_here: contextvars.ContextVar[Context | None] = contextvars.ContextVar("job",
 
 
 def current_job() -> Context | None:
-    """Return the context of the job that is calling; None outside of jobs."""
+    """Return the context of the current job; None outside a job."""
     return job_here.get()
 
 

@@ -99,7 +99,7 @@ class JobType(Generic[P, R]):
 
     @property
     def app(self) -> Enqueuing:
-        """The application that has declared it."""
+        """The application that declared this function."""
         return self._app
 
     if not TYPE_CHECKING:
@@ -139,7 +139,7 @@ class JobType(Generic[P, R]):
             raise Misuse(fault, ErrorCode.INVALID_OPTION)
 
     def call(self, *args: P.args, **kwargs: P.kwargs) -> Call[R]:
-        """Return a checked call, to be enqueued with others or spawned.
+        """Validate the arguments and return a `Call`, for `enqueue_many` or `ctx.spawn`.
 
         Raises:
             BadArguments: an argument does not match the function; the message names it.
@@ -159,10 +159,10 @@ class JobType(Generic[P, R]):
         """Enqueue a job and return its handle.
 
         Raises:
-            BadArguments: the arguments do not match the function, or give the unique key that
-                another job has for other values; nothing was enqueued.
+            BadArguments: the arguments do not match the function, or their unique key collides with
+                a key that was made from different values. Nothing was enqueued.
             DuplicateJob: its unique key is taken; nothing was enqueued.
-            QuotaExceeded: a quota has no room, also after `quota_wait`; nothing was enqueued.
+            QuotaExceeded: a quota is still full after `quota_wait`; nothing was enqueued.
             NotDone: nothing was enqueued.
             MaybeDone: the job may have been enqueued. Repeating is safe with a unique key and the
                 policy "keep".
@@ -170,20 +170,23 @@ class JobType(Generic[P, R]):
         return await self._app.enqueue_async(self.call(*args, **kwargs))
 
     def find(self, /, **arguments: object) -> JobHandle[R] | None:
-        """Return the job with a business key, blocking; see `find_async`."""
+        """Find a job by its unique key, blocking; see `find_async`."""
         refuse_in_body("find")
         handle = self._app.wait(self.find_async(**arguments))
         return None if handle is None else JobHandle(self._app.wait, handle)
 
     async def find_async(self, /, **arguments: object) -> AsyncJobHandle[R] | None:
-        """Return the job that has a unique key, else the newest durable one that had it, or None.
+        """Find the job that holds a unique key.
+
+        If no job holds the key, return the newest durable job that held it, or else None.
 
         Args:
-            arguments: those that the unique key is made of, such as `order=17` for "{order}".
+            arguments: the arguments that the key uses, such as `order=17` for "{order}".
 
         Raises:
             BadArguments: the key needs other arguments.
-            Misuse: the function has no unique key, or the body of a durable function is calling.
+            Misuse: the function has no unique key, or a durable function called this outside a
+                step.
         """
         refuse_in_body("find")
         options, codecs = self.default_options, self._app.codecs

@@ -50,7 +50,7 @@ Reach = Callable[[], Awaitable["JobStore"]]
 
 
 class AsyncJobHandle(Generic[R]):
-    """One job, for asyncio. `JobHandle` is the same, blocking."""
+    """A reference to an enqueued job, for asyncio. `JobHandle` is the blocking version."""
 
     _doubt_signal: Callable[[JobId, str], Coroutine[Any, Any, str]] | None = None
     """Set by a strict application; returns why the name of a signal looks wrong, or ""."""
@@ -79,7 +79,7 @@ class AsyncJobHandle(Generic[R]):
         """Return the current state of the job.
 
         Raises:
-            UnknownJob: the job is unknown, or no longer known.
+            UnknownJob: the job does not exist, or its result has expired.
         """
         from coord.workers.jobs.queries.lookup import find_moved
 
@@ -88,17 +88,17 @@ class AsyncJobHandle(Generic[R]):
     async def wait(
         self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
     ) -> JobOutcome:
-        """Wait until the job has ended, for at most `timeout`, and return its ending.
+        """Wait at most `timeout` for the job to end, and return its outcome.
 
-        A job that waits for another one occupies its slot meanwhile, so always give it a time
-        limit. The body of a durable function needs neither.
+        Always set a timeout when you call this inside a job, because the waiting job occupies a
+        worker slot. A durable function that waits outside a step uses no slot and needs no timeout.
 
         Raises:
-            TimeoutError: the job has not ended; it continues. The message says what it waits for,
-                and a note has the traceback of its last failed attempt. Finding that out can take
-                half a second more.
-            UnknownJob: the job is unknown, or no longer known.
-            NotKept: the ending of this job is not stored.
+            TimeoutError: the job has not ended. It is not cancelled. The message says what the job
+                is waiting for, and a note has the traceback of its last failed attempt. Reading
+                these details can take an additional half second.
+            UnknownJob: the job does not exist, or its result has expired.
+            NotKept: this job does not store its outcome.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
         if (body := body_here.get()) is not None:
@@ -147,10 +147,11 @@ class AsyncJobHandle(Generic[R]):
     ) -> None:
         """Send a signal to a durable function; see `JobStore.signal`.
 
-        A strict application warns if the code of the function has no wait for this name.
+        A strict application warns if the function never waits for a signal with this name.
 
         Raises:
-            Misuse: also in the body of a durable function, where each replay would send it again.
+            Misuse: also raised if a durable function calls this outside a step, because each replay
+                would send the signal again.
         """
         refuse_in_body("this signal")
         if self._doubt_signal and (doubt := await self._doubt_signal(self.id, name)):
@@ -165,8 +166,9 @@ class AsyncJobHandle(Generic[R]):
         """Return what a durable function has published with `flow.set_state`, or else `default`.
 
         Raises:
-            UnknownJob: the job is unknown, or no longer known.
-            Misuse: the value is not of the type `kind`, or the body of a function is calling.
+            UnknownJob: the job does not exist, or its result has expired.
+            Misuse: the value is not of the type `kind`, or a durable function called this outside a
+                step.
             Undecodable, StorageUnavailable: the codecs cannot read it.
         """
         refuse_in_body("get_state")
@@ -183,14 +185,14 @@ class AsyncJobHandle(Generic[R]):
         Args:
             name: the name of the state.
             kind: its type.
-            until: the value, or a function that tells whether a value is the awaited one. Values
-                that were replaced before this call are not seen.
+            until: the value to wait for, or a function that returns True for it. Values that were
+                overwritten before this call are not seen.
             timeout: the longest wait; None for no limit.
 
         Raises:
             TimeoutError: the time is up.
-            JobFailed: the job has ended without such a value, and has not succeeded.
-            Refused: it has succeeded without such a value.
+            JobFailed: the job ended unsuccessfully without setting such a value.
+            Refused: the job succeeded without setting such a value.
         """
         from coord.workers.app.driven import driven
         from coord.workers.app.publications import follow_state
@@ -216,7 +218,7 @@ class AsyncJobHandle(Generic[R]):
         Args:
             name: the name of the stream.
             kind: the type of its values.
-            offset: the first item; to resume, one more than that of the last item seen.
+            offset: the offset of the first item. To resume, pass the last seen offset plus 1.
 
         Raises:
             JobFailed: after the last item, if the job has not succeeded.
@@ -278,7 +280,7 @@ def plain_signal(name: str, value: object) -> object:
 
 
 class JobHandle(Generic[R]):
-    """One job, for programs without an event loop: AsyncJobHandle with blocking methods."""
+    """A reference to an enqueued job. It has blocking versions of AsyncJobHandle's methods."""
 
     def __init__(
         self, wait: Callable[[Coroutine[Any, Any, Any]], Any], handle: AsyncJobHandle[R]
@@ -306,7 +308,7 @@ class JobHandle(Generic[R]):
         """See AsyncJobHandle.wait.
 
         Raises:
-            Misuse: an event loop runs in this thread, which this call would stop.
+            Misuse: this call would block the event loop that is running in this thread.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
         self._refuse_to_stop_loop("wait")
@@ -321,7 +323,7 @@ class JobHandle(Generic[R]):
         """See AsyncJobHandle.result.
 
         Raises:
-            Misuse: an event loop runs in this thread, which this call would stop.
+            Misuse: this call would block the event loop that is running in this thread.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
         self._refuse_to_stop_loop("result")

@@ -29,13 +29,13 @@ from coord.workers.jobs.states import State
 
 @frozen
 class Loss:
-    """An attempt that ended with its process, so that no hook saw its end.
+    """An attempt whose process died, so that the usual hooks did not run at its end.
 
     Attributes:
         id: the id of the job.
         job: the job as stored.
         attempt: the number of the attempt, from 1.
-        cause: what happened, for people: a hard limit, a crash, or the loss of its worker.
+        cause: a description of what happened: a hard time limit, a crash, or a lost worker.
         is_fatal: whether the job is dead now.
     """
 
@@ -77,8 +77,8 @@ class RunningStep:
     """A step or an undo of a durable function.
 
     Attributes:
-        name: that of its record, such as "charge#2".
-        label: that of its function, or its `key`: "charge".
+        name: the name in the journal, such as "charge#2".
+        label: the name of the step's function, or its `key`, such as "charge".
     """
 
     name: str
@@ -86,37 +86,42 @@ class RunningStep:
 
 
 class Hooks:
-    """A hook that does nothing; override the methods you need."""
+    """The base class for hooks. Its methods do nothing; override those that you need."""
 
     def around_enqueue(self, sending: Sending) -> AbstractContextManager[object]:
         """Return a context manager around `before_enqueue` and the enqueuing of some calls.
 
-        An exception is raised to the caller: on entering, nothing is enqueued.
+        The caller gets any exception from the hook. If it is raised on entry, nothing is enqueued.
         """
         return nullcontext()
 
     def before_enqueue(self, call: Call[object]) -> Call[object]:
         """Return the call to enqueue: this one, or a changed copy (`attrs.evolve`).
 
-        Runs in the program that enqueues the job, after its arguments were checked. An exception is
-        raised there, and nothing is enqueued. That is also the job that spawns it, and the program
-        that starts its pipeline or sets its schedule.
+        This runs after the arguments are validated, in the process that enqueues or spawns the job,
+        starts its pipeline, or sets its schedule. If the hook raises an exception, the caller gets
+        it, and nothing is enqueued.
 
-        Jobs that are made outside the application, as from a template or by a schedule, come here
-        on their worker before each attempt. Then only changed tags apply, and an exception makes
-        the job dead.
+        Some jobs are created outside the application, for example from a template or by a schedule.
+        For these jobs, the worker calls the hook before each attempt. It can then change only tags,
+        and an exception fails the job permanently.
         """
         return call
 
     def around_process(
         self,
     ) -> AbstractContextManager[object] | AbstractAsyncContextManager[object]:
-        """Return a context manager for the life of each process that runs jobs: pools, models.
+        """Return a context manager that is active for the lifetime of each job process.
 
-        It is entered before the first job. An async one runs in the event loop of the async jobs.
-        If entering raises, the worker does not start; a later process is tried again. It is left
-        when the process is replaced or the worker stops, but not if the process is killed. An
-        exception then goes to the worker's log. `process_index()` tells the processes apart.
+        Use it to open connection pools or load models. It is entered before the first job. An async
+        context manager runs in the same event loop as the async jobs. Use `process_index()` to
+        distinguish the processes.
+
+        An exception on entry prevents the worker from starting. If the worker is already running,
+        it tries to start the process again.
+
+        The context manager exits when the process is replaced or the worker stops, but not if the
+        process is killed. An exception on exit goes to the worker's log.
         """
         return nullcontext()
 
@@ -125,9 +130,9 @@ class Hooks:
     ) -> AbstractContextManager[object] | AbstractAsyncContextManager[object]:
         """Return a context manager to run the function in, such as a trace or a log context.
 
-        Both kinds work for both kinds of function. An async one runs in the task of an async
-        function, and for any other in the application's own thread. An exception counts as one of
-        the job.
+        You can use sync and async context managers with both sync and async job functions. An async
+        context manager runs in the task of an async job. For a sync job, it runs in the
+        application's background thread. An exception is treated as if the job had raised it.
         """
         return nullcontext()
 
@@ -136,42 +141,43 @@ class Hooks:
     ) -> AbstractContextManager[object] | AbstractAsyncContextManager[object]:
         """Return a context manager for one attempt of a step, within `around_run`.
 
-        Meanwhile `attempt`, `max_attempts`, `is_failure`, `is_fatal` and `is_expected` of the
-        context tell about the step. An exception counts as one of the step. A replay skips
-        recorded steps without calling this.
+        During the step, the context's `attempt`, `max_attempts`, `is_failure`, `is_fatal` and
+        `is_expected` describe the step instead of the job. An exception is treated as if the step
+        had raised it. The hook is not called when a recorded step is replayed.
         """
         return nullcontext()
 
     def after_end(self, context: Context, error: BaseException | None) -> Awaitable[None] | None:
         """Called when the function has ended; `error` is the exception it raised, if any.
 
-        Runs where the job ran, before its verdict is stored: the attempt may still prove to be
-        stale. It may be `async`. An exception is logged with the attempt and has no other effect.
+        This runs in the job's process, before the outcome is stored. The outcome can still be
+        rejected if the worker no longer holds the job. The hook may be `async`. An exception is
+        logged with the attempt and has no other effect.
         """
         return None
 
     def after_loss(self, loss: Loss) -> Awaitable[None] | None:
         """Called for an attempt that was killed, has crashed, or was lost with its worker.
 
-        Runs in another process of the worker that has noticed it, unless that stops first. It may
-        be `async`. An exception goes to the worker's log.
+        The worker that detects the loss calls this in one of its other processes, unless the worker
+        stops first. The hook may be `async`. An exception goes to the worker's log.
         """
         return None
 
     def after_outcome(self, ended: EndedJob) -> None:
-        """Called once a worker has stored the outcome of a job, whatever has led to it.
+        """Called after a worker has stored a job's outcome, whatever that outcome is.
 
-        Runs in any process and thread of that worker, unless the worker is killed first; handlers
-        of `App.on_event` have no such gap. It must not block or be `async`. An exception goes to
-        the worker's log.
+        This can run in any process and thread of the worker. It does not run if the worker is
+        killed first; use `App.on_event` if you need a guarantee. The hook must not block or be
+        `async`. An exception goes to the worker's log.
         """
 
 
 def process_index() -> int:
     """Return the number of this process among the children of its worker, from 0.
 
-    A replacement gets the number of the process that it replaces, but no two processes are within
-    `around_process` with the same number. Outside of workers it is 0.
+    A replacement process reuses the number of the old process. Two processes with the same number
+    are never inside `around_process` at the same time. Outside a worker, this returns 0.
     """
     return int(os.environ.get("COORD_PROCESS_INDEX", "0"))
 

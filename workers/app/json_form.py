@@ -15,7 +15,7 @@ from coord.workers.jobs.queries.lookup import JobStatus
 
 
 def as_json(value: Any) -> Any:
-    """Return what a store or handle has returned as dicts, lists, texts and numbers.
+    """Convert a value from a store or handle to dicts, lists, strings and numbers.
 
     Empty fields are included, and bytes are in base64. Values of other types stay as they are.
     """

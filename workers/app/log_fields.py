@@ -10,14 +10,14 @@ FIELDS = ("job_id", "job_name", "queue", "attempt", "trace_id", "span_id")
 
 
 class JobLogFields(logging.Filter):
-    """Adds `Context.log_fields`: a filter for handlers of `logging`, and a processor of structlog.
+    """Adds `Context.log_fields` to logs, as a `logging` handler filter or a structlog processor.
 
-    As a filter, it sets the usual fields to "" outside a job, so that any format can name them.
-    Fields that a line already has are kept.
+    Outside a job, the filter sets the standard fields to "", so a format string can always use
+    them. It does not overwrite fields that a record already has.
     """
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Add the fields to a record, and let it pass."""
+        """Add the fields to a record. No record is filtered out."""
         job = current_job()
         for name, value in (dict.fromkeys(FIELDS, "") | (job.log_fields if job else {})).items():
             vars(record).setdefault(name, value)

@@ -37,8 +37,8 @@ class StreamItem(msgspec.Struct, Generic[T], frozen=True, array_like=True):
         value: what was emitted.
         offset: its position in the stream, from 0 and without gaps.
         step: the `flow.key` of the step that has emitted it.
-        index: its position among the items of one attempt of that step, from 0. If a step that has
-            emitted before is at 0 again, it is being repeated, and its earlier items are obsolete.
+        index: the position within one attempt of that step, from 0. If the index returns to 0 for
+            the same step, the step is being repeated. Discard its earlier items.
     """
 
     value: T

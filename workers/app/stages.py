@@ -37,7 +37,7 @@ log = logging.getLogger("coord.workers")
 
 
 def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
-    """Return checked calls as jobs of a stage; see `template` about their unique keys.
+    """Convert calls to the jobs of a stage. Unique keys are ignored; see `template`.
 
     Raises:
         Misuse: a job has a delay or a time; use a stage for that.
@@ -51,11 +51,13 @@ def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
 
 
 def template(job: JobType[..., Any], **args: object) -> JobTemplate:
-    """Return a job that gets its other arguments when its stage opens.
+    """Return a job template, which gets its remaining arguments when its stage starts.
 
-    Limits named after such an argument are determined then. The job has no unique key. A pipeline
-    enqueues each of its jobs once, and a taken key would leave a stage without its job. A function
-    that declares a key gets a warning in the log, once in a process.
+    Limit names that use these arguments are also filled in at that time.
+
+    The job has no unique key. A pipeline already enqueues each job only once, and a key conflict
+    would leave the stage without its job. If the function declares a key, a warning is logged once
+    per process.
 
     Args:
         job: the job function, with its options.
@@ -91,7 +93,7 @@ def arrival_of(call: AppCall[Any]) -> Arrived:
     """Return the condition that a job with the unique key of a call has arrived in its queue.
 
     Raises:
-        Misuse: the call has no unique key, or one that each run has for itself.
+        Misuse: the call has no unique key, or its key uses `per_run`.
     """
     queue, unique = call.options.queue, call.options.unique
     if unique is None or unique.per_run:

@@ -1,4 +1,4 @@
-"""Codecs change arguments and results on their way to the cluster.
+"""Codecs compress, encrypt or offload arguments and results before they reach the cluster.
 
 codec                                  the interface, and its errors
 chain                                  applies the codecs of an application in order

@@ -10,16 +10,17 @@ Decode = Callable[[bytes, bytes], bytes]
 
 
 class Codec:
-    """Encodes the arguments and results of an application; subclass it for one of your own.
+    """Encodes an application's arguments and results. Subclass it to write a custom codec.
 
     Attributes:
         name: 1 to 100 letters, digits or any of `_ . -`. It is stored with each value, so a change
             of the encoding needs a new name.
-        blocks: whether it waits for a disk or a network. Coroutines then call it in a thread.
+        blocks: whether the codec does disk or network I/O. If so, async code calls it in a thread.
         covers_output: whether the errors and logs of attempts are encoded too.
-        sealed: whether the arguments of a call are sealed together, and the parameters of runs
-            encoded. Only for a codec that encodes every value, and detects forged ones.
-        required: whether workers refuse calls, signals and parameters without it; implies `sealed`.
+        sealed: whether to authenticate all arguments of a call together, and encode run parameters.
+            Set this only if the codec encodes every value and detects forged values.
+        required: whether workers reject calls, signals and parameters that do not use this codec.
+            Implies `sealed`.
     """
 
     name: str = ""
@@ -32,7 +33,7 @@ class Codec:
         """Return the encoded bytes; None leaves this value as it is.
 
         Args:
-            data: the value, as the codecs before this one have left it.
+            data: the value, after the preceding codecs have encoded it.
             place: names the job function, and which argument or the result this is.
 
         Raises:
@@ -42,7 +43,7 @@ class Codec:
         raise NotImplementedError
 
     def decode(self, data: bytes, place: bytes) -> bytes:
-        """Return what `encode` was given.
+        """Reverse `encode`, and return the original bytes.
 
         Raises:
             Undecodable: it never will.
@@ -52,9 +53,9 @@ class Codec:
 
     @property
     def decoders(self) -> Mapping[str, Decode]:
-        """All names that it can decode, such as those of its earlier versions."""
+        """All codec names that this codec can decode, including the names of earlier versions."""
         return {self.name: self.decode}
 
     def fingerprint(self, key: bytes) -> bytes:
-        """Return what is hashed in place of a unique key; always the same for the same key."""
+        """Return the value to hash for a unique key. The same key must give the same value."""
         return key

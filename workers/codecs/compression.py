@@ -15,7 +15,10 @@ class Compression(Codec):
     name = "zlib"
 
     def __init__(self, *, above_bytes: int = 512, bytes_max: int = 64 * MIB) -> None:
-        """Leave values up to `above_bytes` alone; refuse any beyond `bytes_max` uncompressed."""
+        """Compress values larger than `above_bytes`, and reject those larger than `bytes_max`.
+
+        Both sizes refer to the uncompressed value.
+        """
         self._above_bytes = above_bytes
         self._bytes_max = bytes_max
 

@@ -20,7 +20,10 @@ _NONCE_BYTES = 12
 
 
 class Encryption(Codec):
-    """Encrypts values with AES-256-GCM. A value can only be read in the place it was made for."""
+    """Encrypts values with AES-256-GCM.
+
+    A value can be decrypted only as the same argument, or the result, of the same job function.
+    """
 
     def __init__(
         self,
@@ -32,17 +35,20 @@ class Encryption(Codec):
         sealed: bool = False,
         required: bool = False,
     ) -> None:
-        """Take the keys.
+        """Create the codec.
 
         Args:
-            keys: by their versions, from 1. Each has 32 random bytes, or is those in base64 or hex.
-            current: the version that encrypts; by default the highest.
+            keys: maps version numbers, from 1, to keys. A key is 32 random bytes, given as bytes,
+                base64 or hex.
+            current: the key version used for new values; by default, the highest.
             covers_output: also encrypt the errors and logs of attempts.
             unique_key: the secret with which unique keys are hashed; by default the key with the
                 lowest version. When it changes, earlier jobs no longer count as duplicates.
-            sealed: seal the arguments of each call together, and encrypt the parameters of runs.
-            required: seal, and let workers run only sealed calls and take only encrypted signals.
-                Other jobs are dead, so use `sealed` until all earlier ones have ended.
+            sealed: authenticate all arguments of a call together, so that none can be replaced, and
+                encrypt run parameters.
+            required: like `sealed`, but workers also accept only sealed calls and encrypted
+                signals. Other jobs fail permanently, so use `sealed` until all older jobs have
+                ended.
 
         Raises:
             Misuse: a key or version is invalid.

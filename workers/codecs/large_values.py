@@ -14,7 +14,7 @@ _HASH_BYTES, _SIZE_BYTES = 32, 8
 
 
 class LargeValues(BlobStore, Codec):
-    """Stores values above a size outside the cluster, under their SHA-256. Give it last."""
+    """Stores large values outside the cluster, under their SHA-256 hash. List this codec last."""
 
     name = "stored"
     blocks = True
@@ -22,11 +22,11 @@ class LargeValues(BlobStore, Codec):
     def __init__(
         self, place: str | os.PathLike[str], *, above_bytes: int = 256 * KIB, **options: Any
     ) -> None:
-        """Prepare; nothing is opened.
+        """Create the codec. This does not access the storage.
 
         Args:
-            place: a folder that all programs and workers see and that is set up (`set_up`), or a
-                URL for fsspec, such as "s3://bucket/jobs".
+            place: an fsspec URL such as "s3://bucket/jobs", or a folder that all programs and
+                workers can access. Prepare a new folder with `set_up`.
             above_bytes: smaller values stay in the cluster.
             options: `create`, `file_mode` and those for fsspec, as for `BlobStore`.
 

@@ -2,5 +2,5 @@
 
 subscription    which events a handler gets, and how that is stored
 chore           the steward turns each logged event into one job per handler
-webhook         a ready-made handler that posts events to a URL
+webhook         a built-in handler that posts events to a URL
 """

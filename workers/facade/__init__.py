@@ -1,11 +1,11 @@
-"""`App`: one object in front of jobs, durable functions, schedules, pipelines, gates and limits.
+"""`App`: the entry point for jobs, durable functions, schedules, pipelines, gates and limits.
 
-    app           the class, made of the next six
+    app           the class, which combines the mixins below
     base          settings, hooks, opening and closing
     producer      enqueuing, handles and results
     registry      `@app.job` and `@app.batch`
     stores        `app.jobs`, `app.flows` and the other blocking stores
-    schedules     `app.schedule`, which stores one at once
+    schedules     `app.schedule`, which stores a schedule immediately
     declarations  `@app.periodic`, and the gates and limits that workers store
     builds        `@app.build`
     limit_names   finds misspelt names of limits
@@ -13,5 +13,5 @@
     connections   one client for each event loop
     load          imports an application by name, with `django_setup`; `empty` is the default
 
-What job functions themselves use is in `coord.workers.app`, a layer below durable functions.
+The API for use inside job functions is in `coord.workers.app`, a layer below durable functions.
 """

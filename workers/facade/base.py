@@ -100,32 +100,34 @@ class AppBase(HidesPlumbing):
         Args:
             endpoints: as for `coord.connect`. None: COORD_ENDPOINTS, else the embedded store of
                 this machine.
-            name: tells what it declares from what other applications of its space declare. None:
-                the name of the module that creates it.
+            name: distinguishes this application's declarations from those of other applications in
+                the same space. The default is the name of the module that creates the App.
             space: the prefix of all its keys; applications and workers with the same space share
                 queues.
             hooks: code to run around every job; the first hook is the outermost.
             timer: another clock, for tests.
             connect: another way to create clients, for tests; `endpoints` is then ignored.
-            read_from: as for `coord.connect`. The leader is the first to know that a job has ended;
-                "any" spreads many waiting programs over all nodes.
-            include: further modules with job functions, such as "shop.mail". For a package, all its
-                modules except tests and `__main__`. Workers import them, and so do commands that
-                load the application, and `job_type`.
+            read_from: as for `coord.connect`. Reading from the leader gives results soonest. If
+                many programs wait for results, use "any" to spread them over all nodes.
+            include: other modules that contain job functions, such as "shop.mail". A package
+                includes all its modules except tests and `__main__`. They are imported by workers,
+                by commands that load the application, and by `job_type`.
             codecs: encode arguments and results, in this order: Compression, Encryption,
                 LargeValues.
-            bind_queues: run each function only from its declared queue; a job in another one is
-                dead. A mapping also binds all, and gives further queues or patterns by function.
-                None: as `strict`.
-            outbox_queues: the only queues or patterns that the rows of an outbox may reach, with
-                the unique keys, order keys and groups that belong to them. None: all, or with
-                `strict` those of its functions, and also the keys that each function declares.
-            strict: turn on all protections: `bind_queues`, `outbox_queues`, `required` and
-                `covers_output` of its Encryption, and `--known` of commands that name it.
+            bind_queues: run each function only from its declared queue. A job in another queue
+                fails permanently. A mapping from function names to queues or patterns also turns
+                this on for all functions, and allows those additional queues. None follows
+                `strict`.
+            outbox_queues: the queues or patterns that an outbox may enqueue into. Its jobs may use
+                only the unique keys, order keys and groups that belong to those queues. None allows
+                everything; with `strict`, it allows the queues and keys that your functions
+                declare.
+            strict: turn on all protections: `bind_queues`, `outbox_queues`, the Encryption options
+                `required` and `covers_output`, and `--known` for commands that load this App.
             access: `user`, `password`, `cacert` and so on, as for `coord.connect`.
 
-        Workers and commands use the addresses, log-in and certificates that the application has
-        after its import, as far as their own options and variables leave them open.
+        Workers and commands import the application and use its addresses, login and certificates.
+        Their own options and environment variables take precedence.
 
         Raises:
             Misuse: an argument is unknown or invalid.
@@ -177,9 +179,10 @@ class AppBase(HidesPlumbing):
         space: Text | None = None,
         **access: Unpack[Access],
     ) -> None:
-        """Give the application its cluster later, as factories of web applications do.
+        """Set the connection settings after creation, for example in an application factory.
 
-        What is not given stays; see the constructor. Handles from before may no longer work.
+        See the constructor for the arguments. Omitted settings keep their values. Handles that were
+        created before this call may stop working.
 
         Raises:
             Misuse: an address is invalid, or an event loop is still connected with other settings;
@@ -198,7 +201,7 @@ class AppBase(HidesPlumbing):
 
     @property
     def endpoints(self) -> tuple[str, ...]:
-        """The addresses it was given; none if it leaves them to the environment.
+        """The configured cluster addresses; empty if they come from the environment.
 
         Raises:
             Misuse: an address is invalid.
@@ -213,7 +216,7 @@ class AppBase(HidesPlumbing):
 
     @property
     def outbox_queues(self) -> tuple[str, ...] | None:
-        """The only queues or patterns that the rows of an outbox may reach; None for all."""
+        """The queues or patterns that an outbox may enqueue into; None for all."""
         if self._outbox_queues is not None or not self.strict:
             return self._outbox_queues
         declared = (job.default_options.queue for job in self._jobs.values())
@@ -246,7 +249,7 @@ class AppBase(HidesPlumbing):
         self._hooks = checked_hooks(each for each in hooks if each not in self.outer_hooks)
 
     def add_hooks(self, *hooks: Hooks) -> None:
-        """Add hooks inside those it has, also for job functions that are declared already."""
+        """Add hooks inside the existing ones. They also apply to functions declared earlier."""
         self._hooks += checked_hooks(hooks)
 
     async def store(self) -> "JobStore":
@@ -280,7 +283,7 @@ class AppBase(HidesPlumbing):
 
     @property
     def is_borrowed(self) -> bool:
-        """Whether it is in a test kit."""
+        """Whether a test kit is currently using the application."""
         return self._connections is not self._own_connections
 
     @property
@@ -300,7 +303,7 @@ class AppBase(HidesPlumbing):
     async def lifespan(self, web_app: object = None) -> AsyncIterator[None]:
         """The lifespan for Starlette, FastAPI and Litestar: closes all connections at the end.
 
-        It opens none, so the web application also starts while the cluster is down.
+        It opens no connection, so the web application can start while the cluster is down.
         """
         try:
             yield

@@ -39,7 +39,7 @@ class Periodic:
 
 
 class Declarations(Schedules):
-    """The methods of `App` that declare what its workers and `coord apply` store."""
+    """The methods of `App` that declare schedules, gates and limits."""
 
     @overload
     def periodic(
@@ -73,13 +73,14 @@ class Declarations(Schedules):
     ) -> Callable[[J], J] | None:
         """Declare a schedule: `@app.periodic("0 3 * * *")` above `@app.job`, or with a call.
 
-        Nothing is sent. Workers store the declarations of the newest release when they start, and
-        remove those that have left the code; so does `coord apply`. The edits of people stay.
+        This does not contact the cluster. Starting workers and `coord apply` store the declarations
+        of the newest release, and remove those that you deleted from the code. Manual edits are
+        kept.
 
         Args:
             when: a cron line, a timedelta for an interval, or a rule.
             call: a job with its arguments, or a pipeline; None to decorate a job function.
-            name: the name of the schedule; by default that of the function or pipeline.
+            name: the name of the schedule; by default, the name of the function or pipeline.
             zone: the time zone of the rule.
             settings: as for `schedule`, such as `overlap`.
 
@@ -112,7 +113,7 @@ class Declarations(Schedules):
         return None
 
     def declare_gate(self, gate: "Gate") -> None:
-        """Declare a gate, which is stored like a `periodic` job.
+        """Declare a gate. Workers store it when they start; see `periodic`.
 
         Raises:
             Misuse: the gate is invalid, or its name is declared already.
@@ -123,7 +124,7 @@ class Declarations(Schedules):
         self._declare("gate", gate.name, gate)
 
     def declare_limit(self, name: str, rule: "Limit") -> None:
-        """Declare the rule of a limit, which is stored like a `periodic` job.
+        """Declare a limit. Workers store it when they start; see `periodic`.
 
         Raises:
             Misuse: the name or the rule is invalid, or the name is declared already.

@@ -39,7 +39,8 @@ class EventHandlers(Registry):
 
         Args:
             types: values of `EventType`, or shell patterns of them.
-            only: names or shell patterns of the functions, pipelines or schedules of interest.
+            only: handle only events of the functions, pipelines or schedules that match these names
+                or shell patterns.
             name: as for `job`.
             run_in: as for `job`.
             options: see JobOptions; `max_attempts` is 25 unless given. Start times, expiry,
@@ -84,7 +85,7 @@ class EventHandlers(Registry):
         name: str = "webhook",
         **options: Unpack[OptionChanges],
     ) -> JobType[..., Any]:
-        """Declare a handler that posts each event to a URL, until that answers with 2xx.
+        """Declare a handler that POSTs each event to a URL, and retries unless it gets a 2xx.
 
         The URL, the secret and the HTTP headers stay in the application; they are not stored.
 
@@ -93,7 +94,7 @@ class EventHandlers(Registry):
             types: as for `on_event`.
             secret: signs each request as Standard Webhooks describes; None for no signature.
             http_headers: further headers, such as Authorization.
-            timeout: how long the receiver may be silent before an attempt fails.
+            timeout: the attempt fails if the receiver sends nothing for this long.
             only: as for `on_event`.
             name: the name of the handler; each webhook of a space needs its own.
             options: as for `on_event`.

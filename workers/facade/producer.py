@@ -100,8 +100,8 @@ class Producer(AppBase):
     async def enqueue_many_async(self, calls: Iterable[Call[Any]]) -> list[AsyncJobHandle[Any]]:
         """Enqueue calls in order, about a thousand per transaction.
 
-        Each transaction is carried out completely or not at all. If one raises, the jobs of earlier
-        ones remain enqueued, and a note of the error (`__notes__`) has their number.
+        Each transaction is atomic. If one fails, the jobs from earlier transactions remain
+        enqueued. A note on the exception (`__notes__`) says how many there are.
 
         Raises:
             DuplicateJob, NotDone, MaybeDone: as for `JobType.enqueue_async`.
@@ -135,13 +135,14 @@ class Producer(AppBase):
         by: str = "",
         idempotency_key: str | None = None,
     ) -> AsyncJobHandle[R]:
-        """Signal the durable function with the unique key of a call; without one, enqueue the call.
+        """Signal the durable job that holds the call's unique key, or start it if none does.
 
-        See `JobStore.signal_or_start`. A strict application warns if the code of the function has
-        no wait for this name.
+        See `JobStore.signal_or_start`. A strict application warns if the function never waits for a
+        signal with this name.
 
         Raises:
-            Misuse: also if the function is not durable, or the body of one is calling.
+            Misuse: also raised if the function is not durable, or if a durable function calls this
+                outside a step.
         """
         self._check_signalled(call, name)
         return await self._signal_or_start(call, name, value, by, idempotency_key)
@@ -195,7 +196,7 @@ class Producer(AppBase):
     ) -> AsyncGenerator[JobResult[R], None]:
         """Wait for many jobs and yield their results; cheaper than waiting for each.
 
-        The result of a failed job is yielded like any other: only its own `result()` raises.
+        A failed job does not stop the iteration. Its error is raised when you call its `result()`.
 
         Args:
             handles: the jobs.
@@ -205,7 +206,7 @@ class Producer(AppBase):
             progress: draw a progress bar on standard error, if that is a terminal.
 
         Raises:
-            CoordError: during the iteration, if the cluster cannot be asked.
+            CoordError: during the iteration, if a request to the cluster fails.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
         given = list(handles)
@@ -234,7 +235,7 @@ class Producer(AppBase):
         """Wait for many jobs, blocking; see `results_async`.
 
         Raises:
-            Misuse: an event loop runs in this thread, which this call would stop.
+            Misuse: this call would block the event loop that is running in this thread.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
         refuse_to_stop_loop("app.results()", "`async for each in app.results_async(handles)`")
@@ -259,11 +260,11 @@ class Producer(AppBase):
     async def handle_async(self, job_id: JobId | str) -> AsyncJobHandle[Any]:
         """Return a handle for any job id; whether the job exists is only checked on use.
 
-        It also takes the id of a row in an outbox, such as that of a task of Django. If no relay
-        has enqueued that yet, it waits for up to 3 s.
+        You can also pass the ID of an outbox row or of a Django task. If the relay has not enqueued
+        that row yet, this call waits for up to 3 s.
 
         Raises:
-            UnknownJob: the text is no id, or that of a row which has no job.
+            UnknownJob: the ID is malformed, or belongs to an outbox row that has no job.
         """
         from coord.workers.jobs.operations import ids  # late, like the job store
 

@@ -159,18 +159,20 @@ class Registry(Producer):
                 default and the only choice for `async def`.
             no_retry_for: exception types, including their subclasses, after which the job is not
                 retried, like after `NoRetry`.
-            undo_for: the exception types with which a durable function fails and runs its undos.
-                Any other suspends it. With None, all do but those that mean a mistake in the code.
-            suspend_for: exception types that, like NameError, mean a mistake in a durable
-                function: it keeps its work and waits for a fixed release.
+            undo_for: the exception types that make a durable function fail and run its undos. Any
+                other exception suspends it. None means all exceptions except those that indicate a
+                bug.
+            suspend_for: exception types that indicate a bug in a durable function, as NameError
+                does. The job keeps its completed steps and waits until you deploy a fix.
             version: the version of a durable function, from 1; see `Flow.version`.
-            lenient: let a durable function run added calls and pass over removed ones although
-                they are not marked, and convert the results of its steps by their annotations.
-            plain_result: keep codecs from its result, so that pipelines can pass it on.
-            restartable: with False, a job with one attempt and no checkpoint never begins twice:
-                if it is interrupted, as by the stop of its worker, it is dead.
-            exclusive: a job never runs beside its own next attempt: it is interrupted before the
-                lease of a worker that hears nothing from the cluster can end.
+            lenient: allow unmarked code changes in a durable function. Added calls run, removed
+                calls are skipped, and step results are converted according to their annotations.
+            plain_result: store the result without codecs, so that a pipeline can pass it to the
+                next stage.
+            restartable: if False, a job with one attempt and no checkpoint never starts twice. If
+                it is interrupted, for example by a worker shutdown, it fails permanently.
+            exclusive: prevent two attempts of a job from overlapping. A worker that loses contact
+                with the cluster interrupts the job before the worker's lease can expire.
             progress_timeout: stop and retry an attempt that reports no new progress and no
                 checkpoint for this long, in seconds or as a `timedelta`. None or 0 turns it off.
             options: see JobOptions.
@@ -280,16 +282,18 @@ class Registry(Producer):
     ) -> Any:
         """Declare a function that takes many jobs in one call: `@app.batch(Row, size=100, ...)`.
 
-        Its jobs are enqueued singly, with the arguments of `item`. The function gets a list of
-        items, after a Context of the whole call if it asks for one. It returns a list of the same
-        length and order, with each job's result or exception; if it is annotated with `-> None`, it
-        may return None for the success of all. An exception that it raises is that of each job, and
-        any other return value fails the attempt of each.
+        Enqueue each job separately, with the arguments of `item`. The function receives a list of
+        items. It can take a Context for the whole call as its first parameter.
+
+        Return a list with each job's result or exception, in the same order as the items. A
+        function annotated with `-> None` can return None to make all jobs succeed. Any other return
+        value fails the attempt of every job. If the function raises an exception, that exception
+        applies to every job.
 
         Args:
             item: a class or function that makes an item from the arguments of one job. A first
                 parameter of type Context gets the context of that job.
-            size: the most jobs in one call, 1 to 10,000.
+            size: the maximum number of jobs in one call, 1 to 10,000.
             wait: how long a job waits for others, from when it was enqueued or due; at most an
                 hour.
             name: as for `job`.

@@ -43,26 +43,30 @@ class Schedules(Stores):
     ) -> int:
         """Enqueue a call, or start a pipeline, whenever it is due.
 
-        This writes to the cluster at once; for a schedule that is part of the code, use `periodic`.
-        Programs can call this at every start. It changes only the settings that have changed since
-        the last call, so what people have edited, paused or removed stays so. Where both have
-        changed one setting, the edit stays, and the conflict is logged and recorded.
+        This writes to the cluster immediately. For a schedule that is fixed in your code, use
+        `periodic` instead.
+
+        You can call this at every startup. It updates only the settings that differ from the
+        previous call, so manual edits, pauses and removals are kept. If both the code and a person
+        have changed a setting, the manual edit is kept, and the conflict is logged and recorded.
 
         Args:
             name: the name of the schedule.
             when: a cron line such as "0 3 * * *", a timedelta for an interval, a datetime for a
                 single time, or a rule.
-            call: a pipeline, or a job with its options. The overlap policy replaces its unique key.
-                A job function stands for its call without arguments.
+            call: a pipeline, a call with its options, or a job function to call without arguments.
+                The schedule's overlap policy is used instead of the job's unique key.
             zone: the time zone of the rule, its calendar and its runs.
             by: who changes the schedule, for the history; by default, the user of the cluster or
                 of this process.
             why: the reason, for the history.
-            overwrite: also undo the edits of people; a pause only if `paused` is given.
+            overwrite: also replace manual edits. A manual pause is changed only if you pass
+                `paused`.
             settings: `overlap`, `jitter`, `calendar` and others, as for `ScheduleStore.edit`.
 
         Returns:
-            The current revision of the schedule; 0 if it stays removed, and inside `applying`.
+            The current revision of the schedule. It is 0 inside `applying`, and for a schedule that
+            stays removed.
 
         Raises:
             Misuse: the schedule is invalid, or would never be due; nothing was changed.
@@ -106,20 +110,21 @@ class Schedules(Stores):
     ) -> Iterator[list["Change"]]:
         """Declare all schedules, gates and limits of a source in a `with` block.
 
-        Calls of `schedule`, `gates.set` and `limits.set` take effect when the block ends without
-        an exception. What the source had last time and no longer has is then removed. The edits of
-        people stay, as for `schedule`.
+        Calls to `schedule`, `gates.set` and `limits.set` take effect when the block ends without an
+        exception. Entries that this source declared last time, but not this time, are then removed.
+        Manual edits are kept, as for `schedule`.
 
         Args:
             source: a name that no other program or file of this space uses.
             overwrite, by, why: as for `schedule`.
 
         Yields:
-            A list that has the changes once the block has ended.
+            A list that is filled with the changes when the block ends.
 
         Raises:
             Misuse, Refused: something cannot be stored; nothing was changed.
-            Unavailable, MaybeDone: some changes may have been made; repeating makes the rest.
+            Unavailable, MaybeDone: some changes may have been made. Run the block again to apply
+                the rest.
         """
         from coord.workers.reconcile.reconciler import collecting
 

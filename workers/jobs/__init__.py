@@ -1,4 +1,4 @@
-"""Jobs in the store: the base of the job framework. Read the first three rows first.
+"""How jobs are stored and changed. Start with the modules in the first three rows.
 
 job, states           a job as stored, and the table of its states
 keys                  the layout of all keys
@@ -8,10 +8,10 @@ calls/                a job before it is enqueued: its options and their checks 
 lifecycle/            each change of a job's state as a transaction
 queries/              finding, listing and awaiting jobs
 operations/           enqueuing, changing and removing jobs
-admission/            how a producer keeps to quotas and limits
-fleet/                what the living workers support, and what holds them back
+admission/            how enqueuing enforces quotas and limits
+fleet/                what the live workers support, and what holds them back
 run_info              the run of a schedule or pipeline that a job belongs to
-logs, checkpoints     what a running job leaves for others and for its next attempt
+logs, checkpoints     the live log of a running job, and its saved position
 quota, queue_names    how much a queue may hold; the names of the queues
 activity              the log of the changes that people make
 role_fallback         leaves out the optional parts of a transaction that a role may not write

@@ -86,7 +86,7 @@ def is_person(by: str) -> bool:
 
 
 class ActivityLog:
-    """The log of one space."""
+    """The log of manual changes in one space."""
 
     def __init__(self, client: KeyStore, places: Places, timer: Timer) -> None:
         self._client, self._places, self._timer = client, places, timer
@@ -94,7 +94,7 @@ class ActivityLog:
 
     @asynccontextmanager
     async def acting(self, source: Source) -> AsyncIterator[None]:
-        """Record the changes made inside, when it ends; also those before an error."""
+        """Record the changes made in a block when it exits, even if it exits with an error."""
         token = _collected.set(records := list[Activity]())
         try:
             yield
@@ -106,7 +106,7 @@ class ActivityLog:
     async def record(
         self, action: str, kind: str, name: str, detail: str = "", by: str = ""
     ) -> None:
-        """Record a change that has been made; if that fails, it is only logged."""
+        """Record a completed change. A failure to record it is logged, not raised."""
         new = Activity(
             unix_ms=self._timer.now_unix_ms(), by=by, action=action, kind=kind, names=[str(name)],
             detail=detail[:DETAIL_CHARS_MAX],

@@ -11,7 +11,7 @@ from coord.workers.jobs.quota import Quota
 
 
 class UnknownJob(Refused):
-    """There is no such job: it was never enqueued, or its ending is no longer stored."""
+    """The job does not exist: it was never enqueued, or its result has expired."""
 
     def __init__(self, job_id: JobId | str, why: str = "") -> None:
         end = f": {why}" if why else ", or its ending is not kept any more"
@@ -61,7 +61,7 @@ class KeyClash(BadArguments):
 
 
 class QuotaExceeded(Refused):
-    """A quota has no room for a job; nothing of its transaction was enqueued.
+    """A quota is full. No job from the same transaction was enqueued.
 
     Attributes:
         name: the name of the quota, "space" or "queue.Q".
@@ -107,7 +107,7 @@ class JobFailed(CoordError):
 
 
 class NotKept(NotDone):
-    """The ending of this job is not stored (result_ttl_ms is 0), or only its pipeline has it."""
+    """The job's outcome is not stored (`result_ttl=0`), or is stored only in its pipeline."""
 
     @classmethod
     def of(cls, job_id: JobId) -> Self:

@@ -41,7 +41,7 @@ GROUP_TTL_MS = DAY_MS  # how long a job without a stored ending remains counted 
 
 
 class JobId(str):
-    """The id of a job: a text, so that it can be sent and stored like any other.
+    """A job ID. It is a `str`, so you can send and store it like any other string.
 
     An id consists of the queue and the item, such as "emails:5000000000000012a0000". The item is
     the last part of the job's key in every place: a rank (one digit for the priority), and the 20
@@ -74,7 +74,7 @@ class JobId(str):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Return the id in a text.
+        """Parse a job ID from a string.
 
         Raises:
             Misuse: the text is not an id.
@@ -189,16 +189,16 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
         name: the name of the job function.
         args: the arguments by name, including positional ones.
         tags: labels for people.
-        created_unix_ms: when it was enqueued, by the clock of the program that did.
-        due_unix_ms: it does not start earlier; 0 for at once.
+        created_unix_ms: when it was enqueued, by the enqueuing program's clock.
+        due_unix_ms: the earliest start time; 0 for immediately.
         expires_unix_ms: it expires if its first attempt has not started by then; 0 for never.
-        attempts_max: number of attempts before it is dead; with `retry_for_ms`, as known so far.
+        attempts_max: the maximum number of attempts; an estimate if `retry_for_ms` is set.
         backoff: the waits between attempts.
-        soft_limit_ms: after so long, an attempt is asked to end; 0 for never.
-        hard_limit_ms: after so long, an attempt is killed; 0 for never.
-        result_ttl_ms: how long its ending is stored; 0 for not at all.
+        soft_limit_ms: the run time after which an attempt is asked to stop; 0 for no limit.
+        hard_limit_ms: the run time after which an attempt is killed; 0 for no limit.
+        result_ttl_ms: how long its outcome is stored; 0 to not store it.
         unique: hash of its unique key; "" for none.
-        unique_until_unix_ms: until when the key is taken; 0 for until the job has ended.
+        unique_until_unix_ms: when the key is released; 0 to release it when the job ends.
         limits: names of the limits it is under.
         group: the group it belongs to, such as a pipeline's stage; "" for none.
         feeds: later stages of its pipeline to which it may add jobs.
@@ -207,27 +207,29 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
         snoozes: how often it asked to be run later.
         history: the last failed or interrupted attempts, oldest first.
         checked: whether its arguments match the function as known to the program that enqueued it.
-        total_limit_ms: so long after its first start, it is dead; 0 for never.
+        total_limit_ms: the time from its first start until it fails permanently; 0 for no limit.
         started_unix_ms: its first start, once that run is over; else 0.
         position: its last checkpoint as JSON; "" for none.
-        needs_hooks: whether it was made outside the application, such as by the steward, so that
-            its worker must show it to `before_enqueue`.
+        needs_hooks: whether its worker must call `before_enqueue`, because the job was created
+            outside the application, for example by the steward.
         progress: its last report before it asked to be run later: done, total and message.
         signals: the names of the signals that wake it.
-        headers: texts for programs, such as the context of a trace.
+        headers: strings for your code to read, such as a trace context.
         skip_if_dead: whether the next job with its order key may run once this one is dead.
         metered: whether it was last admitted under a rate, so that its worker reports its start.
         was_claimed: whether a worker has claimed it and given it up without an attempt.
         in_line_revision: since when it is ready or parked, if it has moved between the two and a
             gate may need to know; else 0.
-        costs: what its last admission took of each limit, as far as that is more than 1.
-        report_within_ms: how long the report of its start may wait for its end, if it is metered.
+        costs: the units that its last admission used of each limit; costs of 1 are omitted.
+        report_within_ms: if it is metered, how long the worker may delay the report of its start,
+            in order to send that together with its outcome.
         failed_step: the last attempt of the step whose retry a durable function waits for.
-        retry_for_ms: it is retried for at least so long after its first failure; 0 to count.
+        retry_for_ms: the minimum time to keep retrying after the first failure; 0 to use
+            `attempts_max` instead.
         retry_until_unix_ms: the end of that time; 0 until it has failed.
         first_id: the id that it was enqueued with, if it was moved since.
-        key_filling: internal; tells it from calls whose other values give the same unique key.
-        origins: the stage and the jobs that the child of a durable function stems from, in order.
+        key_filling: internal; detects calls with different values that give the same unique key.
+        origins: for the child of a durable function, its ancestor stage and jobs, in order.
         partition: the date or time, and the source, that its data belongs to; "" for none.
     """
 
@@ -293,7 +295,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
 
     @property
     def has_parent(self) -> bool:
-        """Whether a durable function has enqueued it, and its group keeps its ending for that."""
+        """Whether a durable function enqueued it. Its group keeps the outcome for that parent."""
         return self.group.startswith(FLOW_GROUPS)
 
     @property
@@ -339,7 +341,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
 
 
 class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The ending of a job.
+    """How a job ended: its final state, and its result or error.
 
     Attributes:
         state: DONE, DEAD, CANCELLED or EXPIRED.
@@ -356,15 +358,15 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
         tags: the tags of the job.
         log: the end of the last attempt's output.
         history: the earlier attempts; see Job.
-        args: the arguments as JSON shows them, shortened beyond ARGS_KEPT_BYTES_MAX. None if the
-            job itself is kept, as a dead one is, or if the result leaves no room.
+        args: the arguments as JSON values, shortened if they exceed ARGS_KEPT_BYTES_MAX. None if
+            the result is too large to store them, or if the whole job is kept, as for a dead job.
         limits, group, snoozes: see Job; stored with the arguments.
         journal: the last calls of a durable function.
         pages: for a list that is stored in pages with its pipeline, the number of items of each.
             `result_msgpack` is then NOT_INLINE.
-        unconsumed_signals: the names of the signals that a durable function has left, up to 100.
+        unconsumed_signals: the names of up to 100 signals that a durable function never read.
         skipped: why it has raised `Skip`; "" if it has not.
-        moved_to: the id under which the job goes on, in another queue or with another priority.
+        moved_to: the job's new ID, if it was moved to another queue or priority.
         saved_job: internal; what `coord queue uncancel` needs besides the other fields. It is
             empty if the job was too large, and None unless the job was cancelled on request.
         cause_code: internal; read it with `cause_codes.code_of`.

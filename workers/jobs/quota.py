@@ -18,7 +18,7 @@ _SIZE = re.compile(r"(\d{1,16}(?:\.\d{1,9})?) *(?:([kmgt])(i?))?b?", re.ASCII)
 
 
 class Quota(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """How much a queue or a space may hold of jobs that wait or run; 0 means any amount.
+    """The maximum number and size of unfinished jobs in a queue or space; 0 means no maximum.
 
     Attributes:
         max_jobs: their number.
@@ -67,7 +67,7 @@ class QuotaView:
 
     @property
     def share(self) -> float:
-        """How much is used; 1 is all, and it can be more."""
+        """The fraction of the quota in use. It is 1 when full, and can exceed 1."""
         return Usage(self.jobs, self.size_bytes).share_of(self.quota)
 
     @property

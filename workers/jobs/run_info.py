@@ -34,7 +34,7 @@ RunStatus: TypeAlias = Literal[
 
 
 class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
-    """What one run of a schedule or pipeline is for. It is the same in all its jobs and attempts.
+    """The due time and parameters of a schedule or pipeline run, shared by all its jobs.
 
     Attributes:
         due_unix_ms: the due time, without jitter; see `due`.

@@ -10,7 +10,7 @@ from coord.errors import ErrorCode, error_from
 
 
 class State(Enum):
-    """The state of a job: the place of its key, or the state in its ending."""
+    """The state of a job."""
 
     LATER = "later"  #: waits for a time
     PARKED = "parked"  #: waits for a limit, or for a worker that can run it
@@ -24,7 +24,7 @@ class State(Enum):
 
     @property
     def label(self) -> str:
-        """Its name for people; `State(label)` is the state again."""
+        """The display name. `State(label)` converts it back to the state."""
         return "running" if self is State.HELD else self.value
 
     @classmethod

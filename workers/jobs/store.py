@@ -76,24 +76,27 @@ class JobStore:
         quota_wait: Duration | None = None,
         quota_wait_ms: int = 0,
     ) -> JobId:
-        """Enqueue one job in one transaction; the first after its queue has got a limit takes two.
+        """Enqueue one job in one transaction.
+
+        The first enqueue after a limit was set on the queue needs two transactions.
 
         Args:
             queue: the name of the queue, which need not exist yet.
             job: the job; the caller must set its `created_unix_ms`.
             priority: 0 to 9; a higher one runs sooner.
             when_taken: what to do if its unique key is taken.
-            max_wait: with `DEBOUNCE`, the job is due at the latest so long after the first of
-                the calls it stands for; 0 for no maximum.
+            max_wait: with `DEBOUNCE`, the maximum time from the first call until the job is due; 0
+                for no maximum.
             quota_wait: how long to wait for room in a full quota, or in a full cluster.
 
         Returns:
-            The id of the job; with `KEEP` or `DEBOUNCE`, maybe that of the job that has the key.
+            The job ID. With `KEEP` or `DEBOUNCE`, this can be the ID of an existing job.
 
         Raises:
-            DuplicateJob: the unique key is taken; with `REPLACE`, by a job that runs or has ended;
-                with `DEBOUNCE`, by such a job that was enqueued with another policy; with `KEEP`,
-                by a job that is cancelled but still runs.
+            DuplicateJob: another job holds the unique key. With `REPLACE`, this is raised only if
+                that job is running or has ended. With `DEBOUNCE`, that job must also have been
+                enqueued with another policy. With `KEEP`, it is raised only if that job is
+                cancelled but still running.
             QuotaExceeded: a quota has no room for it.
             Misuse: the name of the queue or the priority is invalid, or the job cannot be encoded.
             MaybeDone: the job may have been enqueued; see the module.
@@ -110,8 +113,8 @@ class JobStore:
     async def enqueue_many(self, news: Iterable[NewJob]) -> list[JobId]:
         """Enqueue jobs in order, about a thousand per transaction.
 
-        Each transaction is carried out completely or not at all. If one raises, the jobs of earlier
-        ones remain enqueued, and a note of the error (`__notes__`) has their number.
+        Each transaction is atomic. If one fails, the jobs from earlier transactions remain
+        enqueued. A note on the exception (`__notes__`) says how many there are.
 
         Returns:
             The ids, in the order given.
@@ -119,13 +122,14 @@ class JobStore:
         Raises:
             DuplicateJob: the unique key of a job is taken, as for `enqueue`; no job of the
                 same transaction was enqueued.
-            Contended: a batch gate has waited for the end of other such calls for a minute.
+            Contended: a batch gate blocked this call for a minute, while it waited for other
+                `enqueue_many` calls to finish.
             QuotaExceeded, Misuse, MaybeDone: as for `enqueue`.
         """
         return await enqueue.enqueue_many(self.site, news)
 
     async def find(self, job_id: JobId | str) -> JobStatus | None:
-        """Return a job as it is now; None if it is unknown, or no longer known."""
+        """Return a job's current status; None if it does not exist, or its result has expired."""
         try:
             found = await lookup.find(self.site, await resolved(self.site, job_id))
         except UnknownJob:
@@ -135,13 +139,13 @@ class JobStore:
         return found
 
     async def wait(self, job_id: JobId | str) -> JobOutcome:
-        """Wait until a job has ended, with a watch, and return its ending.
+        """Wait for a job to end, without polling, and return its outcome.
 
-        Any number of waits is cheap: they share reads, and jobs of one transaction a watch.
+        Concurrent waits are cheap. They share reads, and jobs from one transaction share a watch.
 
         Raises:
-            UnknownJob: the job is unknown, or no longer known.
-            NotKept: the ending of this job is not stored, so nobody can wait for it.
+            UnknownJob: the job does not exist, or its result has expired.
+            NotKept: this job does not store its outcome, so you cannot wait for it.
         """
         ending = await self._wait(await resolved(self.site, job_id))
         return await self.wait(ending.moved_to) if ending.moved_to else ending
@@ -163,10 +167,10 @@ class JobStore:
         *,
         timeout: Duration | None = None,
     ) -> AsyncGenerator[list[Told], None]:
-        """Wait for many jobs; yield their endings in batches, as they become known.
+        """Wait for many jobs, and yield their outcomes in batches as they become available.
 
-        Jobs that have already ended cost one read per several hundred. The others share a watch
-        as far as they were enqueued together.
+        One read covers several hundred finished jobs. Unfinished jobs share a watch if they were
+        enqueued together.
 
         Args:
             job_ids: the jobs.
@@ -178,7 +182,7 @@ class JobStore:
             or a TimeoutError. Each job is returned once.
 
         Raises:
-            CoordError: during the iteration, if the cluster cannot be asked.
+            CoordError: during the iteration, if a request to the cluster fails.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
         given = [each if is_row_id(each) else parsed(each) for each in job_ids]
@@ -207,7 +211,7 @@ class JobStore:
     async def cancel(
         self, job_id: JobId | str, reason: str = "", *, now: bool = False, by: str = ""
     ) -> State:
-        """Cancel a job: at once if it waits, by a stored request to its worker if it runs.
+        """Cancel a waiting job immediately, or store a request for a running job to stop.
 
         A durable function that has started is woken, and undoes its work first.
 
@@ -222,7 +226,7 @@ class JobStore:
             had already ended.
 
         Raises:
-            UnknownJob: the job is unknown, or no longer known.
+            UnknownJob: the job does not exist, or its result has expired.
         """
         return await cancellation.cancel(
             self.site, await resolved(self.site, job_id), reason, now, by
@@ -237,31 +241,31 @@ class JobStore:
         priority: int | None = None,
         by: str = "",
     ) -> JobId:
-        """Give a waiting job another queue or priority, and return the id that contains those.
+        """Change the queue or priority of a waiting job, and return its new ID.
 
-        It keeps its age, attempts, checkpoint, due time and unique key. Its first id stays its
-        `ctx.id`, and each of its ids leads to it for as long as it or its result is kept. For `by`,
+        The job keeps its age, attempts, checkpoint, due time and unique key. `ctx.id` is still the
+        original ID. All of its IDs work for as long as the job or its result is stored. For `by`,
         see `cancel`.
 
         Raises:
-            UnknownJob: the job is unknown, or no longer known.
-            Refused: nothing was done, because the job does not wait, `bind_queues` or its unique
-                key keeps it from that queue, or its id is part of other work: a group, pipeline,
-                schedule, durable function, order or debounced key.
+            UnknownJob: the job does not exist, or its result has expired.
+            Refused: the job is not waiting, or `bind_queues` or its unique key does not allow that
+                queue. Also raised if a group, pipeline, schedule, durable function, order key or
+                debounce key refers to its ID. Nothing was changed.
         """
         return await moves.move(self.site, await resolved(self.site, job_id), queue, priority)
 
     @recorded("job")
     async def wake(self, job_id: JobId | str, *, by: str = "") -> State:
-        """Let a job that waits for a time go on now. If it runs, its next snooze ends at once.
+        """Make a delayed job ready now. If it is running, its next snooze ends immediately.
 
-        A durable function is replayed; its sleeps keep their ends. For `by`, see `cancel`.
+        A durable function is replayed, but its sleeps are not shortened. For `by`, see `cancel`.
 
         Returns:
             READY if it was woken, else its state.
 
         Raises:
-            UnknownJob: the job is unknown, or no longer known.
+            UnknownJob: the job does not exist, or its result has expired.
         """
         return await wakeup.wake(self.site, await resolved(self.site, job_id), by)
 
@@ -288,9 +292,9 @@ class JobStore:
                 succeeds without being sent, even if the job has ended.
 
         Raises:
-            UnknownJob: the job is unknown, or no longer known.
+            UnknownJob: the job does not exist, or its result has expired.
             Refused: it has ended and is not dead, or 10,000 signals already wait for it.
-            Misuse: the name is invalid, or the value cannot be kept.
+            Misuse: the name is invalid, or the value cannot be stored.
             MaybeDone: it may have been sent; a repetition is safe only with an idempotency key.
         """
         stored = await signals.encode_signal(name, value, self._seal)
@@ -308,15 +312,17 @@ class JobStore:
         by: str = "",
         idempotency_key: str | None = None,
     ) -> JobId:
-        """Signal the durable function with the unique key of `new`; without one, enqueue that too.
+        """Signal the durable job that holds the unique key of `new`, or start it if none does.
 
-        Job and signal are stored in one transaction. A dead function gets the signal, for its
-        retry. If a function that was already running returns without consuming the signal, that is
-        sent again in the same way. The other arguments are those of `signal`; an idempotency key
-        holds for all jobs with this unique key.
+        The job and the signal are stored in one transaction. If the job is dead, the signal is kept
+        for its retry. If an already running function returns without reading the signal, the signal
+        is sent again in the same way, which can start a new job.
+
+        The other arguments are the same as for `signal`. An idempotency key applies to all jobs
+        with this unique key.
 
         Returns:
-            The job that has got the signal.
+            The job that received the signal.
 
         Raises:
             Refused: a finished job still has the key for its window, or 10,000 signals already
@@ -331,23 +337,26 @@ class JobStore:
     async def replay(
         self, job_id: JobId | str, *, by: str = "", undo: bool = False, force: bool = False
     ) -> None:
-        """Return a dead job to its old place in the queue, with its attempts counted from 0.
+        """Retry a dead job, at its original position in the queue and with its attempts reset.
 
         A durable function continues where it has failed or is suspended. With `undo`, it runs its
         planned undos instead, and ends as cancelled. For `by`, see `cancel`.
 
-        A job of a schedule needs `force` if that is paused or removed, if its arguments were
-        corrected since, if its due time was moved, run again or marked as done, or if the job's
-        time to expire has passed. Without `force` it keeps that time, unless it is durable.
-        A child needs `force` if its parent or stage has since started anew.
-        The job of a stage repairs its pipeline instead, with the warnings of `PipelineStore.retry`.
+        A job from a schedule needs `force` if the schedule is paused or removed, or if its
+        arguments have since been corrected. It also needs `force` if it has expired, or if its
+        scheduled run was moved, run again or marked as done. Without `force`, it keeps its expiry
+        time, unless it is durable.
+
+        A child job needs `force` if its parent or stage has since restarted. For a job in a
+        pipeline stage, this call repairs the pipeline, with the same warnings as
+        `PipelineStore.retry`.
 
         Raises:
-            UnknownJob: the job is unknown, or no longer known.
+            UnknownJob: the job does not exist, or its result has expired.
             NotReplayable: it needs `force`; the message says why.
-            NotReplayable: it is not dead, or its pipeline is stopping, or it is a durable function
-                with a step in doubt or whose unique key another job has now; with `undo`, also if
-                it is no durable function.
+            NotReplayable: the job is not dead, or its pipeline is stopping. For a durable function,
+                also if a step's outcome is unknown, or another job now holds its unique key. With
+                `undo`, also if the job is not durable.
         """
         job_id = await resolved(self.site, job_id)
         if undo:
@@ -372,7 +381,7 @@ class JobStore:
         return await listing.list_jobs(self.site, queue, parse_state(state), limit, after)
 
     def every(self, queue: str, state: State | str) -> AsyncIterator[JobStatus]:
-        """Iterate over a queue's jobs of one state; each page is as of the time when it is read."""
+        """Iterate over a queue's jobs in one state. Pages are read at different times."""
         return listing.every_job(self.site, queue, parse_state(state))
 
     async def counts(self, queue: str) -> dict[State, int]:
@@ -416,12 +425,14 @@ class JobStore:
     ) -> int:
         """Remove all jobs of one state from a queue.
 
-        Waiting jobs are cancelled, with the reason "purged"; if the store has no room for their
-        endings, they become unknown. Dead and ended jobs are deleted completely. A job that changes
-        its state meanwhile is skipped, and with `until_revision` also one that has arrived or
-        changed after that revision. Durable functions do not run their undos; `cancel` them for
-        that. A warning names each removed job that had planned any. It is logged, or passed to
-        `warn` if that is given.
+        Waiting jobs are cancelled with the reason "purged". If the store is too full to record
+        that, they are deleted instead. Dead and finished jobs are deleted completely.
+
+        A job whose state changes during the call is skipped. With `until_revision`, jobs that
+        arrived or changed after that revision are skipped too.
+
+        Durable functions do not run their undos; use `cancel` if they should. There is a warning
+        for each removed job that had registered undos. It is passed to `warn`, or else logged.
 
         Returns:
             The number of removed jobs.
@@ -437,8 +448,8 @@ class JobStore:
     ) -> int:
         """Cancel the ready, later and parked jobs of a queue as `purge` does.
 
-        That includes jobs that move between these states during the call. New jobs stay, and so do
-        those that have changed between `until_revision` and the call.
+        This includes jobs that move between these states during the call. It skips new jobs, and
+        jobs that changed between `until_revision` and the call.
 
         Returns:
             The number of cancelled jobs.

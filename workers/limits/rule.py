@@ -39,16 +39,16 @@ _PLACEHOLDER = re.compile(r"\{[^\W\d]\w*\}")
 
 
 class Limit(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True):
-    """The rule of a limit.
+    """A concurrency limit, a rate limit, or both.
 
     Attributes:
-        concurrency: number of jobs that may be ready or running at once; 0 for any number.
-        rate: number of jobs that start per `period`; 0 for any number.
+        concurrency: how many jobs may be ready or running at the same time; 0 for no limit.
+        rate: how many jobs may start per `period`; 0 for no limit.
         period: the period of `rate`.
-        burst: number of jobs that start at once after a quiet time; 0 for what the rate allows in
-            50 ms, but at least 1.
-        cost: the argument, or else the header, that tells how much of the limit a job takes. The
-            other numbers then count these units instead of jobs. "" for one unit each.
+        burst: how many jobs may start together after an idle period. 0 means as many as the rate
+            allows in 50 ms, but at least 1.
+        cost: the name of the argument, or else the header, that holds each job's cost. The other
+            numbers then count cost units instead of jobs. With "", each job costs 1.
     """
 
     concurrency: int = 0
@@ -61,7 +61,7 @@ class Limit(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=Tr
 
     @property
     def burst_max(self) -> int:
-        """How many jobs start at once after a quiet time."""
+        """How many jobs may start together after an idle period."""
         return burst_of(self.rate, self.period_ms, self.burst)
 
     def __str__(self) -> str:
@@ -75,7 +75,7 @@ class Limit(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=Tr
         return ", ".join(parts) or "any number"
 
     def cost_of(self, job: Job) -> int | None:
-        """Return how many units a job takes, rounded up to at least 1; None if it does not say."""
+        """Return a job's cost, rounded up and at least 1; None if it has no readable cost."""
         return units_of(job, self.cost)
 
 

@@ -55,7 +55,7 @@ log = logging.getLogger("coord.workers")
 
 @frozen
 class LimitView:
-    """One limit.
+    """A limit with its current usage.
 
     Attributes:
         name: its name.
@@ -66,7 +66,7 @@ class LimitView:
         waiting_count: number of jobs that wait for it.
         waiting: the entries of the first of these, in order.
         set_user: the user who set its rule; "" if unknown.
-        pattern: the pattern from which it has its rule, such as "tenant.*"; "" if from none.
+        pattern: the pattern that supplies its rule, such as "tenant.*"; "" if there is none.
         is_paused: whether a job has paused it.
         units: how much the admitted jobs cost together; None unless its rule has a cost.
     """
@@ -85,7 +85,7 @@ class LimitView:
 
     @property
     def room(self) -> int | None:
-        """How many more jobs it admits now, or units with a cost; None for any number."""
+        """How many more jobs, or cost units, the limit allows now; None if it is unlimited."""
         used = self.admitted if self.units is None else self.units
         return 0 if self.is_paused else room_of(self.rule, used, self.bucket)
 
@@ -348,17 +348,17 @@ class LimitStore:
 
     @recorded("limit")
     async def set(self, name: str, rule: Limit) -> None:
-        """Set the rule of a limit; it takes effect at once.
+        """Set the rule of a limit. It takes effect immediately.
 
-        A limit named "queue.Q" applies to the whole queue Q: its ready jobs are parked, and its
-        running ones are not counted, which a warning says. If a limit is lowered, running jobs
-        continue, and the new number is reached as they end. A new rate starts with a full burst;
-        setting the rule that a limit already has changes nothing.
+        A limit named "queue.Q" applies to the whole queue Q. Jobs that are already ready must wait
+        for the limit. Jobs that are already running are not counted, and a warning is logged.
+
+        If you lower a limit, running jobs continue, so the new number is reached only as they end.
+        A new rate starts with a full burst. Setting the same rule again changes nothing.
 
         Args:
-            name: the name of the limit, as listed or as plain text, or a pattern such as
-                "tenant.*". Each limit that fits a pattern and has no rule of its own then has this
-                rule, and counts its own jobs.
+            name: the name of the limit, with or without escapes, or a pattern such as "tenant.*". A
+                pattern applies separately to each matching limit that has no rule of its own.
             rule: the rule.
 
         Raises:
@@ -396,8 +396,8 @@ class LimitStore:
     async def remove(self, name: str) -> bool:
         """Remove the rule of a limit; its waiting jobs are admitted if their other limits allow it.
 
-        If it fits a pattern, the rule of that applies from now on. A pause that a job has asked for
-        ends too, also if the limit has no rule of its own.
+        If the name matches a pattern, the pattern's rule now applies. This also ends any pause that
+        a job requested, even if the limit has no rule of its own.
 
         Returns:
             Whether it had a rule of its own.
@@ -424,7 +424,7 @@ class LimitStore:
             () if the job is not parked.
 
         Raises:
-            UnknownJob: the text is no id, or that of a row which has no job.
+            UnknownJob: the ID is malformed, or belongs to an outbox row that has no job.
         """
         leases = ExpiryLeases(self._client, self._timer)
         job_id = await resolved(Site(self._client, self._places, self._timer, leases), job_id)

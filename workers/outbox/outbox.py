@@ -56,7 +56,7 @@ class Pending(Generic[R]):
     """A job in an outbox.
 
     Attributes:
-        id: the id of its row. It stands for the job as long as that is known.
+        id: the row ID. You can use it to look up the job for as long as the job is stored.
     """
 
     id: str
@@ -72,19 +72,19 @@ class Pending(Generic[R]):
     ) -> AsyncJobHandle[R]:
         """Enqueue it now if its row was committed, without waiting for the relay.
 
-        It is still enqueued once, however often this is called and whatever the relay does.
+        The job is enqueued only once, even if you repeat this call or the relay also finds the row.
 
         Args:
-            database: where to read the row, on another connection; as for `Relay`. By default, that
-                of the connection to which it was added, if that is of SQLAlchemy, Django, psycopg
-                or a file of SQLite. Others do not tell their database. Their row is left to the
-                relay, for which this waits up to 10 s.
-            read_row: with False, the caller vouches that the row was committed. A commit that has
-                returned does not prove it: a savepoint or a failed statement may have undone it.
+            database: the database to read the row from, on a separate connection; as for `Relay`.
+                By default, this is the database that the row was added to. coord can identify that
+                for SQLAlchemy, Django, psycopg and SQLite files. With other drivers, this call
+                waits up to 10 s for the relay to enqueue the row.
+            read_row: pass False to skip the check that the row was committed. A successful commit
+                is not proof: a savepoint rollback or a failed statement may have removed the row.
 
         Raises:
-            Misuse: no such row was committed; or it has an order key, whose order only the relay
-                can keep. Nothing was enqueued.
+            Misuse: the row was not committed, or it has an order key, so that only the relay may
+                enqueue it. Nothing was enqueued.
             CoordError: it may not be enqueued yet; the relay will do it if the row was committed.
         """
         database = self._source(database, read_row=read_row)
@@ -190,18 +190,19 @@ def _reading() -> Iterator[None]:
 class Outbox:
     """A table from which a `Relay` enqueues jobs of an application.
 
-    A connection is one of sqlite3, psycopg, PyMySQL or a similar driver, one of Django, or a
-    connection or session of SQLAlchemy. Nothing here commits, or needs the cluster, except `find`.
+    The methods accept a Django connection, a SQLAlchemy connection or session, or a connection from
+    sqlite3, psycopg, PyMySQL or a similar driver. They never commit. Only `find` needs the cluster.
     """
 
     def __init__(self, app: App, table: str = TABLE, *, database: Any = None) -> None:
-        """Prepare; nothing is opened.
+        """Create the outbox. This does not open a connection.
 
         Args:
-            app: the application. Those with different spaces can share a table.
-            table: the name of the table, perhaps after a schema and a dot.
-            database: where the table is, as for `Relay`. Every worker that imports this outbox
-                then relays it, and so does the test kit. With None, you run its relay.
+            app: the application. Applications with different spaces can share a table.
+            table: the table name, optionally as "schema.table".
+            database: the database that has the table; as for `Relay`. If you set it, the test kit
+                and every worker that imports this outbox run a relay. With None, you must run a
+                relay yourself.
 
         Raises:
             Misuse: the name of the table is invalid.
@@ -230,7 +231,7 @@ class Outbox:
             await execute_async(connection, statement)
 
     def define_table(self, metadata: Any) -> Any:
-        """Add the table to a `MetaData` of SQLAlchemy, for Alembic and `create_all`; return it."""
+        """Add the table to a SQLAlchemy `MetaData`, for Alembic and `create_all`; return it."""
         from sqlalchemy import event
 
         if (table := metadata.tables.get(self.table.name)) is None:
@@ -241,11 +242,12 @@ class Outbox:
     def add(self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
         """Add a job to the transaction of a connection. Delays count from now.
 
-        `row_id` is for callers that need the id beforehand: `uuid4().hex`, as by default.
+        If you need the ID before this call, pass `row_id=uuid4().hex`. By default, one is
+        generated.
 
         Raises:
-            Misuse: the job could never be enqueued, this is no blocking connection, or the body of
-                a durable function is calling; nothing was written.
+            Misuse: the job is invalid, the connection is not a synchronous connection, or a durable
+                function called this outside a step. Nothing was written.
             Exception: whatever a hook or the database raises.
         """
         refuse_in_body("this row of an outbox")

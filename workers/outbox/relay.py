@@ -55,8 +55,8 @@ class Waiting:
 class Relay:
     """Enqueues the rows of an outbox, and deletes them. Any number may run at the same time.
 
-    In a `with` block, it runs in a thread. While the application is in a test kit, that takes the
-    rows instead, whenever it runs.
+    Use it as a context manager to run it in a background thread. While a test kit is active, the
+    kit relays the rows instead, each time it runs jobs.
 
     Attributes:
         relayed: the number of rows that it has deleted.
@@ -73,16 +73,17 @@ class Relay:
         receipts_ms: int = DAY_MS,
         timeout: Duration | None = None,
     ) -> None:
-        """Prepare; nothing is opened.
+        """Create the relay. This does not open a connection.
 
         Args:
             outbox: the application and the table.
             database: a URL such as "postgresql://host/shop", "mysql://…", "sqlite:///shop.db" or
                 "django:ALIAS"; a URL or engine of SQLAlchemy, also an async one; or a function that
                 returns a new blocking connection. None: the database that the outbox names.
-            every: the pause after finding no row, or after an error. A database cannot tell of a
-                commit without slowing all commits down.
-            receipts: for so long after its deletion, a restored row is not enqueued again.
+            every: how long to wait after finding no rows, or after an error. The relay polls,
+                because database notifications would slow down all commits.
+            receipts: how long to remember a deleted row. If a database restore brings the row back
+                within this time, it is not enqueued again.
             timeout: how long connecting and each statement may take; by default 10 s. After twice
                 that time without a statement, the server ends the relay's transaction.
 
@@ -118,7 +119,8 @@ class Relay:
         """Enqueue all rows that are there now, and return their number.
 
         Raises:
-            Exception: the database or the cluster has failed; rows remain, and are enqueued once.
+            Exception: the database or the cluster failed. The remaining rows stay in the table, and
+                no row is enqueued twice.
         """
         before = self.relayed
         try:
@@ -161,13 +163,13 @@ class Relay:
         self._thread = None
 
     def wake(self) -> None:
-        """Let `run` look now, as after a commit."""
+        """Make `run` check for rows immediately, for example after a commit."""
         self._woken.set()
         if (kit := self._app._kit_outboxes) is not None:
             kit.wake()
 
     def stop(self) -> None:
-        """Let `run` return after the present batch, or within seconds if that does not go on."""
+        """Make `run` return after the current batch, or within seconds if that is stalled."""
         with suppress(InvalidStateError):  # it was stopped before
             self._stopping.set_result(None)
         self._hurry()
@@ -178,7 +180,7 @@ class Relay:
         self._alone(self._outbox.create_table)
 
     def waiting(self) -> list[Waiting]:
-        """Return what is in the table, by reason; rows of other spaces only if they are late."""
+        """Summarize the waiting rows by reason. Rows of other spaces count only if overdue."""
         rows = self._alone(lambda each: execute(each, self._table.summary, [self._space]))
         now_s = time.time()
         return [

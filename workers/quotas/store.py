@@ -32,7 +32,7 @@ class QuotaStore:
 
     @recorded("quota")
     async def set(self, name: str, quota: Quota) -> None:
-        """Set or replace a quota. Producers follow it within a second, and no job is removed.
+        """Set or replace a quota. It takes effect within a second, and removes no jobs.
 
         Args:
             name: "queue.Q" for the queue Q, or "space" for all queues together.
@@ -40,7 +40,7 @@ class QuotaStore:
 
         Raises:
             Misuse: the name or the quota is invalid.
-            Refused: it has `max_bytes`, and the member that answers is too old to tell sizes.
+            Refused: the quota has `max_bytes`, but the member's coord version cannot report sizes.
         """
         if not collect(self._kind.definition(name, quota)):
             move = await self._kind.write(name, None, quota, by="", why="")
@@ -56,6 +56,6 @@ class QuotaStore:
         return reply.succeeded
 
     async def list(self) -> Sequence[QuotaView]:
-        """Return the quotas with their usage, by name; not those of queues the user cannot read."""
+        """Return the quotas and their usage by name, except for queues the user cannot read."""
         quotas, _ = await read_quotas(self._client, self._places)
         return await read_views(self._client, self._places, quotas)

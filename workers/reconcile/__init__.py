@@ -1,4 +1,4 @@
-"""Lets a source, such as a program or a file, share schedules, gates and limits with people.
+"""Merges the schedules, gates and limits that a program or file declares with manual edits.
 
 merge       the three-way merge of what was declared, is stored, and is declared now (no I/O)
 kind        what schedules, gates and limits each provide for it, and the record of a declaration

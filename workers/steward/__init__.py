@@ -1,7 +1,7 @@
 """The steward: the elected worker that does the cluster-wide background work, as chores.
 
 steward      the election, and running the chores during a term
-chore        what chores are built from, also those of limits, gates, pipelines and schedules
+chore        shared parts of all chores, including those for limits, gates, pipelines and schedules
 due, spawns  the chores for due times and for pending spawns
 receipts     the chore that keeps the ids of outbox rows valid
 """

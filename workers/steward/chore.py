@@ -43,13 +43,14 @@ class Office(Protocol):
 
 @frozen
 class Tenure:
-    """The time for which one worker is the steward.
+    """The period during which one worker is the steward.
 
     Attributes:
         client: connection to the store.
         places: the keys of the space.
         office: the leadership, won in an election.
-        lost: set when it has ended, as far as this process knows; only the guard is certain.
+        lost: set when this process learns that it is no longer the steward. That can be late, so
+            use `guard()` to protect writes.
     """
 
     client: JobClient
@@ -76,9 +77,8 @@ class Chore(Protocol):
     async def run(self, tenure: Tenure) -> None:
         """Do the work until cancelled at the end of the term.
 
-        Any exception is logged, and the chore is run again after a pause. A chore keeps no state
-        that it could not read from the store again. If it returns, it has nothing more to do in
-        this term.
+        If this raises an exception, the steward logs it and runs the chore again after a pause.
+        Keep all state in the store. If this returns, it is not called again in this term.
         """
         ...
 

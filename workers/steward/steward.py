@@ -34,7 +34,7 @@ log = structlog.get_logger("steward")
 
 
 class Steward:
-    """A candidate for the office of steward, under the session of its process."""
+    """Takes part in the steward election, and runs the chores while it is elected."""
 
     def __init__(
         self,
@@ -47,15 +47,15 @@ class Steward:
         *,
         office: Literal["steward", "waker"] = "steward",
     ) -> None:
-        """Prepare; nothing is sent.
+        """Create the candidate. This does not contact the cluster.
 
         Args:
             client: connection to the store.
-            session: the session under which the office is held.
+            session: the session that holds the leadership.
             places: the keys of the space.
             timer: the clock for pauses.
-            chores: the work to do while in office.
-            name: name of this process, for people.
+            chores: the background tasks to run while elected.
+            name: the display name of this process.
             office: which election to stand in.
         """
         self._client = client

@@ -1,4 +1,4 @@
-"""What applications test their jobs with; coord's own simulators are in `coord.simulation`.
+"""Tools for testing an application's jobs. coord's own simulators are in `coord.simulation`.
 
 kit                          the test kit: no processes, no cluster, a controlled clock
 kit_world                    its store, worker, steward and relays; the other `kit_*` are its parts

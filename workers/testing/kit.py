@@ -77,10 +77,10 @@ class _Common:
             app: the application, which uses the kit while that is entered.
             start: the initial time in ISO 8601 format, in UTC unless it has an offset.
             patience: how long, in real time, a coroutine may wait for something outside the kit.
-            check_flows: whether to check that durable functions do the same at each replay. Each
-                one that returns is then replayed once more.
-            check_failures: whether leaving the kit raises `UnnoticedFailure` if a job has failed
-                and the test has not read its state or result since. If not, that is logged.
+            check_flows: whether to check that durable functions are deterministic. Each function is
+                then replayed once more after it returns.
+            check_failures: raise `UnnoticedFailure` on exit if a job failed and the test did not
+                read its state or result afterwards. With False, the failure is only logged.
             eager: whether enqueuing, and sending a signal, also run everything that can run.
         """
         self._app = app
@@ -135,7 +135,7 @@ class _Common:
         return PipelineStore(client, places, timer, app.before_start, app.codecs)
 
     def fail_next(self, name: str, error: BaseException, times: int = 1) -> None:
-        """Let the next attempts of a job function raise an error instead of running.
+        """Make the next attempts of a job function raise an error instead of running.
 
         Args:
             name: the name of the job function.
@@ -161,7 +161,7 @@ class _Common:
 
 
 class Kit(_Common):
-    """A test kit for an application, for tests without an event loop.
+    """Runs an application's jobs inside a synchronous test, with a simulated clock.
 
     While it is entered, all blocking methods of the application and its handles use the kit.
     Methods that wait, such as `handle.result()`, first run everything that can run.
@@ -191,12 +191,12 @@ class Kit(_Common):
     def run(self) -> None:
         """Run everything that can run now, including the jobs that result from it.
 
-        That includes the committed rows of each outbox that names its database, or whose relay is
-        started. An error of that database is raised here.
+        This includes the committed rows of each outbox that has a `database` or a started relay.
+        Database errors are raised to the caller.
 
         Raises:
             StillRunning: a coroutine job is waiting, and nothing has happened for `patience_s`.
-            NotDeterministic: a durable function would not do the same at each replay.
+            NotDeterministic: a durable function would behave differently on a replay.
         """
         self._driver.drive(self._world.run())
 
@@ -210,7 +210,7 @@ class Kit(_Common):
         seconds: float = 0,
         ms: int = 0,
     ) -> None:
-        """Let time pass, and run everything that falls due: retries, schedules, leases.
+        """Advance the clock, and process the retries, schedules and leases that become due.
 
         Raises:
             StillRunning: as for `run`.
@@ -270,8 +270,8 @@ class Kit(_Common):
 class AsyncKit(_Common):
     """The kit for tests with an event loop; functions other than coroutines run in threads.
 
-    As in `Kit`, methods that wait first run everything that can run. While the test has other
-    tasks, which may yet let time pass, `Stuck` is raised only after `patience`.
+    As in `Kit`, methods that wait first run everything that can run. If the test has other tasks,
+    they could still advance the clock, so `Stuck` is raised only after `patience`.
     """
 
     async def __aenter__(self) -> Self:

@@ -21,7 +21,7 @@ E = TypeVar("E", bound=BaseException)
 
 
 class UnnoticedFailure(AssertionError):
-    """A job has failed, and the test has not looked at it; the notes have the tracebacks."""
+    """A job failed, and the test did not check it. The exception's notes have the tracebacks."""
 
 
 @frozen

@@ -38,7 +38,10 @@ _SHARED_RANDOM: object = random.random.__self__  # type: ignore[attr-defined]
 
 
 class NotDeterministic(AssertionError):
-    """A durable function would not do the same at each replay, or is suspended; names the line."""
+    """A durable function would behave differently on a replay, or is suspended.
+
+    The message gives the source line.
+    """
 
 
 class FlowInspector:

@@ -47,11 +47,14 @@ _is_answered = ContextVar("whether the world runs for this task", default=False)
 
 
 class StillRunning(AssertionError):
-    """A job is still running although nothing happens any more."""
+    """A job is still running, but nothing has happened for the kit's `patience`."""
 
 
 class Stuck(TimeoutError):
-    """The awaited result needs time to pass, or will never come; failed jobs are named."""
+    """The result cannot arrive until the clock advances, or will never arrive.
+
+    The message lists any failed jobs.
+    """
 
 
 class KitWorld:

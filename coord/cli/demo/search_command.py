@@ -36,9 +36,9 @@ def search(place: Path, words: tuple[str, ...], limit: int, form: str) -> int:
 
     Lists the files that contain all WORDS, using the index from `coord demo index --keep DIR`.
 
-    Prints the file, the number of its best line, and that line; the best match first. Case, accents
-    and full-width forms are ignored. Words in quotes must be adjacent. The exit code is 1 if
-    nothing was found.
+    For each file, prints the path and the best matching line with its number. The best file comes
+    first. Case, accents and full-width forms are ignored. Words in quotes must be adjacent. The
+    exit code is 1 if nothing was found.
 
     \b
     Example:

@@ -80,8 +80,8 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
 
     Prints its state, arguments, attempts, progress and result.
 
-    For a durable function also its journal, and what it waits for. With the application, its
-    codecs decode arguments, result and errors.
+    For a durable function, also prints its journal and what it is waiting for. Pass -A to decode
+    encrypted or compressed arguments, results and errors.
 
     \b
     Example:
@@ -139,8 +139,8 @@ async def cancel(
 
     Waiting jobs are cancelled immediately. For a running job, coord asks its worker to stop it.
 
-    Prints each id with its state: cancelled, running (its worker was asked to stop it), or its
-    earlier final state. A durable function first undoes its work.
+    Prints each ID and its state: cancelled, running (the worker was asked to stop it), or the final
+    state of a job that had already ended. A durable function runs its undos before it ends.
 
     \b
     Example:
@@ -181,7 +181,7 @@ async def retry(
     A durable function continues at the step that failed; its finished steps are not repeated,
     unless they were undone. Deploy the fix first.
 
-    For all dead jobs of a queue see `coord queue replay`.
+    To retry all dead jobs in a queue, use `coord queue replay`.
 
     \b
     Example:
@@ -205,8 +205,8 @@ async def delete(store: JobStore, form: Format, job_ids: Sequence[JobId], yes: b
 
     Later jobs with the same order key can then run.
 
-    If one of them is not dead, none is deleted. For a job that has not ended see
-    `coord job cancel`, and for all jobs of a state `coord queue purge`.
+    If any of the jobs is not dead, nothing is deleted. To stop an unfinished job, use `coord job
+    cancel`. To remove all jobs in one state, use `coord queue purge`.
 
     \b
     Example:

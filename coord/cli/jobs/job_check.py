@@ -60,15 +60,18 @@ async def check(
 
     Replays the jobs against the code given with -A. Run this before you deploy.
 
-    It checks QUEUE or all queues. No step runs, and nothing is written. The bodies do run, so give
-    the command the settings of the new workers.
+    Checks QUEUE, or all queues. No steps run, and nothing is written. The code outside steps does
+    run, so use the same settings as the new workers.
 
-    A job continues, is suspended, fails with an exception, or is stranded because the code has no
-    function that would take it. If it depends on the result of an added call, the check goes on
-    with None for that. A stored signal that no wait can read counts as a suspension. So does a
-    cancellation that could not undo the job, which is tried for each. Dead jobs are checked as if
-    they were retried. The exit code is 0 if all jobs continue, else 1; a dead job that fails again
-    does not count.
+    The command reports whether each job would continue, be suspended, fail with an exception, or be
+    stranded. Stranded means that no function in the new code accepts the job.
+
+    If the code needs the result of a newly added call, the check uses None. A job counts as
+    suspended if no wait can read one of its stored signals, or if cancelling it could not run its
+    undos. Dead jobs are checked as if you had retried them.
+
+    The exit code is 0 if all jobs would continue, and 1 otherwise. A dead job that would fail again
+    does not affect it.
 
     It also lists the calls that `flow.added` would make retroactively. They do not change the exit
     code.

@@ -31,15 +31,16 @@ _UNFINISHED = (State.LATER, State.PARKED, State.READY, State.RUNNING, State.LATE
 @click.option(
     "--unsealed",
     is_flag=True,
-    help="Instead, count the unfinished jobs and the schedules that required encryption refuses.",
+    help="Instead, count the unfinished jobs and schedules that would be rejected if "
+    "you required encryption.",
 )
 @write_out(Format.TABLE)
 @with_job_store
 async def codecs(store: JobStore, form: Format, unsealed: bool = False) -> None:
-    """Count where each codec and each version of a key is still needed.
+    """Show which codecs and key versions are in use.
 
-    Reads all jobs, results, schedules and pipelines of the space. A key that is not listed can be
-    removed, once no outbox has rows from its time.
+    Counts their uses in all jobs, results, schedules and pipelines in the space. You can remove an
+    encryption key that is not listed, once no outbox has rows that were written with it.
 
     \b
     Example:

@@ -25,12 +25,12 @@ from coord.workers.views.flow_text import may_repeat, step_list
 IDEMPOTENCY_KEY = click.option(
     "--idempotency-key",
     metavar="KEY",
-    help="Send no second signal with this name and key for seven days.",
+    help="Ignore further signals with the same name and key for seven days.",
 )
 PLAINTEXT = click.option(
     "--plaintext", is_flag=True, help="Without -A, store VALUE unencrypted in an encrypted job."
 )
-_BY = click.option("--by", default="", help="Who does it. [default: the user]")
+_BY = click.option("--by", default="", help="Name to record for this change. [default: the user]")
 
 
 def typed_value(text: str | None) -> object:
@@ -95,9 +95,11 @@ async def signal(
 
     The function receives it in its next `flow.wait(NAME)`.
 
-    VALUE is JSON, or else text; without one, it is null. The command warns if the function is
-    dead or waits for something else, and the signal is kept. With --known, it refuses a name for
-    which the code in -A has no wait, unless that code computes the name of one.
+    VALUE is parsed as JSON if possible, and is otherwise a string. The default is null.
+
+    If the job is dead or is waiting for something else, the command warns you, and the signal is
+    kept. With --known, it rejects a signal that the code in -A never waits for. This check is
+    skipped if the code computes signal names at run time.
 
     \b
     Example:
@@ -117,9 +119,10 @@ async def signal(
 @write_out()
 @with_job_store
 async def wake(store: JobStore, form: Format, job_ids: Sequence[JobId], by: str) -> None:
-    """Run jobs now that wait for a time. Prints each id with its state.
+    """Run delayed jobs now. Prints each ID and its state.
 
-    A durable function is replayed, and its sleeps keep their ends; to end one, use `answer`.
+    A durable function is replayed, but its sleeps are not shortened. To end a sleep early, use
+    `coord job answer`.
 
     \b
     Example:
@@ -132,7 +135,9 @@ async def wake(store: JobStore, form: Format, job_ids: Sequence[JobId], by: str)
 
 @click.command(name="redo")
 @click.argument("job_id", type=JOB_ID, metavar="ID")
-@click.option("--from", "step", required=True, metavar="STEP", help="As `show` names it.")
+@click.option(
+    "--from", "step", required=True, metavar="STEP", help="The step, as listed by `coord job show`."
+)
 @_BY
 @YES
 @write_out()
@@ -142,8 +147,9 @@ async def redo(store: JobStore, form: Format, job_id: JobId, step: str, by: str,
 
     Discards the records from that step onwards, and continues at that step.
 
-    These steps run again, and nothing is undone. Without a count, STEP is the first of its name.
-    A job that is done runs again under its id, for as long as its result is kept.
+    The discarded steps run again, and no undos run. If STEP has no #number, the first step with
+    that name is used. You can also redo a job that succeeded, as long as its result is stored. It
+    keeps its ID.
 
     \b
     Example:
@@ -180,8 +186,8 @@ async def answer(
 
     Sets the result of a step, wait or sleep. The function continues from there.
 
-    VALUE is JSON, or else text; without one, it is null. Without a count, STEP is the last of its
-    name.
+    VALUE is parsed as JSON if possible, and is otherwise a string. The default is null. If STEP has
+    no #number, the last step with that name is used.
 
     \b
     Example:
@@ -212,7 +218,7 @@ async def _announce_repetition(store: JobStore, job_id: JobId, *, alike: bool, y
 @click.argument("job_id", type=JOB_ID, metavar="ID")
 @click.argument("choice", type=click.Choice(get_args(Choice)))
 @click.option(
-    "--all", "alike", is_flag=True, help="Decide all jobs that are suspended for the same cause."
+    "--all", "alike", is_flag=True, help="Resolve all jobs that are suspended for the same cause."
 )
 @_BY
 @YES
@@ -231,14 +237,17 @@ async def resolve(
 
     `coord job show` explains why the function is suspended and which choices you have.
 
-    If its code has left its journal, `same` gives the call the recorded result. With `new`, the job
-    follows the code: the call runs, or the records that it has missed are passed over. `again`
-    begins a step again that may have had its effect. `drop` drops a signal that cannot be read.
+    If the code no longer matches the job's journal, choose `same` or `new`. `same` gives the
+    changed call its recorded result. `new` follows the new code: it runs the call, or skips the
+    records that the code no longer uses.
+
+    `again` repeats a step that may already have taken effect. `drop` discards a signal that cannot
+    be read.
 
     `new` can repeat completed steps. The command lists them, and on a terminal it asks first.
 
-    With -A, it also decides ahead for the causes that `coord job check` finds with that code.
-    `coord errors` lists the present causes, each with the ID of a sample.
+    With -A, you can also resolve problems that `coord job check` finds in that code, before the
+    jobs are suspended. `coord errors` lists the current causes, each with the ID of an example job.
 
     \b
     Example:

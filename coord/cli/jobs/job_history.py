@@ -31,7 +31,7 @@ from coord.workers.views.flow_text import journal_json, journal_lines, published
     type=click.Choice(get_args(Scope)),
     help="Scope of the key. Default: as declared in -A, else job.",
 )
-@click.option("--queue", help="The queue, for that scope. Default: as declared in -A.")
+@click.option("--queue", help="The queue, if the scope is queue. Default: as declared in -A.")
 @write_out()
 @with_job_store
 async def find(
@@ -41,8 +41,9 @@ async def find(
 
     Prints the ID of the NAME job whose unique key is KEY.
 
-    KEY is the filled-in template: 17 for "{order}". Without such a job, it is the newest durable
-    function that had the key. For encryption or a key per queue, name the application in -A.
+    KEY is the filled-in template, such as 17 for "{order}". If no job holds the key now, prints the
+    newest durable job that held it. If the application uses encryption or per-queue keys, pass it
+    with -A.
 
     \b
     Example:
@@ -89,7 +90,7 @@ async def history(store: JobStore, form: Format, job_id: JobId) -> None:
 @click.option("--wait", is_flag=True, help="Wait until NAME is set.")
 @click.option("--until", metavar="VALUE", help="Wait until NAME has this value: JSON, or text.")
 @click.option(
-    "--max-wait", "wait_ms", type=SECONDS, help="Wait at most so long. Default: no limit."
+    "--max-wait", "wait_ms", type=SECONDS, help="Maximum time to wait. Default: no limit."
 )
 @write_out()
 @with_job_store
@@ -137,7 +138,12 @@ async def state(
 @click.command(name="stream")
 @click.argument("job_id", type=JOB_ID, metavar="ID")
 @click.argument("name", default=DEFAULT_STREAM)
-@click.option("--offset", type=click.IntRange(0), default=0, help="The first item. Default: 0.")
+@click.option(
+    "--offset",
+    type=click.IntRange(0),
+    default=0,
+    help="Offset of the first item to print. Default: 0.",
+)
 @write_out()
 @with_job_store
 async def stream(store: JobStore, form: Format, job_id: JobId, name: str, offset: int) -> None:
@@ -145,8 +151,9 @@ async def stream(store: JobStore, form: Format, job_id: JobId, name: str, offset
 
     Prints what its steps emit until the function ends.
 
-    Texts are printed as they are, one after the other; any other item as a line of JSON. With
-    -w json, each item is a line with its offset. It fails if the job does not succeed.
+    Strings are printed unchanged, with no separator. Other items are printed as one line of JSON
+    each. With -w json, each item is one line that includes its offset. The command fails if the job
+    does not succeed.
 
     \b
     Example:

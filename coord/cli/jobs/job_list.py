@@ -53,7 +53,7 @@ _ENDED = ((State.DEAD,), (State.CANCELLED, State.EXPIRED, State.DONE))
 @click.option(
     "--version",
     type=click.IntRange(1),
-    help="Only durable jobs that this version of their function has started.",
+    help="Only durable jobs that were started by this version of their function.",
 )
 @click.option("--suspended", is_flag=True, help="Only durable jobs that wait for a fix.")
 @click.option("--waits-for", metavar="SIGNAL", help="Only durable jobs that wait for this signal.")
@@ -94,7 +94,8 @@ async def list_(
 
     Running jobs come first and finished jobs last.
 
-    Beyond --limit, the oldest finished jobs are left out first, and dead ones last of those.
+    If there are more jobs than --limit, the oldest finished jobs are omitted first. Among finished
+    jobs, dead jobs are omitted last.
 
     \b
     Example:

@@ -29,8 +29,8 @@ async def logs(
 
     Shows every attempt, oldest first, including one that is still running.
 
-    For each attempt, the end of its log and the cause of its failure are kept. With the
-    application, its codecs decode those of ended attempts.
+    For each attempt, coord stores the last part of the log and the cause of failure. Pass -A to
+    decrypt them for finished attempts.
 
     \b
     Example:

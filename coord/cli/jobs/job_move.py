@@ -21,7 +21,8 @@ async def move(
 ) -> None:
     """Give waiting jobs another queue or priority. Prints their new ids.
 
-    An id contains both. The first id stays the job's `ctx.id`, and still leads to it.
+    A job ID contains the queue and the priority, so the ID changes. The original ID still works,
+    and remains the job's `ctx.id`.
 
     \b
     Example:

@@ -38,8 +38,8 @@ def run(name: str, arguments: Sequence[str], given: str | None, app: str) -> Non
 
     Prints the result. You can use breakpoint() in the job.
 
-    It uses no cluster and no worker, and no time limit, gate or limit applies. The jobs that it
-    enqueues run here too, as far as they are due now. If it fails, the exit code is 1.
+    The command needs no cluster or worker, and ignores time limits, gates and limits. If the job
+    enqueues other jobs that are due now, they run too. The exit code is 1 if the job fails.
 
     \b
     Example:

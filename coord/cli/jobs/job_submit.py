@@ -34,7 +34,8 @@ from coord.workers.jobs.store import JobStore
 @click.option(
     "--signal",
     metavar="NAME[=VALUE]",
-    help="Signal the durable function with this unique key; enqueue it only if there is none.",
+    help="Send this signal to the durable job that holds the unique key. Start the job "
+    "only if none exists.",
 )
 @IDEMPOTENCY_KEY
 @PLAINTEXT
@@ -57,9 +58,9 @@ async def submit(
 ) -> None:
     """Enqueue the job NAME and print its id.
 
-    The arguments are checked against the function, and its declared options are the defaults: by
-    the application in -A, else by what workers have published. For an unknown function, values are
-    JSON if possible, else text.
+    The command validates the arguments and uses the function's declared options as defaults. It
+    finds the declaration in the application in -A, or else in what workers have published. If the
+    function is unknown, values are parsed as JSON if possible, and are otherwise strings.
 
     \b
     Example:

@@ -28,11 +28,13 @@ from coord.workers.outbox.rows import TABLE
 
 @click.group(name="outbox")
 def outbox() -> None:
-    """Enqueue the jobs that programs have added to the transactions of their database.
+    """Manage an outbox and enqueue its jobs.
 
-    DATABASE is a URL, such as postgresql://host/shop, mysql://user@host/shop, sqlite:///shop.db,
-    one of SQLAlchemy, or django:ALIAS. Default: COORD_OUTBOX_DATABASE, else the databases that the
-    outboxes of the application name. Workers relay those by themselves.
+    An outbox is a table in which your application saves jobs as part of its database transactions.
+
+    DATABASE is a URL such as postgresql://host/shop, mysql://user@host/shop or sqlite:///shop.db, a
+    SQLAlchemy URL, or django:ALIAS. The default is COORD_OUTBOX_DATABASE, or else the `database` of
+    each outbox in the application. Workers relay those outboxes automatically.
 
     \b
     Example:
@@ -46,7 +48,8 @@ def _with_relay(command: Callable[..., int]) -> Callable[..., int]:
 
     @click.argument("database", envvar="COORD_OUTBOX_DATABASE", required=False)
     @click.option(
-        "--table", help=f"The table of the outbox. Default: {TABLE}, or without DATABASE all."
+        "--table",
+        help=f"The outbox table. Default: {TABLE}, or all outbox tables if you omit DATABASE.",
     )
     @click.option(
         "--database-timeout",
@@ -55,7 +58,7 @@ def _with_relay(command: Callable[..., int]) -> Callable[..., int]:
         envvar="COORD_OUTBOX_TIMEOUT",
         show_default=True,
         show_envvar=True,
-        help="Seconds that connecting and each statement may take.",
+        help="Timeout in seconds for connecting and for each statement.",
     )
     @click.option("--space", help="Job space. Default: the application's.")
     @click.option(
@@ -98,7 +101,7 @@ def _outboxes(app: App, database: str | None, table: str | None) -> list[Outbox]
 @outbox.command(name="create")
 @_with_relay
 def create(relays: list[Relay]) -> int:
-    """Create the table in DATABASE, or bring an existing one up to date.
+    """Create or update the outbox table in DATABASE.
 
     \b
     Example:
@@ -110,14 +113,18 @@ def create(relays: list[Relay]) -> int:
 
 
 @outbox.command(name="relay")
-@click.option("--once", is_flag=True, help="Try all present rows, also those set aside, and end.")
+@click.option(
+    "--once",
+    is_flag=True,
+    help="Try all current rows, including those set aside after an error, and exit.",
+)
 @click.option(
     "--every",
     "every_s",
     type=click.FloatRange(0.01, 3600),
     default=1.0,
     show_default=True,
-    help="Seconds between looks at an empty table.",
+    help="Seconds between checks while the table is empty.",
 )
 @click.option("--parent-pid", type=int, hidden=True)
 @_with_relay
@@ -126,7 +133,8 @@ def relay_(relays: list[Relay], once: bool, parent_pid: int | None) -> int:
 
     Enqueues and deletes the rows in DATABASE. Runs until SIGTERM or Ctrl-C.
 
-    It outlasts outages of the database and the cluster. Several relays may run at once.
+    The relay keeps retrying while the database or the cluster is down. You can run several relays
+    at the same time.
 
     \b
     Example:
@@ -166,7 +174,9 @@ def _log_handler() -> logging.Handler:
 @write_out(Format.TABLE)
 @_with_relay
 def status(relays: list[Relay], form: Format) -> int:
-    """Count the rows in DATABASE that wait. The exit code is 1 if some were set aside.
+    """Count the waiting rows in DATABASE.
+
+    The exit code is 1 if some rows were set aside because they could not be enqueued.
 
     \b
     Example:

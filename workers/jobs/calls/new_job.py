@@ -20,7 +20,7 @@ class WhenTaken(Enum):
 
     @property
     def prefers_later(self) -> bool:
-        """Whether the later of two calls counts, as long as the job of the first one waits."""
+        """Whether a later call overrides an earlier job that is still waiting."""
         return self in (WhenTaken.REPLACE, WhenTaken.DEBOUNCE)
 
 
@@ -49,7 +49,7 @@ class NewJob(msgspec.Struct, frozen=True):
         note_lease: the lease of the note and the receipts; 0 for none.
         origin: for a pending spawn, where it comes from; not for `enqueue_many`.
         quota_wait_ms: how long to wait for room in a full quota.
-        receipts: prefixes like `note`, which are also written if another job stands for it.
+        receipts: prefixes like `note`. They are also written if the job is deduplicated.
     """
 
     queue: str

@@ -68,20 +68,19 @@ class Unique(_UniqueAliases):
     """A unique key: only one job at a time can have the same key.
 
     Attributes:
-        key: "args" for all arguments; a template of arguments, such as "{user}"; or a function that
-            gets them by name, in plain form, and returns the key.
-        window: the key is taken for so long after enqueuing, even if the job has ended; 0 for
-            until the job has ended.
-        policy: what to do with the next job: "reject" it, "keep" the first, or "replace" the first
-            while it waits. With "debounce", the first gets its arguments and its delay while it
-            waits; once the first has started, the next runs after it.
+        key: "args" to use all arguments, a template such as "{user}", or a function that returns
+            the key. The function gets the arguments by name, converted to built-in types.
+        window: how long the key stays reserved after enqueuing, even if the job has ended. With 0,
+            it is reserved until the job ends.
+        policy: what to do with a second job: "reject" it, "keep" the first job, or "replace" the
+            first job if that is still waiting. With "debounce", a waiting first job takes the new
+            arguments and delay. If the first job has started, the second runs after it.
         scope: whether the key is unique among jobs of the same name, of the same queue, or of the
             whole space.
-        max_wait: with "debounce", the job is due at the latest so long after the first of the
-            calls it stands for; 0 for no maximum.
-        per_run: whether each run of a schedule has the key for itself, so that the job can read
-            `ctx.run`.
-        per_queue: whether each queue has the key for itself, as isolated roles require.
+        max_wait: with "debounce", the maximum time from the first call until the job is due; 0 for
+            no maximum.
+        per_run: use a separate key for each run of a schedule, so that the job can read `ctx.run`.
+        per_queue: use a separate key for each queue. Isolated roles require this.
     """
 
     key: str | Callable[..., str] = ARGS

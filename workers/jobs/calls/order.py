@@ -42,13 +42,13 @@ _FAN_OUT = re.compile(re.escape(ORDER_LIMITS + FAN_OUT_KEYS) + r"([1-9][0-9]{0,6
 
 
 class Order(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """An order key: jobs with the same one run one at a time, in the order of enqueuing.
+    """An order key. Jobs with the same key run one at a time, in the order they were enqueued.
 
     Attributes:
         key: a text, or a template of arguments such as "account.{account}". It is shared by all
             functions and queues of the space.
-        on_dead: what a dead job does to the later ones: "block" them until it is replayed or
-            deleted, or let them "skip" it.
+        on_dead: what happens if the job fails permanently. With "block", later jobs wait until you
+            retry or delete it. With "skip", they continue.
 
     Raises:
         Misuse: a field is invalid.

@@ -1,8 +1,8 @@
-"""The values in the fields of a job. No I/O, and nothing here knows a whole job.
+"""Types and validation for individual job fields. No I/O, and no dependency on `Job`.
 
 names, limit_names, templates  names that users give, and names made from arguments
 partition_names                the date or time, and the source, that a job's data belongs to
-fillings                       tells apart values that give one unique key
+fillings                       detects different values that give the same unique key
 owners                         the durable functions that share a job by its unique key
 headers, zones                 the headers of a job; time zones
 encoded, bad_arguments         arguments that codecs have encoded, or that do not fit

@@ -1,6 +1,6 @@
-"""What programs must know about the workers of a job space.
+"""The formats and functions that the workers of a space support.
 
-format_level  the newest stored format that all living workers know
+format_level  the newest stored format that all live workers know
 functions     the job functions that each of them can run
 holds         keep all workers out of a space, as after a restore
 """

@@ -1,4 +1,4 @@
-"""Each change of a job's state as a transaction to be sent. Begin with `transitions`.
+"""Builds the transaction for each change of a job's state. Start with `transitions`.
 
 transitions, bulk_transitions  the steps of one job; the most frequent ones for many jobs
 attempts, retry_time           count the attempts of a job; turn `retry_for` into attempts

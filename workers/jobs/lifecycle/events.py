@@ -20,7 +20,7 @@ CAUSE_CHARS_MAX = 500  # one transaction can end hundreds of jobs
 
 
 class EventType(StrEnum):
-    """What has happened."""
+    """The type of a `LifecycleEvent`."""
 
     JOB_DONE = "job.done"
     JOB_DEAD = "job.dead"
@@ -35,7 +35,9 @@ class EventType(StrEnum):
 
 
 class LifecycleEvent(msgspec.Struct, frozen=True):
-    """The end of a job or pipeline, or trouble of a schedule or gate; no arguments or result.
+    """Reports the end of a job or pipeline, or a problem with a schedule or gate.
+
+    It contains no arguments or results.
 
     Attributes:
         type: what has happened.

@@ -27,13 +27,13 @@ FIND_JOBS = 128  # in one transaction; each takes eight operations
 
 @frozen
 class JobStatus:
-    """One job at one revision.
+    """The state of a job at the moment it was read.
 
     Attributes:
         id: its id.
         state: its state.
         kv: its key, as read.
-        job: the decoded job; None if only its ending is left, or the value is not a job.
+        job: the decoded job; None if only its outcome is stored, or the value is not a job.
         ending: how it ended; None if it has not.
         worker: the worker that holds it; "" if none does.
         cancel_reason: the reason given when its cancellation was requested; None if it was not.
@@ -78,7 +78,7 @@ class JobStatus:
 
     @property
     def created_unix_ms(self) -> int:
-        """When it was enqueued, by the clock of the program that did."""
+        """When the job was enqueued, by the enqueuing program's clock."""
         known = self.job or self.ending
         return known.created_unix_ms if known else 0
 

@@ -29,7 +29,10 @@ from coord.cli.nodes.console_process import check_installed
     "standard library.",
 )
 @click.option(
-    "--pattern", default="*", show_default=True, help="Pattern for the files of --corpus."
+    "--pattern",
+    default="*",
+    show_default=True,
+    help="Index only the files in --corpus that match this pattern.",
 )
 @click.option(
     "--nodes",
@@ -84,7 +87,7 @@ from coord.cli.nodes.console_process import check_installed
 @click.option(
     "--console",
     is_flag=True,
-    help="Also serve the console for a browser; on a terminal, until Enter is pressed.",
+    help="Also serve the web console. On a terminal, it runs until you press Enter.",
 )
 def index(
     corpus: Path | None,
@@ -102,11 +105,13 @@ def index(
 
     The demo runs on its own cluster.
 
-    This starts nodes, workers and a pipeline. The pipeline scans the corpus and parses it in
-    batches, in a queue with a concurrency limit. When that queue is drained, a gate opens, and the
-    elected builder merges the index and hands it to all workers. Then the corpus changes, and an
-    edited schedule starts a second build, during which the leader and a worker are killed. Both
-    indexes are compared with a direct count. The exit code is 0 only if everything is correct.
+    It starts nodes, workers and a pipeline. The pipeline scans the files and parses them in
+    batches, in a queue with a concurrency limit. When that queue is empty, a gate opens. An elected
+    worker then merges the index and sends it to all workers.
+
+    Next, the files change, and an edited schedule starts a second build. The cluster leader and a
+    worker are killed during that build. Both indexes are checked against a separate word count. The
+    exit code is 0 only if everything is correct.
 
     \b
     Example:

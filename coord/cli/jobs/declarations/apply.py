@@ -29,20 +29,19 @@ NAMES_SHOWN = 10
 def _source_options(command: Callable[..., Any]) -> Callable[..., Any]:
     for option in (
         check_option,
-        click.option(
-            "--overwrite", is_flag=True, help="Also undo the edits of people, except for pauses."
-        ),
+        click.option("--overwrite", is_flag=True, help="Also replace manual edits, except pauses."),
         click.option(
             "--prune/--no-prune",
             default=True,
-            help="Whether to remove what has left the source. Default: remove it.",
+            help="Whether to remove entries that were deleted from the source. Default: "
+            "remove them.",
         ),
         click.option(
             "--source",
             "name",
             metavar="NAME",
-            help="Name of the source. Default: `source` in the file, else the name of the file "
-            "without its extension, or that of the module.",
+            help="Name of the source. Default: `source` in the file, or the file name "
+            "without its extension, or the module name.",
         ),
         click.option("-f", "--file", "named", hidden=True),
         click.argument("file", required=False),
@@ -58,13 +57,18 @@ def _source_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @write_out()
 @with_job_store
 async def apply(store: JobStore, form: Format, checks: bool, yes: bool, **given: Any) -> None:
-    """Add, change and remove schedules, gates, limits and quotas, as a source declares them.
+    """Apply declared schedules, gates, limits and quotas.
 
-    FILE is YAML, TOML or JSON, - for standard input, or module:function. Without it, the source is
-    what the application in -A declares when it is imported. An invalid source changes nothing.
+    Adds, updates and removes entries so that the cluster matches a file or application (the
+    source).
 
-    Only what has changed in the source is changed, so the edits of people stay. Where both have
-    changed the same setting, the edit stays, the rest is applied, and the exit code is 1.
+    FILE is a YAML, TOML or JSON file, - for standard input, or module:function. Without FILE, the
+    command uses the declarations of the application in -A. If the source is invalid, nothing is
+    changed.
+
+    Only settings that changed in the source are updated, so manual edits are kept. If a setting
+    changed in the source and was also edited manually, the manual edit is kept. Everything else is
+    applied, and the exit code is 1.
 
     \b
     Example:
@@ -93,7 +97,9 @@ async def apply(store: JobStore, form: Format, checks: bool, yes: bool, **given:
 @write_out()
 @with_job_store
 async def diff(store: JobStore, form: Format, checks: bool, **given: Any) -> None:
-    """Show what `coord apply` would do, and the edits that it would keep. Nothing is changed.
+    """Show what `coord apply` would change.
+
+    Also lists the manual edits that it would keep. This command changes nothing.
 
     The exit code is 1 if there is something to apply, or a conflict.
 
@@ -112,7 +118,11 @@ async def diff(store: JobStore, form: Format, checks: bool, **given: Any) -> Non
 
 @click.command(name="export")
 @click.argument("file", default="-")
-@click.option("--source", metavar="NAME", help="Only what this source has applied. Default: all.")
+@click.option(
+    "--source",
+    metavar="NAME",
+    help="Export only the entries that this source applied. Default: all.",
+)
 @click.option(
     "-w",
     "--write-out",
@@ -128,8 +138,8 @@ async def export(
 ) -> None:
     """Print or save the stored schedules, gates, limits and quotas as a file for `coord apply`.
 
-    The file has the edits of people, and all arguments as they are stored, including secret ones.
-    It lacks skips and pauses until a time, and warns of each.
+    The file includes manual edits and all stored arguments, even secret ones. It omits skipped runs
+    and pauses that have an end time. The command warns about each omission.
 
     \b
     Example:

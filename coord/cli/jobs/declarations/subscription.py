@@ -58,8 +58,8 @@ async def remove(store: JobStore, handler: str) -> None:
 
     Use this after you delete the handler from the application.
 
-    Its waiting jobs stay. A worker that still declares the handler subscribes again. The exit code
-    is 1 if there is no such subscription.
+    The handler's waiting jobs are not removed. A worker that still declares the handler subscribes
+    again. The exit code is 1 if the subscription does not exist.
 
     \b
     Example:

@@ -12,12 +12,12 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
 
-REASON = click.option("--reason", required=True, help="Why; it is recorded with your name.")
+REASON = click.option("--reason", required=True, help="Reason to record with your name.")
 YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 FORCE_RETRY = click.option(
     "--force",
     is_flag=True,
-    help="Also runs of paused, removed or corrected schedules, and expired or replaced jobs.",
+    help="Include runs of paused, removed or corrected schedules, and expired or replaced jobs.",
 )
 
 

@@ -34,12 +34,13 @@ _COMPOUND = {
             "--order",
             "order_key",
             metavar="KEY",
-            help="Order key, or a template such as account.{id}: its jobs run singly, in order.",
+            help="Order key, or a template such as account.{id}. Jobs with the same key "
+            "run one at a time, in order.",
         ),
         click.option(
             "--on-dead",
             type=click.Choice(["block", "skip"]),
-            help="Whether a dead job blocks the later ones of its order key. Default: block.",
+            help="Whether a dead job blocks later jobs with the same order key. Default: block.",
         ),
     ),
     "unique": (
@@ -59,7 +60,7 @@ _COMPOUND = {
             "--unique-per-queue",
             is_flag=True,
             default=None,
-            help="The queue has the unique key for itself.",
+            help="Use a separate unique key for each queue.",
         ),
         click.option(
             "--when-taken",
@@ -71,7 +72,7 @@ _COMPOUND = {
             "--debounce-max",
             "unique_wait_max_ms",
             type=SECONDS,
-            help="With debounce: the job is due at most so many seconds after the first call.",
+            help="With debounce: maximum seconds from the first call until the job is due.",
         ),
     ),
 }

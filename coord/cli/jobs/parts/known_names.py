@@ -35,8 +35,8 @@ def known_option(command: Callable[..., Any]) -> Callable[..., Any]:
         "--known/--no-known",
         "only_known",
         default=False,
-        help="Refuse unknown names. Default: only if the application in -A is strict; else warn, "
-        "and suggest similar names.",
+        help="Reject unknown names. This is the default if the application in -A is "
+        "strict. Otherwise, the command warns and suggests similar names.",
     )(command)
 
 

@@ -85,7 +85,7 @@ def recovery_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option(
         "--force",
         is_flag=True,
-        help="Also jobs that were running or have expired, and runs of changed schedules.",
+        help="Include jobs that were running or have expired, and runs of changed schedules.",
     )
     @YES
     @write_out()

@@ -24,8 +24,9 @@ NUMBER = click.IntRange(1, NUMBER_MAX)
 def limit() -> None:
     """Limit how many jobs run at once, and how many start per period.
 
-    Applications name the limits of their jobs. In addition, the limit "queue.Q" applies to all jobs
-    of the queue Q. Changes take effect at once, for all workers together.
+    Jobs list their limits by name in the `limits` option. In addition, the limit "queue.Q" applies
+    to all jobs in the queue Q. A limit is shared by all workers, and changes take effect
+    immediately.
 
     \b
     Example:
@@ -59,7 +60,8 @@ def limit() -> None:
     "--cost",
     metavar="NAME",
     default="",
-    help="Count this argument or header of each job, such as its tokens, instead of jobs.",
+    help="Count units, such as tokens, instead of jobs. This argument or header holds "
+    "each job's units.",
 )
 @known_option
 @write_out()
@@ -106,7 +108,7 @@ async def set_(
 async def remove(store: JobStore, name: str) -> None:
     """Remove the limit NAME. Jobs that waited for it can run, if their other limits allow it.
 
-    It also ends a pause that a job has asked for. The exit code is 1 if the limit was neither set
+    This also ends any pause that a job requested. The exit code is 1 if the limit was neither set
     nor paused.
 
     \b
@@ -151,7 +153,7 @@ async def explain(store: JobStore, form: Format, job_id: JobId) -> None:
 
     Prints the state of each of the job's limits.
 
-    The exit code is 1 if it does not wait for a limit.
+    The exit code is 1 if the job is not waiting for a limit.
 
     \b
     Example:

@@ -58,8 +58,9 @@ async def list_(store: JobStore, form: Format, watch: bool) -> None:
 
     Shows each queue's job counts by state, its limit, and why it is closed, if it is.
 
-    "done" includes cancelled and expired jobs whose record is still kept, but not dead jobs.
-    "suspended" are those of the later jobs that are durable functions and wait for a fix.
+    "done" includes cancelled and expired jobs whose record is still stored, but not dead jobs.
+    "suspended" counts durable functions that are waiting for a fix. They are also counted in
+    "later".
 
     \b
     Example:
@@ -129,7 +130,9 @@ async def pause(store: JobStore, name: str, reason: str, only_known: bool) -> No
 @click.argument("name")
 @with_job_store
 async def resume(store: JobStore, name: str) -> None:
-    """Resume a paused queue, and print what else closes it.
+    """Resume a paused queue.
+
+    If the queue is still closed, for example by a gate, prints the reason.
 
     \b
     Example:
@@ -159,9 +162,9 @@ async def purge(store: JobStore, name: str, states: Sequence[str], yes: bool) ->
 
     Cancels waiting jobs, and deletes dead and finished jobs.
 
-    Asks for confirmation with the number of jobs. Running jobs continue; see `coord job cancel`.
-    Durable functions do not run their undos; a warning names those that have planned any.
-    To undo a purge, see `coord queue uncancel`.
+    Shows the number of jobs and asks for confirmation. Running jobs continue; use `coord job
+    cancel` to stop them. Durable functions do not run their undos, and a warning lists the jobs
+    that had registered any. To undo a purge, use `coord queue uncancel`.
 
     \b
     Example:

@@ -23,10 +23,12 @@ from coord.workers.quotas.store import QuotaStore
 
 @click.group(name="quota")
 def quota() -> None:
-    """Bound the jobs that wait or run, so that one producer cannot fill the cluster.
+    """Cap the number or size of unfinished jobs.
 
-    The quota "queue.Q" counts the jobs of the queue Q, and "space" those of all queues. While one
-    is full, new jobs are refused, or their producer waits.
+    A quota prevents one program from filling the cluster.
+
+    The quota "queue.Q" applies to the queue Q, and "space" applies to all queues together. While a
+    quota is full, new jobs are rejected, or the enqueuing program waits if it uses quota_wait.
 
     \b
     Example:
@@ -38,7 +40,9 @@ def quota() -> None:
 @quota.command(name="set")
 @click.argument("name")
 @click.option("--max-jobs", type=click.IntRange(1), help="Maximum number of jobs.")
-@click.option("--max-bytes", metavar="SIZE", help="Their maximum size, such as 500MB or 2GiB.")
+@click.option(
+    "--max-bytes", metavar="SIZE", help="Maximum total size of the jobs, such as 500MB or 2GiB."
+)
 @known_option
 @write_out()
 @with_job_store
@@ -50,7 +54,7 @@ async def set_(
     max_bytes: str | None,
     only_known: bool,
 ) -> None:
-    """Set or replace the quota NAME. Producers follow it within a second; no job is removed.
+    """Set or replace the quota NAME. It takes effect within a second, and removes no jobs.
 
     \b
     Example:
