@@ -7,9 +7,8 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
-from coord.client.concurrency.greenlets import under_gevent
+from coord.client.concurrency.greenlets import compute_aside, under_gevent
 from coord.client.concurrency.loop_caller import LoopCaller
-from coord.transport.unpatched import start_daemon
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -78,5 +77,5 @@ def in_thread(function: Callable[[], T], *, is_real: bool = False) -> asyncio.Fu
             caller.call_soon(outcome.set_result, result)
 
     context = contextvars.copy_context()
-    start_daemon(lambda: context.run(run), "coord-compute")
+    compute_aside(lambda: context.run(run), "coord-compute")
     return outcome

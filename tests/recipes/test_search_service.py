@@ -244,7 +244,8 @@ def test_through_bad_versions_lost_builders_restarts_and_an_outage(tmp_path):
         site.rebuild("after the outage")
         site.published(8)
         site.all_serve(8, processes=PROCESSES + 1)  # the master that preloads follows too
-    user.result()
+        stop.set()  # before the end of the block kills the servers
+        user.result()
     logging.getLogger(__name__).info("searches: %s", site.searches)
     with guaranteed():
         assert site.searches["answered"] > 0

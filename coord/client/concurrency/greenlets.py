@@ -120,9 +120,9 @@ def start_thread(serve: Callable[[], None]) -> Callable[[], None]:
     return lambda: wait_at(ended)
 
 
-def compute_aside(run: Callable[[], None]) -> None:
+def compute_aside(run: Callable[[], None], name: str = "coord-client") -> None:
     """Run `run` on a new real daemon thread, without waiting for it."""
-    start_daemon(run, "coord-client")
+    start_daemon(run, name)
 
 
 def thread_id() -> int:
