@@ -48,6 +48,7 @@ from coord.workers.schedules.changes.edits import EditContext, tell
 from coord.workers.schedules.changes.edits import site_of as site_of
 from coord.workers.schedules.changes.history import Version, read_history
 from coord.workers.schedules.changes.occurrence_status import read_series, read_status
+from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
     Backfill,
@@ -249,14 +250,12 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
     known, site = await known_schedule(context, name, options.revision), site_of(context)
     schedule, now, overlap = known.schedule, context.timer.now_unix_ms(), options.overlap
     given = _overrides(schedule, options.params or {}, context.codecs)
-    if options.repair and options.due is not None:
-        exact, _ = span(options.due, schedule.rule.zone)
-        options = evolve(options, due=None, occurrence_unix_ms=exact)
     if options.due is None and not options.occurrence_unix_ms:
         return await _decide_for_now(
             context, known, options, Interval(now, Cause.RUN, params=given)
         )
     series = await read_series(site, schedule, known.state, all_runs=True)
+    options = _bound_to_occurrence(options, series)
     firings = series.firings
     guards: Sequence[Compare] = ()
     warnings: list[str] = []
@@ -293,6 +292,15 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
     overlap = overlap or (bool(known.standing) and _waits_for_itself(schedule))
     warnings += await repairs.warnings([fire])
     return _Decided(known, fire, retry, overlap, warnings, guards)
+
+
+def _bound_to_occurrence(options: RunOptions, series: Series) -> RunOptions:
+    """Return the options of a `repair` for `due`, which must not repeat a success."""
+    if options.repair and options.due is not None:
+        exact, _ = span(options.due, series.schedule.rule.zone)
+        if series.runs_of(exact) or series.ledger.mentions(exact):  # else nothing can have sent it
+            return evolve(options, due=None, occurrence_unix_ms=exact)
+    return options
 
 
 async def _decide_for_now(

@@ -51,6 +51,11 @@ class Ledger:
             identity += 1
         return Occurrence(identity, due_unix_ms, due_unix_ms)
 
+    def mentions(self, unix_ms: int) -> bool:
+        """Tell whether a recorded occurrence is or was scheduled at a time."""
+        former = self.former_times.values()
+        return unix_ms in self.by_due or any(unix_ms in times for times in former)
+
     def of_run(self, due_unix_ms: int) -> Occurrence:
         """Return the occurrence of a run with this due time; it may have moved since."""
         identity = self._id_of_run.get(due_unix_ms)
