@@ -230,12 +230,21 @@ def test_an_example_prints_what_it_should_however_often_it_is_run(
         assert (ran.stdout, ran.stderr, ran.returncode) == (PRINTED[name], WARNED.get(name, ""), 0)
 
 
+def _printed_by_release(path: Path) -> str:
+    printed = PRINTED[path.name]
+    if path.name == "26_nightly_etl.py" and "partition=" not in path.read_text():
+        # It waited only for a drained queue, and had no folder for each day.
+        printed = printed.replace("at least 2 jobs done in queue uploads and ", "")
+        return printed.replace("2026-04-02/south.csv", "south.csv")
+    return printed
+
+
 @pytest.mark.parametrize("path", RELEASED, ids=lambda path: f"{path.parts[-3]}-{path.stem}")
 def test_an_example_of_a_release_prints_the_same(path: Path, environment: dict[str, str]) -> None:
     ran = _run(path, environment)
     others = re.sub(r".*: UnitWarning: .*\n  .*\n", "", ran.stderr)
     assert (ran.stdout, others, ran.returncode) == (
-        PRINTED[path.name],
+        _printed_by_release(path),
         WARNED.get(path.name, ""),
         0,
     )
