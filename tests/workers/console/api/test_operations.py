@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -24,7 +23,7 @@ from tests.dates import far_cron, far_day
 from tests.waiting import until
 from tests.workers.console.api.service import SPACE, app, console, running
 from tests.workers.console.conftest import browse, reaching
-from tests.workers.console.test_proxy import DOCS, nginx
+from tests.workers.console.test_proxy import LOCATION, nginx
 
 pytestmark = pytest.mark.integration
 EXAMPLE = Path(__file__).parents[4] / "examples/typescript"
@@ -92,8 +91,7 @@ def queue():
 def proxy(api, tmp_path):
     if not shutil.which("nginx"):
         pytest.skip("needs nginx")
-    (location,) = re.findall(r"```nginx\n(.*?)```", DOCS.read_text(), re.DOTALL)
-    with nginx(tmp_path, location.replace("http://127.0.0.1:7480", api.served.address)) as address:
+    with nginx(tmp_path, LOCATION.replace("http://127.0.0.1:7480", api.served.address)) as address:
         yield f"{address}/coord"
 
 
