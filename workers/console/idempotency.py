@@ -14,7 +14,7 @@ IdempotencyKey = Annotated[
     msgspec.Meta(
         min_length=1,
         max_length=255,
-        description="For 24 hours, a repetition with this key has no further effect.",
+        description="Repeating a request with this key within 24 hours has no effect.",
     ),
 ]
 

@@ -11,8 +11,8 @@ from coord.workers.console.operation import Body
 from coord.workers.jobs.calls.options import OPTIONS, JobOptions
 from coord.workers.schedules.settings import SETTING_TYPES
 
-_DURATION = 'In seconds, or a text such as "500ms" or "2h".'
-_TEXTS = {"at": "In RFC 3339, with an offset.", "key": 'A text, or a template such as "{user}".'}
+_DURATION = 'In seconds, or a string such as "500ms" or "2h".'
+_TEXTS = {"at": "In RFC 3339, with an offset.", "key": 'A string, or a template such as "{user}".'}
 
 
 def _as_body(source: Any, doc: str) -> type:
@@ -54,4 +54,4 @@ Settings = Annotated[
 if TYPE_CHECKING:
     Options = Body
 else:
-    Options = _as_body(JobOptions, "Options that replace those the function is declared with.")
+    Options = _as_body(JobOptions, "Options that override the function's declared options.")

@@ -48,13 +48,13 @@ TOPICS: dict[str, Callable[[Places], bytes]] = {
 
 
 class Notification(msgspec.Struct, frozen=True):
-    """What a page is told.
+    """A change notification for a page.
 
     Attributes:
         number: counts the notifications of a topic.
         lost: why changes cannot be followed; "" if they can.
         log_in: whether the reason is that the user must log in.
-        watch: differs whenever `number` is counted anew, as by another console.
+        watch: changes whenever `number` restarts, for example on another console.
     """
 
     number: int = 0

@@ -14,7 +14,7 @@ from coord.workers.jobs.states import State
 
 
 class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict=True):
-    """A search for jobs. All conditions must hold; empty ones always do.
+    """A search for jobs. A job must match all filters. Empty filters are ignored.
 
     Attributes:
         queue: its queue is one of these.

@@ -45,20 +45,20 @@ def queue_offers(queue: QueueView, revision: int) -> Iterator[Offer]:
             f"/api/v1/queues/{name}/resume",
             question=f"Resume queue {name}?",
             changes=((f"Queue {name}", "paused", "active"),),
-            effect=f"What has waited then starts: {waiting} at present.",
+            effect=f"The waiting jobs will start (currently {waiting}).",
         )
     if dead := queue.counts[State.DEAD]:
         match = {"queue": [name], "state": [State.DEAD.value], "until_revision": revision}
-        subject = f"{jobs_text(dead, 'dead ')} of {name}"
+        subject = f"{jobs_text(dead, 'dead ')} in queue {name}"
         yield Offer(
-            f"Retry {dead} dead",
+            f"Retry {jobs_text(dead, 'dead ')}",
             "/api/v1/bulk/jobs/retry",
             {"match": match},
             f"Retry {subject}?",
             ((jobs_text(dead), "dead", "ready"),),
-            "Each runs again, and repeats what it did before it failed. Finished steps of durable "
-            "functions are not repeated. A run stays dead if its schedule was stopped or corrected "
-            "since, or if it has expired.",
+            "Each job runs again and repeats what it did before it failed. Finished steps of "
+            "durable functions are not repeated. A run stays dead if its schedule was stopped or "
+            "corrected since, or if it has expired.",
             subject=subject,
         )
 
@@ -70,7 +70,7 @@ def retry_offer(pipeline: str, run: Run) -> Offer:
         f"/api/v1/pipelines/{pipeline}/retry",
         question=f"Continue {run.title}?",
         changes=tuple((f"Stage {name}", "failed", "running") for name in run.causes),
-        effect="Its failed jobs run again, and so do stages that have used their failure.",
+        effect="The failed jobs run again, as do stages that ran in response to the failure.",
         subject=run.title,
     )
 
@@ -81,12 +81,12 @@ def make_up_offer(lost: LostDue) -> Offer:
     for_due = {} if lost.is_for_now else {"due": lost.due.isoformat()}
     only_once = {"repair": True} if for_due and schedule.pipeline is None else {}
     return Offer(
-        "Run it late",
+        "Start missed run",
         f"/api/v1/schedules/{schedule.name}/run",
         {"revision": lost.listed.revision, **for_due, **only_once},
-        f"Make up for {schedule.title or schedule.name} of {due}?",
+        f"Start the missed run of {schedule.title or schedule.name} for {due}?",
         ((f"Run of {due}", lost.how, "starts now"),),
-        f"It runs {schedule.runs} once, with the settings that the schedule has now.",
+        f"This runs {schedule.runs} once, with the schedule's current settings.",
         redacted(described_args(schedule.job.args)),
     )
 
@@ -94,11 +94,11 @@ def make_up_offer(lost: LostDue) -> Offer:
 def shut_offer(gate: Gate) -> Offer:
     """Return the offer to shut a gate that is held open."""
     return Offer(
-        "Shut",
+        "Close gate",
         f"/api/v1/gates/{gate.name}/shut",
-        question=f"Shut gate {gate.name}?",
-        changes=((f"Gate {gate.name}", "held open", "opens by its conditions"),),
-        effect="Jobs wait for its conditions again. Running ones go on.",
+        question=f"Close gate {gate.name}?",
+        changes=((f"Gate {gate.name}", "held open", "opens when its conditions are met"),),
+        effect="Jobs wait for the gate's conditions again. Running jobs continue.",
     )
 
 

@@ -14,14 +14,14 @@ FAILURES = {
     400: "The request does not match this description.",
     401: "The token is missing or not valid.",
     403: "The user lacks a permission, or the request comes from another site.",
-    404: "It does not exist, or no longer.",
-    409: "The present state does not allow it.",
-    413: "The body has more than 2 MB.",
+    404: "The resource does not exist, or has been deleted.",
+    409: "The current state does not allow this operation.",
+    413: "The body is larger than 2 MB.",
     415: "The body is not application/json.",
-    422: "A value cannot be used, or the Idempotency-Key belongs to another body.",
-    429: "A quota has no room.",
+    422: "A value is invalid, or the Idempotency-Key was used with a different body.",
+    429: "A quota is full.",
     503: "The cluster is unavailable.",
-    504: "The cluster has not answered; the change may have happened.",
+    504: "The cluster did not respond; the change may have happened.",
 }
 Json = dict[str, Any]
 
@@ -35,7 +35,7 @@ def describe(operations: Iterable[Operation]) -> Json:
         f"Status{status}": {"description": text, "content": schemas.content(Failure)}
         for status, text in FAILURES.items()
     }
-    token = "From `coord token add`. Not needed in a cluster without log-ins."
+    token = "From `coord token add`. Not needed in a cluster without users."
     return {
         "openapi": "3.1.0",
         "info": {"title": "coord", "version": VERSION},

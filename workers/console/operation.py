@@ -34,7 +34,7 @@ WAIT_S_MAX = 50  # proxies usually give up after 60 s
 JsonObject = dict[str, Any]
 Handler = Callable[..., Awaitable[Any]]
 Wait = Annotated[
-    int, msgspec.Meta(ge=0, le=WAIT_S_MAX, description="Seconds to wait for the end, at most.")
+    int, msgspec.Meta(ge=0, le=WAIT_S_MAX, description="Maximum seconds to wait for completion.")
 ]
 After = Annotated[str, msgspec.Meta(description="The `after` of the previous page.")]
 

@@ -125,7 +125,9 @@ class RequestGuard:
         shared = request.cookies.get(csrf_cookie_name(request)) if request.cookies else None
         valid = (self.token, shared or self.token)
         if not any(secrets.compare_digest(given, token.encode()) for token in valid):
-            return f"a change must have the token of GET /api/session in the header {TOKEN_HEADER}"
+            return (
+                f"a change must have the token from GET /api/session in the header {TOKEN_HEADER}"
+            )
         return ""
 
 

@@ -46,7 +46,7 @@ _URL_PART = re.compile(rb"://|[?&][\w.-]+=")
 _IDENTIFIERS = frozenset({"name", "key", "prefix", "after", "condition", "body"})
 """Fields that pages send back, and so must get unchanged."""
 _ESCAPE = re.compile(rb"\\(?:ud[89ab]..\\ud[c-f]..|(ud[89a-f]..)|.)", re.IGNORECASE)
-_LOG_IN = "a log-in is needed; programs send a token of `coord token add` as a bearer token"
+_LOG_IN = "login required; programs must send a bearer token from `coord token add`"
 
 
 class Failure(msgspec.Struct, omit_defaults=True):
@@ -144,7 +144,7 @@ async def read_bytes(request: Request) -> bytes:
         body += chunk
         if len(body) > BODY_BYTES_MAX:
             raise Misuse(
-                f"the body has more than {BODY_BYTES_MAX} bytes", ErrorCode.REQUEST_TOO_LARGE
+                f"the body is larger than {BODY_BYTES_MAX} bytes", ErrorCode.REQUEST_TOO_LARGE
             )
     return body
 

@@ -35,7 +35,7 @@ def listen(address: str, *, allow_remote: bool) -> socket.socket:
     if not allow_remote and not _is_loopback(host):
         raise Misuse(
             f"--listen {address:.200}: other machines can reach this address, and in a cluster "
-            "without users everybody who does may change everything. Use a proxy with a log-in in "
+            "without users anyone who connects can change anything. Use a proxy with a login in "
             "front of 127.0.0.1, or add --allow-remote"
         )
     try:

@@ -55,7 +55,9 @@ def test_no_wrong_price_goes_out_unless_the_question_says_so(endpoints, tmp_path
 
         page.open(f"{served.address}/jobs/{do(served, lambda it: it.runs('coffee'))[0].id}")
         page.click("button", "Retry")
-        page.wait_for("dialog .bad", "It is sent although its schedule coffee was corrected")
+        page.wait_for(
+            "dialog .bad", "The job will run even though its schedule coffee was corrected"
+        )
         page.click("dialog button", "Retry")
         page.wait_for("#message", "Retry: done")
         assert counts() == (0, 1)

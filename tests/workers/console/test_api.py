@@ -229,7 +229,7 @@ def test_limits_workers_and_members_are_listed(browser: Browser) -> None:
     assert browser.post("/api/limits/t.m%C3%BC%20%3F%5Cx2f/remove")["removed"]
     assert browser.get("/api/workers") == []
     assert browser.get("/api/members")["leader"].startswith("n1 leads")
-    assert "no living worker" in browser.post("/api/workers/bob/drain", 409)["error"]
+    assert "no live worker" in browser.post("/api/workers/bob/drain", 409)["error"]
 
 
 def test_a_gate_is_not_set_over_an_edit_by_somebody_else(browser: Browser) -> None:

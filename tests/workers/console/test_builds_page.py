@@ -23,4 +23,4 @@ def test_a_build_is_rolled_back_and_rebuilt(served, page):
     page.confirm("button", "Roll back to 1")
     page.wait_for("td", "newest, rollback to 1")
     page.click("button", "Rebuild")
-    page.wait_for("h2", "no builder runs")
+    page.wait_for("h2", "no builder running")

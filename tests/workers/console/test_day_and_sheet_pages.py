@@ -101,11 +101,11 @@ def test_a_day_shows_texts_in_any_zone_and_skips_one(served, page):
     page.click("[aria-label='Next day']")
     page.wait_for("td .badge", "planned")
     page.choose("[name=outcome]", "failed expired missed")
-    page.wait_for(".empty", "No due time matches")
+    page.wait_for(".empty", "No matching occurrences")
     page.choose("[name=outcome]", "")
     page.wait_for("td .badge", "planned")
     page.click("[role=note] a", "often")
-    page.wait_for("caption", "50 of 1,440 due times")
+    page.wait_for("caption", "50 of 1,440 occurrences")
     page.click("a", "Next page")
     page.wait_for("td time", "00:50")
     assert page.complaints() == []

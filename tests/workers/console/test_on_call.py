@@ -78,7 +78,7 @@ def test_the_overview_opens_with_the_last_hour_and_folds_equal_needs(served, pag
         "12 queues error",
         "queue mail warning",
         "queue images warning",
-        "gate release waits for approval",
+        "gate release waiting for approval",
     ], rows
     assert page.shows(".need", "Paused: a new disk")
     assert height <= 900
@@ -128,7 +128,7 @@ def test_a_holder_is_followed_to_its_keys_and_a_key_through_its_changes(served, 
     page.click(".feed [data-state=deleted] + a")
     page.wait_for(".versions", "Version 2")
     assert texts(page, ".versions pre") == ["<b>0</b>", "4900"]
-    for title, text in (("Services", "10.0.4.11"), ("Leases", "in all"), ("Members", "leader")):
+    for title, text in (("Services", "10.0.4.11"), ("Leases", "in total"), ("Members", "leader")):
         page.click("nav a", title)
         page.wait_for("#main", text)
     assert page.complaints() == []

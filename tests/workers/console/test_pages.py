@@ -50,7 +50,7 @@ def test_a_dead_job_is_found_from_the_overview_and_retried(served: Served, page:
     page.wait_for(".need", "1 job is dead")  # the page updates itself
     page.click(".totals a", "Dead")
     page.click("td a", "send")
-    page.wait_for("h2", "Why it died")
+    page.wait_for("h2", "Why the job failed")
     page.wait_for("pre", "the provider is down")
     page.confirm("button", "Retry")
     page.wait_for("h1", "ready")
@@ -187,7 +187,7 @@ def test_a_page_survives_a_killed_leader_and_reports_a_lost_cluster(
         assert pid is not None
         os.kill(pid, signal.SIGSTOP)
         try:
-            page.wait_for("#live", "The cluster does not answer")
+            page.wait_for("#live", "The cluster is not responding")
             page.wait_for("td", "send")  # the content is kept
         finally:
             os.kill(pid, signal.SIGCONT)
@@ -210,8 +210,8 @@ def test_a_durable_function_is_signalled_from_its_journal(served: Served, page: 
     page.click(".lane", "charge")
     page.wait_for(".details", "shop.py:7")
     page.click("button", "Redo")
-    page.wait_for("dialog", "Forget charge#1")
-    page.click("dialog button", "No, leave it")
+    page.wait_for("dialog", "Delete charge#1")
+    page.click("dialog button", "Go back")
     page.click(".lane", "Wait for packed")
     page.confirm("button", "Send")
     until(

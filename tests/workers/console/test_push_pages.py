@@ -95,10 +95,10 @@ def test_a_missing_member_is_named_and_the_message_leaves_the_button_free(shop, 
 def test_questions_name_the_title_and_the_second(shop, page):
     do(shop, lambda it: it.set(offer("exact", Cron(f"20 {far_cron(9)}"), title="Frühstück")))
     page.open(f"{shop.address}/schedules/exact")
-    for button, text in (("Skip the next one", "09:00:20"), ("Run now", "“Frühstück” (exact)")):
+    for button, text in (("Skip next run", "09:00:20"), ("Run now", "“Frühstück” (exact)")):
         page.click("button", button)
         page.wait_for("dialog", text)
-        page.click("dialog button", "No, leave it")
+        page.click("dialog button", "Go back")
 
 
 def test_a_preview_without_an_answer_is_not_maybe_done(shop, page):
@@ -106,7 +106,7 @@ def test_a_preview_without_an_answer_is_not_maybe_done(shop, page):
     page.open(f"{shop.address}/schedules/unanswered")
     page.type("[name=title]", "Entwurf")
     page.run("window.fetch = () => Promise.reject(new TypeError())")
-    page.wait_for("#live", "does not answer")  # the red bar must leave the button free
+    page.wait_for("#live", "did not respond")  # the red bar must leave the button free
     page.click("form button", "Save")
     page.wait_for("#message", "Not done for “Entwurf” (unanswered)")
 
@@ -135,11 +135,11 @@ def test_a_push_is_skipped_and_paused_until_a_time(shop, page):
     do(shop, lambda it: it.set(offer("greeting", title="早安", description="Every new year")))
     first, second = do(shop, lambda it: it.next("greeting", 2))
     page.open(f"{shop.address}/schedules/greeting")
-    page.confirm("button", "Skip the next one")
+    page.confirm("button", "Skip next run")
     page.wait_for("#message", "is skipped for “早安” (greeting)")
     assert stored(shop, "greeting").next_unix_ms == second
-    page.confirm("button", "Take back")
-    page.wait_for(".history", "skips taken back")
+    page.confirm("button", "Undo skips")
+    page.wait_for(".history", "skips undone")
     assert stored(shop, "greeting").next_unix_ms == first
     page.click("button", "Pause until")
     page.choose("[name=until]", "2100-01-01T08:00")

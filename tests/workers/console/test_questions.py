@@ -24,11 +24,11 @@ def test_jobs_that_arrive_while_the_question_is_open_are_not_deleted(page, serve
     page.open(f"{served.address}/jobs?queue=mail&state=ready")
     page.click("button", "Delete all that match")
     page.wait_for("dialog", "Delete 3 jobs?")
-    page.wait_for("dialog", "never runs its planned undos")
+    page.wait_for("dialog", "skips its undo steps")
     later = enqueue(served, 5)
     served.do(lambda jobs: jobs.cancel(counted[0]))
     page.click("dialog button", "Delete 3 jobs")
-    page.wait_for("#message", "Delete: 2 jobs, 1 left out")
+    page.wait_for("#message", "Delete: 2 jobs, 1 skipped")
     assert listed(served, State.READY) == later
 
 
@@ -58,7 +58,7 @@ def test_waiting_retries_run_now_alone_or_by_their_kind(page, served):
     ids = enqueue(served, 3)
     served.do(fail)
     page.open(f"{served.address}/errors")
-    page.confirm("button", "Run 2 retrying now")
+    page.confirm("button", "Run 2 retrying jobs now")
     page.wait_for("#message", "done")
     assert listed(served, State.READY) == ids[:2]
     page.open(f"{served.address}/jobs/{ids[2]}")
@@ -113,7 +113,7 @@ def test_an_approval_does_not_pass_to_the_next_batch(page, served):
         )
 
     gates("set", Gate("truck", Signal("go"), "mail"))
-    for path, label in (("", "Approve go"), ("gates", "Approve go"), ("gates", "Open by hand")):
+    for path, label in (("", "Approve go"), ("gates", "Approve go"), ("gates", "Open gate")):
         page.open(f"{served.address}/{path}")
         page.click("button", label)
         gates("open", "truck")

@@ -157,9 +157,9 @@ def test_run_again_starts_anew_only_with_its_switch(served: Served, page: Page, 
             return real(path, options);
         };""")
     page.click("button", "Run again")
-    page.click("dialog label", "Start anew")
+    page.click("dialog label", "Start from the beginning")
     if not anew:
-        page.click("dialog button", "No, leave it")
+        page.click("dialog button", "Go back")
         page.click("button", "Run again")
     page.click("dialog button", "Run again")
     page.wait_for("td .badge", "waiting")
@@ -189,7 +189,7 @@ def test_the_page_repeats_the_steps_of_a_good_day_only_on_request(
     page.click("dialog button", "Start the backfill")
     page.wait_for("button", "Pause the backfill")
     page.click("button", "Run again")
-    page.click("dialog label", "Start anew")
+    page.click("dialog label", "Start from the beginning")
     page.click("dialog button", "Run again")
     page.wait_for("td .badge", "waiting")
 

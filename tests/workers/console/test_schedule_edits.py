@@ -268,7 +268,7 @@ def test_the_page_changes_only_what_was_typed_and_asks_before_a_run(served, page
     _check(served.do, make, [each for each in EDITS if each.field])
     fill(EDITS[2])
     page.click("button", "Run now")
-    page.wait_for("dialog", "not saved, and do not apply")
+    page.wait_for("dialog", "unsaved changes in the form will not be used")
     page.run("document.querySelector('dialog').close()")
     page.confirm("form button", "Save")
     page.wait_for(".history", "3. edited")

@@ -196,7 +196,7 @@ def test_the_graph_leads_to_the_retries_and_log_of_a_job_and_back(shop, page):
 def test_a_durable_function_shows_its_steps_and_takes_its_signal(shop, page):
     job = shop.do(lambda jobs: jobs.enqueue(QUEUE, Job("fulfil", {"order": 7}, backoff=SOON)))
     page.open(f"{shop.address}/jobs?text={job}")
-    page.wait_for("td", "waits for signal packed")
+    page.wait_for("td", "waiting for signal packed")
     page.click("td a", "fulfil")
     page.type("[aria-label='Value for @wait.packed#1']", "12")
     page.confirm("button", "Send")

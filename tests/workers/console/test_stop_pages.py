@@ -33,14 +33,14 @@ def test_a_wrong_push_is_stopped_and_corrected_and_stays_paused(served, page):
     page.wait_for(".summary .sent", "Everything for 1 euro")
     assert page.run("return document.querySelector('.head .acts').innerText") == "Pause"
     page.click(".head button", "Pause")
-    page.wait_for("dialog", "1 run has not ended")
+    page.wait_for("dialog", "1 run has not finished")
     page.type("dialog [name=why]", "wrong price")
     page.click("dialog button", "Pause")
     page.wait_for(".summary", "wrong price")
     assert waiting(served) == 0
     page.click("button", "Undo the last edit")
     page.wait_for("dialog td.after", "Everything for 10 euros")
-    page.wait_for("dialog .effect", "Nothing is sent until it is resumed")
+    page.wait_for("dialog .effect", "Nothing is sent until the schedule is resumed")
     page.click("dialog button", "Undo the last edit")
     page.wait_for(".summary .sent", "Everything for 10 euros")
     page.wait_for(".changes", "Text: Everything for 1 euro → Everything for 10 euros")
@@ -64,8 +64,8 @@ def test_a_run_that_one_declines_to_stop_stays_in_sight(served, page):
     page.wait_for("#message .bad", "1 run has not ended")
     page.wait_for("main .bad", "can still send")
     assert waiting(served) == 1
-    page.confirm("button", "Stop its runs")
-    page.wait_for("#message", "Stop its runs: done")
+    page.confirm("button", "Stop runs")
+    page.wait_for("#message", "Stop runs: done")
     assert waiting(served) == 0
 
 

@@ -57,7 +57,7 @@ def test_the_answer_of_a_proxy_is_no_success_and_not_live(served, page, answer):
     page.run(INTERCEPT % ("true", f"Promise.resolve(new Response({answer}))"))
     page.click("td button", "Pause")
     page.wait_for("#message .bad", "for schedule offer")
-    page.wait_for("#live", "in place of the console")
+    page.wait_for("#live", "instead of the console")
     page.run("window.fetch = realFetch")
     page.wait_for("body:not(.lost) #live", "live")
 
@@ -69,7 +69,7 @@ def test_requests_that_hang_are_reported(served, page):
     page.run(INTERCEPT % ("path.includes('/v1/')", "new Promise(() => {})"))
     page.click("td button", "Pause")
     add(served, "other")
-    page.wait_for("#message", "No answer yet for schedule offer")
+    page.wait_for("#message", "No response yet for schedule offer")
     page.wait_for("#live", "updating")
 
 
@@ -119,8 +119,8 @@ def test_changes_of_the_same_setting_need_a_choice(served, page):
     do(served, lambda it: it.edit("offer", title="Their title", args={"text": "theirs"}))
     page.wait_for(".conflict", "Their title")
     page.click("form button", "Save")
-    page.wait_for("#message", "Choose which value stays")
-    page.click("[data-key='conflict title'] button", "Take theirs")
+    page.wait_for("#message", "Choose which value to keep")
+    page.click("[data-key='conflict title'] button", "Use theirs")
     page.click("[data-key='conflict args.text'] button", "Keep mine")
     page.confirm("form button", "Save")
     page.wait_for(".history", "3. edited")

@@ -103,7 +103,7 @@ def test_an_ended_job_is_found_by_its_argument(browser, text):
 
 
 def test_an_unknown_state_is_explained(browser):
-    assert "for good is dead" in browser.get("/api/jobs?state=failed", 400)["error"]
+    assert "has the state dead" in browser.get("/api/jobs?state=failed", 400)["error"]
 
 
 def test_a_copy_is_checked_by_the_application_and_keeps_hidden_values(browser):
@@ -116,7 +116,7 @@ def test_a_copy_is_checked_by_the_application_and_keeps_hidden_values(browser):
     like = browser.call(lambda: browser.jobs.enqueue("mail", Job("send", args, ("vip",)), 7))
     body = {"name": "send", "like": like}
     shown = browser.get(f"/api/jobs/{like}")["job"]["args"]
-    assert "no living worker" in browser.post("/api/jobs/start", 409, **body, args=shown)["error"]
+    assert "no live worker" in browser.post("/api/jobs/start", 409, **body, args=shown)["error"]
     browser.http.app._application.state.application = app
     assert (
         "times"
@@ -161,8 +161,8 @@ def test_errors_are_retried_and_a_pause_is_undone_with_the_keyboard_alone(served
     page.wait_for(".readout", "from ")
     page.tab_to("button", "Retry these 2")
     page.press("Enter")
-    page.wait_for("dialog", "Retry 2 dead jobs of pay?")
-    page.press("Enter")  # No, leave it
+    page.wait_for("dialog", "Retry 2 dead pay jobs?")
+    page.press("Enter")  # Go back
     assert page.run("return document.activeElement.innerText") == "Retry these 2"
     page.press("Enter")
     page.tab_to("dialog button", "Retry")
@@ -188,7 +188,7 @@ def test_a_search_goes_on_by_itself_and_is_kept_by_name(served, page):
     served.do(lambda jobs: jobs.enqueue_many(news))
     page.open(f"{served.address}/jobs?text=ann@example.org")
     page.wait_for("td", "to=ann@example.org")
-    page.click("summary", "Keep this search")
+    page.click("summary", "Save this search")
     page.type("[name=title]", "Ann's jobs\n")
     page.click(".tabs a", "Running")
     page.wait_for("#main", "No matching jobs")

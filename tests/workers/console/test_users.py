@@ -61,8 +61,8 @@ def log_in(browser: Browser, user: str) -> None:
 
 
 def test_without_a_log_in_all_requests_are_refused(browser: Browser) -> None:
-    assert "log-in" in browser.get("/api/overview", 401)["error"]
-    assert "log-in" in browser.get("/api/v1/members", 401)["error"]
+    assert "login required" in browser.get("/api/overview", 401)["error"]
+    assert "login required" in browser.get("/api/v1/members", 401)["error"]
     assert browser.get("/api/jobs/mail:5000000000000012a0000/log", 401)["error"]
     assert browser.post("/api/queues/mail/pause", 401)["outcome"] == "not done"
     for action in ("retry", "cancel", "delete", "wake"):
@@ -222,7 +222,7 @@ def test_after_the_log_in_the_page_offers_what_the_user_may_do(
         served.do(lambda jobs: jobs.enqueue("mail", Job("send")))
         page.open(f"{served.address}/queues")
         enter(page, "viewer", "wrong")
-        page.wait_for("[role=alert]", "User or password is wrong")
+        page.wait_for("[role=alert]", "The user name or password is incorrect")
         enter(page, "viewer", "viewer")
         page.wait_for("td a", "mail")  # the requested page
         assert not page.shows("td button", "Pause")
@@ -274,5 +274,5 @@ def test_the_pages_follow_the_queues_of_a_role(
             page.wait_for("h1", title)
             page.wait_for("#live", "live")
         page.click("nav a", "Schedules")
-        page.wait_for("main", "Your role does not cover this page")
+        page.wait_for("main", "You do not have permission to view this page")
         assert page.run("return document.getElementById('live').innerText") == ""

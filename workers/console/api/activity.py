@@ -19,11 +19,11 @@ PAGE_RECORDS = 100
 MARKS_MAX = 200
 _RECORD = {each.name: each.type for each in msgspec.structs.fields(Activity)}
 _OPPOSITES = {
-    ("queue", "pause"): ("resume", "paused", "active", "Its waiting jobs then start."),
-    ("queue", "resume"): ("pause", "active", "paused", "Jobs that have started go on."),
-    ("gate", "open"): ("shut", "opened by hand", "shut", "Jobs that have started go on."),
+    ("queue", "pause"): ("resume", "Resume", "paused", "active", "The waiting jobs will start."),
+    ("queue", "resume"): ("pause", "Pause", "active", "paused", "Running jobs continue."),
+    ("gate", "open"): ("shut", "Close", "opened manually", "closed", "Running jobs continue."),
 }
-"""For each change: the action that undoes it, the states before and after that, and its effect."""
+"""For each change: the action that undoes it, its verb, the states before and after, its effect."""
 
 
 @operation(
@@ -39,7 +39,7 @@ async def list_activity(
     after: After = "",
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_RECORDS)] = PAGE_RECORDS,
 ) -> dict[str, Any]:
-    """Return the newest records that have all words of `text`, and the `kind` and `name` given."""
+    """Return the newest activity records, filtered by `kind`, `name` and all words of `text`."""
     records: list[dict[str, Any]] = []
     changed_later: set[tuple[str, str]] = set()
     async for record_id, each in console_of(request).jobs.activity.newest():
@@ -81,15 +81,15 @@ async def _undo(console: Console, record: Activity) -> Offer | None:
         signal = record.detail.partition("; ")[0]
         body = {"signal": signal, "withdraw": True}
         question, changes = f"Withdraw {signal} from {subject}?", ((signal, "approved", "missing"),)
-        effect = "Jobs that the gate has released already go on."
+        effect = "Jobs that the gate has already released continue."
         return Offer("Withdraw", f"{path}/signal", body, question, changes, effect)
     if record.action_id:
         return await _undo_action(console, record)
     if record.kind == "schedule" and record.action in ("set", "pause", "resume", "remove"):
         return await _undo_edit(console, record, path)
     if opposite := _OPPOSITES.get((record.kind, record.action)):
-        action, before, after, effect = opposite
-        question, changes = f"{action.title()} {subject}?", ((subject, before, after),)
+        action, verb, before, after, effect = opposite
+        question, changes = f"{verb} {subject}?", ((subject, before, after),)
         return Offer("Undo", f"{path}/{action}", {}, question, changes, effect)
     return None
 

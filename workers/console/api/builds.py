@@ -43,7 +43,7 @@ class BuildRollback(Body, frozen=True):
     Attributes:
         name: the name of the build's job function, or its key prefix.
         to: the version to return to.
-        newest: the newest version that the caller has seen; a later one rejects the rollback.
+        newest: the newest version that the caller has seen; the request fails if a newer exists.
     """
 
     name: Name
@@ -53,7 +53,7 @@ class BuildRollback(Body, frozen=True):
 
 @operation("GET /builds", answer={"builds": [_BUILD], "is_partial": bool})
 async def list_builds(request: Request) -> dict[str, Any]:
-    """Return all builds with their kept versions, and the version that each server uses."""
+    """Return all builds with their retained versions, and the version that each server uses."""
     jobs = console_of(request).jobs
     builds = await read_builds(jobs)
     described = [await build_actions.describe_build(jobs, build) for build in builds.reports]

@@ -28,10 +28,11 @@ OccurrenceId = Annotated[str, msgspec.Meta(examples=["nightly/2031-03-03T03:00:0
 
 
 class SelectedOccurrences(Body, frozen=True):
-    """An action for some lines of /due-times, each given by its field `occurrence`.
+    """An action on rows of /due-times, each identified by its `occurrence` field.
 
-    A move needs `to`: a time, or a day on which each keeps its time. It is in `zone`, or else in
-    the zone of each schedule. With `again`, a send includes those that have already succeeded.
+    A move needs `to`: a time, or a day if each occurrence should keep its time of day. `to` is in
+    `zone`, which defaults to each schedule's time zone. With `again`, a send also includes
+    occurrences that have already succeeded.
     """
 
     action: OccurrenceAction
@@ -70,7 +71,7 @@ async def list_due_times(
     limit: Annotated[int, msgspec.Meta(ge=1, le=1_000)] = PAGE_DUE_TIMES,
     totals: bool = False,
 ) -> DayPage:
-    """Return a page of the due times of all schedules on a day, with what was or will be sent.
+    """Return a page of one day's occurrences for all schedules, with the text of each.
 
     `outcome` can be given several times. `name` selects one schedule, even a `frequent` one.
     `totals` also counts the whole day by outcome, which takes longer.
@@ -109,7 +110,7 @@ async def show(request: Request) -> dict[str, Any]:
     "GET /calendar/month", released=True, answer={"month": str, "days": dict[str, list[JsonObject]]}
 )
 async def show_month(request: Request, month: str = "", zone: str = "UTC") -> dict[str, Any]:
-    """Return the coming due times of all schedules that are not paused, by day of a month."""
+    """Return one month's upcoming runs of all active schedules, grouped by day."""
     store = console_of(request).schedules
     now_unix_ms = store.timer.now_unix_ms()
     dates = month_of(month, zone, now_unix_ms)

@@ -20,7 +20,7 @@ GROUP = "coord.console"
 
 @operation("GET /celery", released=True, name="list_celery_queues")
 async def list_queues(request: Request) -> list[dict[str, Any]]:
-    """Return all queues with their numbers of tasks; none if the user may not read them."""
+    """Return all Celery queues with task counts; empty if the user lacks read permission."""
     client, found = console_of(request).jobs.client, []
     for entry in entry_points(group=GROUP, name="celery"):
         celery: Any = entry.load()

@@ -46,7 +46,7 @@ async def keys(request: Request, prefix: str = "", after: After = "") -> dict[st
 
 @operation("GET /keys/history", released=True, name="list_versions")
 async def history(request: Request, key: str = "", after: Revision = 0) -> dict[str, Any]:
-    """Return the versions of a `key`, newest first, from the revision `after` back."""
+    """Return the versions of a `key`, newest first, starting at the revision `after`."""
     if parse_key(key) >= SYSTEM:
         raise Refused("the keys of users and roles are not shown", ErrorCode.PERMISSION_DENIED)
     return await read_versions(await _space(request), parse_key(key), after)
@@ -69,7 +69,7 @@ async def changes(
     answer={"leases": [_LEASE], "count": int, "after": str},
 )
 async def leases(request: Request, after: After = "") -> dict[str, Any]:
-    """Return a page of leases by id, the short ones with some of their keys."""
+    """Return a page of leases, sorted by ID. Short-lived leases include some of their keys."""
     client = (await _space(request)).client
     start = _lease_id(after or "0")
 
@@ -141,9 +141,7 @@ async def _space(request: Request) -> KeySpace:
 
 def _lease_id(text: str) -> int:
     if not re.fullmatch("[0-7]?[0-9a-fA-F]{1,15}", text):
-        raise Misuse(
-            f"{text!r:.100} is not the hexadecimal id of a lease", ErrorCode.INVALID_OPTION
-        )
+        raise Misuse(f"{text!r:.100} is not a hexadecimal lease ID", ErrorCode.INVALID_OPTION)
     return int(text, 16)
 
 

@@ -46,7 +46,7 @@ BATCH_JOBS_MAX = 1_000
 class NewJob(Body, frozen=True):
     """A call of the job function `name`, with its arguments by name.
 
-    `like` is the id of a job that gives its tags, limits and priority, and its hidden arguments.
+    `like` is the ID of a job from which to copy the tags, limits, priority and hidden arguments.
     """
 
     name: Annotated[str, msgspec.Meta(examples=["total"])]
@@ -62,7 +62,7 @@ class NewJobs(Body, frozen=True):
 
 
 class EnqueuedJob(msgspec.Struct):
-    """The id of the job. `warnings` are for people, such as about a queue without workers."""
+    """The id of the job. `warnings` are messages to display, such as a queue having no workers."""
 
     id: str
     warnings: list[str]
@@ -82,8 +82,7 @@ class StartBody(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
         name: the name of its function.
         args: its arguments by name.
         queue: "" for the one that the application declares, or else "default".
-        like: the id of a job that gives its tags, limits and priority, and the values of hidden
-            arguments.
+        like: the ID of a job from which to copy the tags, limits, priority and hidden arguments.
         options: any options of a job; they replace those of `like` and of the application.
     """
 
@@ -100,7 +99,7 @@ async def enqueue_job(
 ) -> EnqueuedJob:
     """Enqueue a job.
 
-    Its arguments are checked against its function, whose declared options apply.
+    The arguments are checked against the function's signature, and its declared options apply.
     """
     found = await _enqueue(request, [body], idempotency_key)
     return EnqueuedJob(found.ids[0], found.warnings)
@@ -112,8 +111,8 @@ async def enqueue_batch(
 ) -> EnqueuedJobs:
     """Enqueue many jobs.
 
-    If one is invalid, none is enqueued. After any other error, a repetition with the same
-    Idempotency-Key enqueues only those that are missing.
+    If any job is invalid, no job is enqueued. After any other error, repeat the request with the
+    same Idempotency-Key to enqueue only the missing jobs.
     """
     return await _enqueue(request, body.jobs, idempotency_key)
 
@@ -212,7 +211,7 @@ def _arguments(edited: dict[str, Any], like: JobStatus) -> dict[str, Any]:
     for name in stored.keys() & edited.keys():
         if same(edited[name], shown[name]):
             if isinstance(shown[name], str) and shown[name].startswith(NOT_KEPT):
-                raise BadArguments(f"argument {name!r} was not kept with the result; enter it")
+                raise BadArguments(f"argument {name!r} is no longer stored; enter it again")
             found[name] = stored[name]
     return found
 
@@ -233,7 +232,7 @@ def _options(like: JobStatus) -> dict[str, Any]:
 
 def _check_names(known: Sequence[KnownFunctions | None], name: str, args: dict[str, Any]) -> None:
     if not known:
-        raise Refused("no living worker can check the job; start one, or give the console --app")
+        raise Refused("no live worker can check the job; start one, or give the console --app")
     faults = [each.fault(name, args) if each else "" for each in known]
     if all(faults):
         raise BadArguments(min(faults))

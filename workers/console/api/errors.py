@@ -31,8 +31,8 @@ class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         until_unix_ms: only those that had failed by then; 0 for all.
-        after: where to continue; from the previous response.
-        dry_run: for a retry, only report which jobs their schedules or parents would keep dead.
+        after: the `after` value of the previous response, to continue from there.
+        dry_run: for a retry, change nothing and report the jobs that a schedule or parent blocks.
     """
 
     until_unix_ms: int = 0
@@ -53,7 +53,7 @@ class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 async def list_errors(
     request: Request, queue: tuple[str, ...] = (), name: str | None = None
 ) -> dict[str, Any]:
-    """Return the 200 largest groups; each has the number of its jobs between all `times`."""
+    """Return the 200 largest error groups, each with job counts for the intervals in `times`."""
     jobs = console_of(request).jobs
     queues = queue or await jobs.queues()
     groups = [each for each in await checked_groups(jobs.site, queues) if name in (None, each.name)]

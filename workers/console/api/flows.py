@@ -44,8 +44,8 @@ class JobSignal(Body, frozen=True):
 class StoredSignal(msgspec.Struct):
     """The signal is stored. `awaited` tells whether the function was waiting for this name.
 
-    It is null if that is not known: the function runs or is about to, the user may not read the
-    job, or the request was a repetition. `warnings` are for people.
+    `awaited` is null if that is unknown: the function is running or about to run, the user may not
+    read the job, or the request was repeated. `warnings` are messages to display.
     """
 
     awaited: bool | None
@@ -60,7 +60,7 @@ class ChoiceBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class StepBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A step as the journal names it, and for an answer its result."""
+    """The name of a step in the journal. For `answer`, also the result to set."""
 
     step: str
     value: Any = None
@@ -97,7 +97,7 @@ async def _check_unchanged(request: Request, job: str, last_change: int | None) 
 async def signal_job(
     request: Request, id: Id, body: JobSignal, idempotency_key: IdempotencyKey = ""
 ) -> StoredSignal:
-    """Send a signal to a durable function, which need not wait for it yet."""
+    """Send a signal to a durable function, even if it is not waiting for the signal yet."""
     jobs, queue = console_of(request).jobs, JobId.parse(id).queue
     signal, sent = SignalBody(body.name, body.value, None, body.plaintext), StoredSignal(None, [])
 
@@ -132,14 +132,14 @@ async def _send(request: Request, job: str, body: SignalBody, client: JobClient)
 
 @operation("POST /jobs/{id}/wake", released=True, name="wake_job", answer={"state": str})
 async def wake(request: Request, id: Id) -> JsonObject:
-    """Run a job now that waits for a time."""
+    """Run a delayed job now."""
     console = console_of(request)
     return {"state": (await console.jobs.wake(JobId.parse(id), by=console.user)).value}
 
 
 @operation("POST /jobs/{id}/redo", released=True, name="redo_step", answer={"forgotten": Any})
 async def redo(request: Request, id: Id, body: StepBody) -> JsonObject:
-    """Forget the records of a durable function from a step on."""
+    """Delete the journal records from a step onwards, so that those steps run again."""
     console = console_of(request)
     await _check_unchanged(request, id, body.last_change)
     return {"forgotten": await _flows(console).redo(id, body.step, by=console.user)}
@@ -163,7 +163,7 @@ async def answer(request: Request, id: Id, body: StepBody) -> JsonObject:
 
 @operation("POST /jobs/{id}/resolve", released=True, name="resolve_job")
 async def resolve(request: Request, id: Id, body: ChoiceBody) -> Done:
-    """Decide about the call at which a job is suspended."""
+    """Resolve a suspended job by choosing how it continues."""
     console = console_of(request)
     await _check_unchanged(request, id, body.last_change)
     await _flows(console).resolve(id, body.choice, by=console.user)
@@ -172,7 +172,7 @@ async def resolve(request: Request, id: Id, body: ChoiceBody) -> Done:
 
 @operation("POST /jobs/{id}/resolve/all", released=True, answer={"done": int})
 async def resolve_all(request: Request, id: Id, body: ChoiceBody) -> JsonObject:
-    """Decide about all jobs that are suspended for the same cause as this one."""
+    """Resolve all jobs that are suspended for the same cause as this one."""
     console = console_of(request)
     await _check_unchanged(request, id, body.last_change)
     return {"done": await _flows(console).resolve_all(id, body.choice, by=console.user)}

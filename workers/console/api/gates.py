@@ -22,7 +22,7 @@ _GATE = {"name": str, "signals?": list[str]}
 
 
 class Signalled(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A signal to give, or to take back."""
+    """A signal to send or withdraw."""
 
     signal: str
     message: str = ""
@@ -31,12 +31,13 @@ class Signalled(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Declared(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A gate as it shall be.
+    """The definition of a gate.
 
     Attributes:
         condition, queue, rearm, note, hold_returned, admit_late: see `Gate`.
-        before: the gate this was made from, so that nobody's edit is lost; None for any.
-        keep: what it was given and whether it is open, as far as `GateStore.set` can.
+        before: the definition that was edited. The request fails if the gate has changed since.
+            None skips this check.
+        keep: keep the gate's signals and its open or closed state, where possible.
         is_new: refuse to replace a gate of this name.
     """
 
@@ -52,7 +53,9 @@ class Declared(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ShownGate(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Since when the gate that the person saw was shut; None for any time.
+    """Options for opening a gate.
+
+    If `since_unix_ms` is given, it must still match that field of the gate's state.
 
     With `one_batch`, only the waiting jobs are released. Otherwise the gate stays open.
     """
@@ -62,12 +65,12 @@ class ShownGate(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Nothing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A body without a field."""
+    """An empty request body."""
 
 
 @operation("GET /gates", released=True, answer=[_GATE])
 async def list_gates(request: Request) -> list[dict[str, Any]]:
-    """Return all gates by name, the first hundred with what each waits for."""
+    """Return all gates sorted by name. The first 100 include the status of their conditions."""
     gates, told = console_of(request).gates, []
     for number, (gate, state) in enumerate(await gates.list()):
         shown = gate_json(gate, state)
@@ -82,7 +85,7 @@ async def list_gates(request: Request) -> list[dict[str, Any]]:
 
 @operation("GET /gates/{name}", released=True, answer=_GATE | {"history": list[JsonObject]})
 async def show_gate(request: Request, name: str) -> dict[str, Any]:
-    """Return one gate, what it waits for, and what happened to it."""
+    """Return one gate with the status of its conditions and its history."""
     gates = console_of(request).gates
     found = _explained(await gates.explain(name))
     return {**found, "history": as_json(await gates.history(name))}
@@ -90,7 +93,7 @@ async def show_gate(request: Request, name: str) -> dict[str, Any]:
 
 @operation("POST /gates/{name}/set", released=True, answer=_GATE)
 async def set_gate(request: Request, name: str, body: Declared) -> dict[str, Any]:
-    """Declare a gate, or set it anew; without `keep` it is shut, and its signals are gone."""
+    """Create or replace a gate. Without `keep`, the gate closes and its signals are deleted."""
     console = console_of(request)
     note = body.note
     if body.is_new and any(each.name == name for each, _ in await console.gates.list()):
@@ -115,7 +118,7 @@ async def set_gate(request: Request, name: str, body: Declared) -> dict[str, Any
 
 @operation("POST /gates/{name}/signal", released=True, name="signal_gate", answer=_GATE)
 async def signal(request: Request, name: str, body: Signalled) -> dict[str, Any]:
-    """Give a signal to a gate, or take it back."""
+    """Send a signal to a gate, or withdraw a signal."""
     console = console_of(request)
     await _check_unchanged(request, name, body.since_unix_ms)
     if body.withdraw:
@@ -127,7 +130,7 @@ async def signal(request: Request, name: str, body: Signalled) -> dict[str, Any]
 
 @operation("POST /gates/{name}/open", released=True, answer=_GATE)
 async def open_gate(request: Request, name: str, body: ShownGate) -> dict[str, Any]:
-    """Open a gate by hand."""
+    """Open a gate manually."""
     console = console_of(request)
     await _check_unchanged(request, name, body.since_unix_ms)
     await console.gates.open(name, console.user, one_batch=body.one_batch)
@@ -136,7 +139,7 @@ async def open_gate(request: Request, name: str, body: ShownGate) -> dict[str, A
 
 @operation("POST /gates/{name}/shut", released=True, answer=_GATE)
 async def shut_gate(request: Request, name: str, body: Nothing) -> dict[str, Any]:
-    """Shut a gate by hand; what it waits for may open it again at once."""
+    """Close a gate manually. It may reopen immediately if its conditions are met."""
     console = console_of(request)
     await console.gates.shut(name, console.user)
     return _explained(await console.gates.explain(name))

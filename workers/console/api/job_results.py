@@ -40,7 +40,7 @@ LastOffset = Annotated[
 
 
 class Job(msgspec.Struct):
-    """A job. One that is done has its `result`, and one that ended otherwise an `error`."""
+    """A job. It has a `result` if it succeeded, or an `error` if it finished without success."""
 
     id: str
     name: str
@@ -82,7 +82,7 @@ class ValueEncoded(Refused):
 async def get_job(request: Request, id: Id, wait: Wait = 0) -> Job:
     """Return a job with its result.
 
-    With `wait`, the response comes as soon as the job ends. If `ended` is false, ask again.
+    With `wait`, the response comes as soon as the job ends. If `ended` is false, poll again.
     """
     handle = _handle(request, id)
     if wait:
@@ -108,7 +108,7 @@ async def follow_job(request: Request, id: Id) -> Response:
 async def follow_stream(
     request: Request, id: Id, name: str, last_event_id: LastOffset = -1
 ) -> Response:
-    """Follow what a durable function emits; the stream without a name is `default`."""
+    """Stream the items that a durable function emits. The unnamed stream is called `default`."""
     handle = _handle(request, id)
     check_name("stream", name)
 

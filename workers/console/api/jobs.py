@@ -90,7 +90,7 @@ class CancelJob(Body, frozen=True):
 
 
 class CancelledJob(msgspec.Struct):
-    """The state after the request. A running job was asked to stop; an ended one is unchanged."""
+    """The state after the request. A running job was asked to stop; a finished job is unchanged."""
 
     state: JobState
 
@@ -104,7 +104,7 @@ class LogPiece(msgspec.Struct):
 
 
 class LogEnd(msgspec.Struct):
-    """The end of a log; `error` is empty unless it could not be followed."""
+    """The end of a log; `error` is empty unless streaming the log failed."""
 
     error: str
 
@@ -114,12 +114,12 @@ class JobsToChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         ids: their ids; or
-        match: a search, of which one request changes the next 256 jobs.
-        after: where to continue; from the previous response.
+        match: a search. Each request changes the next 256 matching jobs.
+        after: the `after` value of the previous response, to continue from there.
         reason: why they are cancelled.
         only_dead: refuse to delete a job that is no longer dead.
         force: also retry jobs whose schedule is paused, removed or corrected, and expired ones.
-        dry_run: for a retry, only report which jobs their schedules or parents would keep dead.
+        dry_run: for a retry, change nothing and report the jobs that a schedule or parent blocks.
     """
 
     ids: tuple[str, ...] = ()
@@ -143,7 +143,7 @@ async def list_jobs(
     after: After = "",
     order: Literal["newest"] | None = None,
 ) -> JsonObject:
-    """Return a page of the jobs that match, by queue and state or the newest first.
+    """Return a page of the matching jobs, sorted by queue and state, or newest first.
 
     A page may be short; the list ends when `after` is empty.
     """
@@ -165,7 +165,7 @@ async def list_jobs(
 async def count_jobs(request: Request, after: After = "") -> dict[str, Any]:
     """Return how many of the next 2,000 jobs match, and where to continue counting.
 
-    A change with the first `revision` as its `until_revision` affects only jobs that were counted.
+    To change only the counted jobs, pass the first response's `revision` as `until_revision`.
     """
     console, match = console_of(request), _match_of(request)
     revision = (await console.jobs.client.txn()).revision
@@ -348,7 +348,7 @@ async def _change_job(
     if action == "wake":
         state = await jobs.wake(job_id, by=console.user)
         if state not in (State.READY, State.HELD):
-            raise Refused(f"the job does not wait for a time: it is {state.label}")
+            raise Refused(f"the job is not delayed: it is {state.label}")
     else:
         state = await jobs.cancel(job_id, reason or f"by {console.user}", by=console.user)
         if state not in (State.CANCELLED, State.HELD):
@@ -459,8 +459,10 @@ def _match_of(request: Request) -> Match:
         - {State.HELD.value}
     ):
         states = ", ".join(state.label for state in State)
-        detail = f"no job has the state {min(unknown)!r:.100}; there are {states}"
-        raise Misuse(f"{detail}. A job that has failed for good is dead", ErrorCode.INVALID_OPTION)
+        detail = f"no job has the state {min(unknown)!r:.100}; valid states: {states}"
+        raise Misuse(
+            f"{detail}. A permanently failed job has the state dead", ErrorCode.INVALID_OPTION
+        )
     fields |= {name: query.getlist(name) for name in ("queue", "state") if name in query}
     try:
         return msgspec.convert(fields, Match, strict=False)

@@ -16,7 +16,7 @@ from coord.workers.jobs.logs import log_so_far
 
 @operation("GET /live", released=True, name="follow_news", events={"news": Notification})
 async def follow(request: Request, topic: str = "all") -> Response:
-    """Send an event at once and after each change of a topic."""
+    """Send an event immediately, and another after each change to a topic."""
     notifications = console_of(request).feed.listen(topic)
     first = await anext(notifications)
 

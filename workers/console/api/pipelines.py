@@ -44,7 +44,7 @@ _EXAMPLE = {"name": "report", "stages": [{"name": "sum", "jobs": [{"name": "tota
 
 
 class NewPipeline(Body, frozen=True):
-    """A pipeline as in a JSON file, with the day or time and the parameters for `ctx.run`."""
+    """A pipeline in the JSON file format, with the scheduled time and parameters for `ctx.run`."""
 
     pipeline: Annotated[JsonObject, msgspec.Meta(examples=[_EXAMPLE])]
     due: str | None = None
@@ -53,14 +53,14 @@ class NewPipeline(Body, frozen=True):
 
 
 class StartedPipeline(msgspec.Struct):
-    """The id of the pipeline. `warnings` are for people, such as about unknown functions."""
+    """The id of the pipeline. `warnings` are messages to display, such as an unknown function."""
 
     id: str
     warnings: list[str]
 
 
 class Stage(msgspec.Struct):
-    """A stage; `error` is empty unless it has gone wrong."""
+    """A stage; `error` describes its failure, and is otherwise empty."""
 
     name: str
     state: StageState
@@ -68,7 +68,7 @@ class Stage(msgspec.Struct):
 
 
 class Pipeline(msgspec.Struct):
-    """A pipeline; `error` is empty unless it has gone wrong."""
+    """A pipeline; `error` describes its failure, and is otherwise empty."""
 
     id: str
     name: str
@@ -85,7 +85,7 @@ class StageResults(msgspec.Struct):
 
 
 class PipelineSignal(Body, frozen=True):
-    """A signal for the gates of a pipeline, with a message for people."""
+    """A signal for the gates of a pipeline, with a human-readable message."""
 
     name: str
     message: str = ""
@@ -101,7 +101,7 @@ class CancelPipeline(Body, frozen=True):
 class RetryPipeline(Body, frozen=True):
     """The first stage to retry. `again` repeats successful jobs; `overlap` ignores other runs.
 
-    With `dry_run`, it is only planned.
+    `dry_run` returns the plan and changes nothing.
     """
 
     stage: str = ""
@@ -112,7 +112,7 @@ class RetryPipeline(Body, frozen=True):
 
 
 class Decision(Body, frozen=True):
-    """The reason for an operator's decision. With `dry_run`, the decision is only planned."""
+    """The reason for an operator's decision. `dry_run` returns the plan and changes nothing."""
 
     reason: str
     dry_run: bool = False
@@ -126,13 +126,13 @@ class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ChangedPipeline(msgspec.Struct):
-    """The change of the pipeline with this id is stored."""
+    """The ID of the pipeline that was changed."""
 
     id: str
 
 
 class RetriedPipeline(ChangedPipeline, omit_defaults=True):
-    """The repair is stored; or after a `dry_run`, `plan` says what it would run and repeat."""
+    """The result of a repair. After a `dry_run`, `plan` lists what would run or be repeated."""
 
     plan: tuple[str, ...] = ()
 
@@ -150,9 +150,9 @@ async def list_pipelines(
     after: After = "",
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_PIPELINES)] = PAGE_PIPELINES,
 ) -> dict[str, Any]:
-    """Return a page of the running pipelines, or with `ended` of those that have ended.
+    """Return a page of the running pipelines, or of the finished ones if `ended` is true.
 
-    With `text`, only those that have each of its words in their title or state.
+    `text` selects the pipelines whose title or state contains all of its words.
     """
     words = text.casefold().split()
     searched = SEARCHED_PIPELINES if words else limit
@@ -210,7 +210,7 @@ async def start_pipeline(
 async def get_pipeline(request: Request, id: Id, wait: Wait = 0) -> Pipeline:
     """Return a pipeline with the states of its stages.
 
-    With `wait`, the response comes as soon as the pipeline ends. If `ended` is false, ask again.
+    With `wait`, the response comes as soon as the pipeline ends. If `ended` is false, poll again.
     """
     store, run = console_of(request).pipelines, None
     if wait:
@@ -223,7 +223,7 @@ async def get_pipeline(request: Request, id: Id, wait: Wait = 0) -> Pipeline:
 
 @operation("GET /pipelines/{id}/results/{stage}", verbatim=True)
 async def get_stage_results(request: Request, id: Id, stage: str) -> StageResults:
-    """Return the results of a stage, if they take at most 32 MB."""
+    """Return the results of a stage, up to a total size of 32 MB."""
     site = console_of(request).jobs.site
     store = PipelineStore(site.client, site.places, site.timer, codecs=decoding_codecs(request))
     if stage not in (stages := (await store.status(id)).stages):
@@ -233,7 +233,7 @@ async def get_stage_results(request: Request, id: Id, stage: str) -> StageResult
         async for each in store.results(id, stage):
             results.append(msgspec.Raw(encoded := msgspec.json.encode(json_value(each))))
             if (size_bytes := size_bytes + len(encoded)) > RESULTS_BYTES_MAX:
-                raise Refused("the results take more than 32 MB; let a further stage reduce them")
+                raise Refused("the results are larger than 32 MB; add a stage that reduces them")
     return StageResults(results)
 
 
@@ -263,7 +263,7 @@ async def signal(request: Request, id: Id, body: SignalBody, idempotency_key: st
 async def retry(
     request: Request, id: Id, body: RetryPipeline, idempotency_key: IdempotencyKey = ""
 ) -> RetriedPipeline:
-    """Run the failed jobs of a pipeline again, and whatever has taken their data."""
+    """Retry the failed jobs of a pipeline, and rerun the work that used their data."""
     asked, pipelines = msgspec.structs.asdict(body), console_of(request).pipelines
     if asked.pop("dry_run"):
         steps = [
@@ -282,7 +282,7 @@ async def retry(
 
 @operation("POST /pipelines/{id}/stages/{stage}/mark-done")
 async def mark_stage_done(request: Request, id: Id, stage: str, body: Decision) -> RetriedPipeline:
-    """Let a failed or waiting stage count as done, so that the stages after it run."""
+    """Mark a failed or waiting stage as done, so that the stages after it run."""
     console = console_of(request)
     if body.dry_run:
         repair = await plan_mark_done(console.pipelines, id, stage)
@@ -307,7 +307,7 @@ async def open_stage_gate(request: Request, id: Id, stage: str, body: Decision) 
 
 @operation("POST /jobs/{id}/give-up")
 async def give_up_job(request: Request, id: str, body: Decision) -> RetriedPipeline:
-    """Let a pipeline do without a failed job; the stages behind it run."""
+    """Skip a failed job, so that the pipeline continues with the later stages."""
     console = console_of(request)
     if body.dry_run:
         plan = await plan_give_up(site := console.pipelines.site, JobId.parse(id), body.reason)
@@ -318,7 +318,7 @@ async def give_up_job(request: Request, id: str, body: Decision) -> RetriedPipel
 
 @operation("POST /pipelines/{id}/cancel", released=True, name="cancel_pipeline")
 async def cancel(request: Request, id: Id, body: CancelPipeline) -> ChangedPipeline:
-    """Cancel a pipeline. It ends once its running jobs and its clean-up have ended."""
+    """Cancel a pipeline. It ends once its running jobs and its cleanup have finished."""
     console = console_of(request)
     await console.pipelines.cancel(id, body.reason or f"by {console.user}", hard=body.hard)
     return ChangedPipeline(id)

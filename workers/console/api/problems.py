@@ -15,7 +15,7 @@ PROBLEMS_MAX = 1_000  # in one request
 
 
 class Problem(Seen, frozen=True, kw_only=True):
-    """An error or a warning; a note if somebody has acknowledged it."""
+    """An error or a warning. An acknowledged problem is reported as a note."""
 
     severity: str
     text: str
@@ -29,7 +29,7 @@ class SeenProblems(Body, frozen=True):
 
 
 class KnownProblems(SeenProblems, frozen=True):
-    """Problems to acknowledge. The default time is a year for what is over, and else a day."""
+    """Problems to acknowledge. By default, for a day if ongoing and for a year otherwise."""
 
     reason: str = ""
     duration_s: float | None = None
@@ -54,7 +54,7 @@ async def list_problems(request: Request) -> list[Problem]:
 
 @operation("POST /problems/acknowledge")
 async def acknowledge_problems(request: Request, body: KnownProblems) -> Done:
-    """Make notes of problems, each until it gets worse than it was listed, or happens again."""
+    """Acknowledge problems. A problem is reported again if it gets worse or happens again."""
     console = console_of(request)
     await ProblemStore(console.jobs).acknowledge(
         _findings(body), body.reason, duration=body.duration_s, by=console.user
@@ -64,7 +64,7 @@ async def acknowledge_problems(request: Request, body: KnownProblems) -> Done:
 
 @operation("POST /problems/withdraw")
 async def withdraw_acknowledgements(request: Request, body: SeenProblems) -> Done:
-    """Let acknowledged problems count again."""
+    """Withdraw acknowledgements, so that the problems are reported again."""
     console = console_of(request)
     await ProblemStore(console.jobs).withdraw(_findings(body), by=console.user)
     return Done()

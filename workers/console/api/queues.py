@@ -47,9 +47,9 @@ class LimitBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @operation("GET /queues", released=True, answer={"queues": [_QUEUE], "count": int})
 async def list_queues(request: Request, search: str = "") -> dict[str, Any]:
-    """Return the 200 queues that most need attention, with their workers, and the number of all.
+    """Return the 200 queues that most need attention, with their workers, and the total count.
 
-    With `search`, only queues whose names contain that text count.
+    With `search`, only queues whose names contain that text are included.
     """
     jobs = console_of(request).jobs
     wanted = search.strip().casefold()
@@ -90,7 +90,7 @@ async def list_limits(request: Request) -> list[dict[str, Any]]:
 
 @operation("POST /limits/{name}/set", released=True, answer=_LIMIT)
 async def set_limit(request: Request, name: str, body: LimitBody) -> dict[str, Any]:
-    """Set the rule of a limit; it takes effect at once."""
+    """Set the rule of a limit; it takes effect immediately."""
     limits, name = console_of(request).limits, check_rule_name(name)
     await limits.set(
         name, Limit(body.concurrency, body.rate, body.period_ms, body.burst, body.cost)

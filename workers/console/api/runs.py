@@ -33,12 +33,13 @@ RunsLimit = Annotated[int, msgspec.Meta(ge=1, le=RUNS_MAX)]
 
 
 class Period(Body, frozen=True):
-    """The due times from the day or time `first` up to and including `last`, or else now.
+    """The occurrences from the day or time `first` up to and including `last` (default: now).
 
-    `failed` selects those whose last run did not succeed, and `missing` those that had none.
-    `again` starts each anew, and repeats its finished jobs and its steps. `removed` is for the
-    failed pipelines that are continued instead, as in their retry. `outdated` selects those that
-    have used a run which was repaired later, and `stage` runs only that stage.
+    `failed` selects occurrences whose last run did not succeed, and `missing` those with no run.
+    `outdated` selects those that used an upstream run which was repaired later.
+    `again` starts each run from the beginning, repeating its finished jobs and steps. Otherwise
+    failed pipelines continue, and `removed` has the same meaning as in a pipeline retry.
+    `stage` runs only that stage.
     """
 
     first: Annotated[str, msgspec.Meta(examples=["2026-01-01"])]
@@ -53,7 +54,7 @@ class Period(Body, frozen=True):
 
 
 class DaySignal(Body, frozen=True):
-    """A signal for the runs of the day or time `due`, with a message for people."""
+    """A signal for the runs of the day or time `due`, with a human-readable message."""
 
     name: str
     due: Annotated[str, msgspec.Meta(examples=["2026-01-01"])]
@@ -61,7 +62,7 @@ class DaySignal(Body, frozen=True):
 
 
 class DoneDays(Body, frozen=True):
-    """The days or due times from `first` up to `last` that are to count as done, and why."""
+    """The days or occurrences from `first` to `last` to mark as done, and the reason."""
 
     first: Annotated[str, msgspec.Meta(examples=["2026-01-01"])]
     reason: str
@@ -69,22 +70,22 @@ class DoneDays(Body, frozen=True):
 
 
 class NewBackfill(Period, frozen=True):
-    """A period, and how many of its runs may run at once (0 for all)."""
+    """A period, and how many of its runs may run concurrently (0 for no limit)."""
 
     max_running: int | None = None
     revision: int | None = None
 
 
 class BackfillBody(NewBackfill, frozen=True):
-    """A backfill; with `dry_run`, it is only planned."""
+    """A backfill. `dry_run` returns the plan and starts nothing."""
 
     dry_run: bool = False
 
 
 class BackfillPlan(msgspec.Struct):
-    """Some due times, such as those that a backfill would run, also as a text for people.
+    """Scheduled times, such as those that a backfill would run, as a list and as readable text.
 
-    `warnings` say what that would repeat, leave out or outdate.
+    `warnings` describe the runs that would be repeated, skipped or made outdated.
     """
 
     dues: tuple[datetime, ...]
@@ -93,14 +94,14 @@ class BackfillPlan(msgspec.Struct):
 
 
 class StartedBackfill(msgspec.Struct):
-    """The number of runs; with 0, no backfill was started. `warnings` are for people."""
+    """The number of runs; with 0, no backfill was started. `warnings` are messages to display."""
 
     total: int
     warnings: list[str]
 
 
 class ShownBackfill(msgspec.Struct, frozen=True):
-    """The `after_unix_ms` and `until_unix_ms` of the backfill that the person saw; None for any."""
+    """The `after_unix_ms` and `until_unix_ms` that the backfill must have; None skips the check."""
 
     period: Annotated[list[int], msgspec.Meta(min_length=2, max_length=2)] | None = None
 
@@ -114,7 +115,7 @@ _BACKFILL = {"total": int, "started": int, "paused": bool, "text": str}
     verbatim=True,
 )
 async def list_runs(request: Request, name: Name, limit: RunsLimit = PAGE_RUNS) -> JsonObject:
-    """Return the last runs of a schedule, oldest first, and its backfill if one is under way."""
+    """Return the last runs of a schedule, oldest first, and any unfinished backfill."""
     store, shown = console_of(request).schedules, None
     if found := await store.get_backfill(name):  # first, so that an ended one has all its runs
         shown = redacted(found, full=True) | {"text": backfill_text(found)}
@@ -149,7 +150,7 @@ async def show_grid(
 
 @operation("POST /schedules/{name}/signals", answer={"name": str})
 async def signal_day(request: Request, name: Name, body: DaySignal) -> JsonObject:
-    """Give a signal to the runs of one day, whether they have started or not."""
+    """Send a signal to the runs of one day, whether they have started or not."""
     console = console_of(request)
     await console.schedules.signal(name, body.name, body.due, body.message, console.user)
     return {"name": name}
@@ -157,7 +158,7 @@ async def signal_day(request: Request, name: Name, body: DaySignal) -> JsonObjec
 
 @operation("POST /schedules/{name}/mark-done")
 async def mark_days_done(request: Request, name: Name, body: DoneDays) -> BackfillPlan:
-    """Let failed and missing due times count as done; return those."""
+    """Mark failed and missing occurrences as done, and return their scheduled times."""
     store, user = console_of(request).schedules, console_of(request).user
     dues = await store.mark_done(name, body.first, body.last, reason=body.reason, by=user)
     return BackfillPlan(dues, ", ".join(due_lines(dues)))
@@ -165,7 +166,7 @@ async def mark_days_done(request: Request, name: Name, body: DoneDays) -> Backfi
 
 @operation("POST /schedules/{name}/backfill/plan")
 async def plan_backfill(request: Request, name: Name, body: Period) -> BackfillPlan:
-    """Return the due times of a backfill without starting it."""
+    """Return the scheduled times of a backfill without starting it."""
     period = {each: getattr(body, each) for each in Period.__struct_fields__}
     warnings: list[str] = []
     dues = await schedules_with_app(request).plan_backfill(name, **period, warn=warnings.append)
@@ -176,7 +177,7 @@ async def plan_backfill(request: Request, name: Name, body: Period) -> BackfillP
 async def start_backfill(
     request: Request, name: Name, body: NewBackfill, idempotency_key: IdempotencyKey = ""
 ) -> StartedBackfill:
-    """Run a schedule for the due times of a past period, oldest first."""
+    """Run a schedule for each occurrence in a past period, oldest first."""
     warnings = rounding_warnings(request)
     if not idempotency_key:
         return StartedBackfill(len(await _start(request, name, body, warnings)), warnings)
@@ -189,7 +190,7 @@ async def start_backfill(
 
 @adapter("POST /schedules/{name}/backfill")
 async def start_or_plan(request: Request, name: Name, body: BackfillBody) -> JsonObject:
-    """Start or plan a backfill; return its due times."""
+    """Start or plan a backfill; return its scheduled times."""
     warnings = rounding_warnings(request)
     if body.dry_run:
         plan = await plan_backfill.handler(request, name, body)
@@ -221,14 +222,14 @@ def _total(backfill: bytes) -> bytes:
 
 @operation("POST /schedules/{name}/backfill/pause", released=True, answer={"name": str})
 async def pause_backfill(request: Request, name: Name) -> JsonObject:
-    """Let a backfill start no further run."""
+    """Pause a backfill, so that it starts no more runs."""
     await console_of(request).schedules.pause_backfill(name)
     return {"name": name}
 
 
 @operation("POST /schedules/{name}/backfill/resume", released=True, answer={"name": str})
 async def resume_backfill(request: Request, name: Name, body: ShownBackfill) -> JsonObject:
-    """Continue a paused backfill."""
+    """Resume a paused backfill."""
     await _check_as_shown(request, name, body.period)
     await console_of(request).schedules.resume_backfill(name)
     return {"name": name}
@@ -238,7 +239,7 @@ async def resume_backfill(request: Request, name: Name, body: ShownBackfill) -> 
     "POST /schedules/{name}/backfill/cancel", released=True, answer={"name": str, "cancelled": int}
 )
 async def cancel_backfill(request: Request, name: Name, body: ShownBackfill) -> JsonObject:
-    """Cancel a backfill, and those of its runs that have not ended; return their number."""
+    """Cancel a backfill and its unfinished runs. Return the number of cancelled runs."""
     await _check_as_shown(request, name, body.period)
     return {"name": name, "cancelled": await console_of(request).schedules.cancel_backfill(name)}
 

@@ -64,7 +64,7 @@ _REMOVED = {"text": str, "rule_words": str, "by": str, "why": str, "at_unix_ms":
 
 
 class ManySchedules(Body, frozen=True):
-    """One action for many schedules; `until` is for a pause, `stop_runs` also for a removal."""
+    """A bulk action. `until` applies to a pause, and `stop_runs` to a pause or a removal."""
 
     action: ManyAction
     names: Annotated[list[Name], msgspec.Meta(max_length=SCHEDULES_MAX)]
@@ -74,7 +74,11 @@ class ManySchedules(Body, frozen=True):
 
 
 class UndoAction(Body, frozen=True):
-    """`next_period` is as for an edit, and `stop_runs` for what the undo stops or sets back."""
+    """Options for an undo.
+
+    `next_period` has the same meaning as in an edit. `stop_runs` cancels the unfinished runs of
+    the schedules that the undo stops or reverts.
+    """
 
     why: str = ""
     next_period: bool = False
@@ -94,10 +98,10 @@ class FailedAction(Failure, kw_only=True):
 
 
 class ManyOutcomes(msgspec.Struct):
-    """The names of the schedules for which the action is done, and the others.
+    """The result of a bulk action, by schedule name.
 
-    `left` has those that it has left alone, with the reason. `action` is the id for its undo, or ""
-    if there is nothing to undo.
+    `left` lists the schedules that were not changed, with the reason. `action` is the ID for
+    undoing the action, or "" if there is nothing to undo.
     """
 
     done: list[str]
@@ -113,8 +117,8 @@ async def change_schedules(
 ) -> ManyOutcomes:
     """Pause, resume, skip, remove or run many schedules; one that fails does not stop the others.
 
-    Resuming several withdraws one pause, and leaves the others. A repetition with the same
-    Idempotency-Key acts only on those that were not changed yet.
+    A bulk resume removes one pause and keeps any others. Repeating the request with the same
+    Idempotency-Key affects only the schedules that have not been changed yet.
     """
     done = await schedules_with_app(request).act_on_many(
         **msgspec.structs.asdict(body),
@@ -126,9 +130,9 @@ async def change_schedules(
 
 @operation("POST /bulk/schedules/preview", answer=_PREVIEW)
 async def preview_action(request: Request, body: ManySchedules) -> JsonObject:
-    """Return what an action would change and leave alone, and the runs that have not ended.
+    """Preview a bulk action: the changed and unchanged schedules, and their unfinished runs.
 
-    Each list has its first five entries.
+    Each list is limited to its first five entries.
     """
     console = console_of(request)
     plans = await console.schedules.plan_action(body.action, body.names, until=body.until)
@@ -137,7 +141,7 @@ async def preview_action(request: Request, body: ManySchedules) -> JsonObject:
 
 @operation("GET /schedule-actions", answer={"actions": [_ACTION], "after": str})
 async def list_actions(request: Request, after: After = "") -> JsonObject:
-    """Return the actions on many schedules of the last 30 days, newest first."""
+    """Return the bulk actions of the last 30 days, newest first."""
     found: list[JsonObject] = []
     async for each in console_of(request).schedules.actions():
         if len(found) == PAGE_ACTIONS:
@@ -149,7 +153,7 @@ async def list_actions(request: Request, after: After = "") -> JsonObject:
 
 @operation("POST /schedule-actions/{action}/undo")
 async def undo_action(request: Request, action: ActionId, body: UndoAction) -> ManyOutcomes:
-    """Take back an action on many schedules, but nothing that was done to them since."""
+    """Undo a bulk action. Later changes to the schedules are kept."""
     options: JsonObject = msgspec.structs.asdict(body) | {"by": console_of(request).user}
     return _outcomes(await schedules_with_app(request).undo_action(action, **options))
 
@@ -158,7 +162,7 @@ async def undo_action(request: Request, action: ActionId, body: UndoAction) -> M
 async def preview_undo_action(
     request: Request, action: ActionId, next_period: bool = False
 ) -> JsonObject:
-    """Return what the undo of an action would change and leave alone."""
+    """Preview which schedules would change if a bulk action were undone, and which would not."""
     plans = await schedules_with_app(request).plan_undo(action, next_period=next_period)
     return await _preview(console_of(request), plans)
 
@@ -177,7 +181,7 @@ async def preview_undo_edit(
 
 @operation("POST /schedules/{name}/stop-runs")
 async def stop_runs(request: Request, name: Name) -> StoppedRuns:
-    """Cancel the unended runs of a schedule and the jobs that they spawned; pause its backfill."""
+    """Cancel a schedule's unfinished runs and the jobs they enqueued, and pause its backfill."""
     return await console_of(request).schedules.stop_runs(name, by=console_of(request).user)
 
 

@@ -132,9 +132,10 @@ class ReasonAndRevision(Reason, frozen=True):
 
 
 class Pause(ReasonAndRevision, frozen=True):
-    """With `until`, a time or day in the schedule's zone unless it has an offset, it ends then.
+    """Options for a pause.
 
-    A longer pause stays as it is. `stop_runs` cancels the runs that have not ended.
+    The pause ends at `until`: a time or day, in the schedule's time zone unless it has an offset.
+    An existing longer pause is not shortened. `stop_runs` cancels the unfinished runs.
     """
 
     until: str | None = None
@@ -142,19 +143,19 @@ class Pause(ReasonAndRevision, frozen=True):
 
 
 class Resume(ReasonAndRevision, frozen=True):
-    """With `at`, a time or day like the `until` of a pause, the pause ends then instead of now."""
+    """`at` resumes the schedule later instead of now. It has the format of a pause's `until`."""
 
     at: str | None = None
 
 
 class Removal(ReasonAndRevision, frozen=True):
-    """`stop_runs` cancels the runs that have not ended."""
+    """`stop_runs` cancels the unfinished runs."""
 
     stop_runs: bool = False
 
 
 class Skip(Reason, frozen=True):
-    """`due` is the due time to leave out, or its day; by default, the next one."""
+    """`due` is the time or day of the occurrence to skip. The default is the next occurrence."""
 
     due: str | None = None
 
@@ -173,7 +174,7 @@ class NewSchedule(Body, frozen=True):
 
 
 class ScheduleEdit(ReasonAndRevision, frozen=True):
-    """The settings to change. Entries of `args`, `params` and `headers` are added to the others.
+    """The settings to change. Entries of `args`, `params` and `headers` are merged in.
 
     `unset` has the names of arguments to delete, or entries such as "params.region". With
     `next_period`, an occurrence that has already run does not run again at its new time.
@@ -185,7 +186,7 @@ class ScheduleEdit(ReasonAndRevision, frozen=True):
 
 
 class PreviewedEdit(ScheduleEdit, frozen=True):
-    """An edit or a new schedule; `like` is as for a new one."""
+    """An edit or a new schedule; `like` names a schedule to copy."""
 
     like: str = ""
 
@@ -193,7 +194,7 @@ class PreviewedEdit(ScheduleEdit, frozen=True):
 class UndoEdit(ReasonAndRevision, frozen=True):
     """`to` is the number of the version to restore; by default, the previous one.
 
-    `next_period` is as for an edit.
+    `next_period` has the same meaning as in an edit.
     """
 
     to: int | None = None
@@ -203,9 +204,10 @@ class UndoEdit(ReasonAndRevision, frozen=True):
 class NewRun(Body, frozen=True):
     """A run for now, or for the past day or time `due`. `overlap` ignores the previous run.
 
-    `again` starts `due` anew, and repeats its finished jobs and steps. `removed` is for a failed
-    pipeline that is continued instead, as in its retry. With `dry_run`, it is only planned.
-    With `repair`, a run for now is for the last occurrence instead, if that failed or was missed.
+    `again` starts the run from the beginning, repeating its finished jobs and steps. Otherwise a
+    failed pipeline continues, and `removed` has the same meaning as in a pipeline retry.
+    `dry_run` returns the plan and starts nothing. With `repair` and no `due`, the request runs
+    the last occurrence instead, if that failed or was missed.
     """
 
     overlap: bool = False
@@ -219,7 +221,7 @@ class NewRun(Body, frozen=True):
 
 
 class Edited(msgspec.Struct):
-    """The revision of the schedule after the request. `warnings` are for people."""
+    """The revision of the schedule after the request. `warnings` are messages to display."""
 
     name: str
     revision: int
@@ -227,7 +229,7 @@ class Edited(msgspec.Struct):
 
 
 class Stopped(Edited):
-    """Like `Edited`, with the ids of the runs of the schedule that have still not ended."""
+    """Like `Edited`, with the IDs of the schedule's unfinished runs."""
 
     unended: list[str]
 
@@ -247,7 +249,7 @@ class StartedRun(msgspec.Struct, omit_defaults=True):
 
 
 class TryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A rule to try out: either as it is stored, or as the `settings` of a schedule's times."""
+    """A rule to preview, either in its stored form or as a schedule's timing `settings`."""
 
     rule: Rule | UnsetType = UNSET
     settings: Settings | UnsetType = UNSET
@@ -308,7 +310,7 @@ class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         to: the version to restore with `undo`; None for the previous one.
         overlap: `run` starts a job even if the previous one is still running.
         due, params, again: for `run`; see `ScheduleStore.run`.
-        revision: the one that the person saw, as for `set`. A pause applies to any.
+        revision: the expected revision, as in `set`. A pause ignores it.
     """
 
     why: str = ""
@@ -330,10 +332,10 @@ async def search_schedules(
     failed: bool = False,
     sort: SortBy = "name",
 ) -> JsonObject:
-    """Return a page of schedules, each with its last run, and the number of all that match.
+    """Return a page of schedules, each with its last run, and the total number of matches.
 
-    A schedule matches if it has each word of `search`, also in its arguments, ignoring case. With
-    `failed`, its last run must have failed or expired, or it has missed a due time since.
+    A schedule matches if it has each word of `search`, also in its arguments, ignoring case.
+    `failed` selects schedules whose last run failed or expired, or that have missed a run since.
     """
     page = await console_of(request).schedules.search(
         search, paused=paused, after=after, limit=limit, failed=failed, sort=sort
@@ -345,7 +347,7 @@ async def search_schedules(
 async def list_schedule_names(
     request: Request, search: str = "", paused: bool | None = None, failed: bool = False
 ) -> JsonObject:
-    """Return the names of all schedules that match, for an action on many."""
+    """Return the names of all schedules that match, for use in a bulk action."""
     return {
         "names": await console_of(request).schedules.names(search, paused=paused, failed=failed)
     }
@@ -353,7 +355,7 @@ async def list_schedule_names(
 
 @operation("GET /schedules/{name}", released=True, answer=_DETAILS)
 async def show_schedule(request: Request, name: Name) -> dict[str, Any]:
-    """Return one schedule with its next due times, last jobs and history.
+    """Return one schedule with its upcoming runs, recent jobs and history.
 
     A removed schedule has only its history.
     """
@@ -414,7 +416,7 @@ async def _with_history(
     "POST /rules/preview", released="/schedules/try", answer={"rule": str, **_SIDE, **_MONTH}
 )
 async def try_rule(request: Request, body: TryBody, month: str = "") -> dict[str, Any]:
-    """Return the next due times of a rule, and those in a `month`, without setting it."""
+    """Preview the upcoming runs of a rule, and its runs in a `month`. Nothing is saved."""
     if body.rule is not UNSET and body.settings is UNSET:
         rule = body.rule
     elif body.settings is not UNSET and body.rule is UNSET:
@@ -435,7 +437,7 @@ async def try_rule(request: Request, body: TryBody, month: str = "") -> dict[str
 async def create_schedule(
     request: Request, body: NewSchedule, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
-    """Create a schedule, unless there is one of this name."""
+    """Create a schedule. The request fails if the name is already in use."""
     like, edit = (
         await _copy(request, body.like),
         ScheduleEdit(settings=body.settings, unset=body.unset),
@@ -465,7 +467,7 @@ async def edit_schedule(
 async def preview_schedule(
     request: Request, name: Name, body: PreviewedEdit, month: str = ""
 ) -> JsonObject:
-    """Return what an edit or a new schedule would change, and the due times in a `month`."""
+    """Return what an edit or a new schedule would change, and its runs in a `month`."""
     return await _preview(request, name, body, month, await _copy(request, body.like))
 
 
@@ -473,7 +475,7 @@ async def preview_schedule(
 async def pause_schedule(
     request: Request, name: Name, body: Pause, idempotency_key: IdempotencyKey = ""
 ) -> Stopped:
-    """Let a schedule start no further run until it is resumed, whatever its revision is."""
+    """Pause a schedule until it is resumed. The revision is not checked."""
     return await _stop(request, name, body, idempotency_key, ScheduleStore.pause, until=body.until)
 
 
@@ -481,7 +483,10 @@ async def pause_schedule(
 async def skip_due_time(
     request: Request, name: Name, body: Skip, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
-    """Leave out one due time. Without `due` or an Idempotency-Key, a repetition skips one more."""
+    """Skip one occurrence.
+
+    Without `due` or an Idempotency-Key, repeating the request skips another occurrence.
+    """
     signed = _signed(request, body, due=body.due)
     return await _edit(request, name, body, idempotency_key, lambda it: it.skip(name, **signed))
 
@@ -490,7 +495,7 @@ async def skip_due_time(
 async def take_back_skips(
     request: Request, name: Name, body: Reason, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
-    """Let a schedule run at the coming due times that were skipped."""
+    """Restore the upcoming occurrences that were skipped."""
     signed = _signed(request, body)
     return await _edit(request, name, body, idempotency_key, lambda it: it.unskip(name, **signed))
 
@@ -499,7 +504,7 @@ async def take_back_skips(
 async def resume_schedule(
     request: Request, name: Name, body: Resume, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
-    """Resume a schedule. Due times during the pause are skipped, except with queue_all."""
+    """Resume a schedule. Occurrences during the pause are skipped, except with queue_all."""
     warnings: list[str] = []
     signed = _signed(request, body, revision=body.revision, at=body.at, warn=warnings.append)
     edited = await _edit(request, name, body, idempotency_key, lambda it: it.resume(name, **signed))
@@ -519,7 +524,7 @@ async def remove_schedule(
 async def undo(
     request: Request, name: Name, body: UndoEdit, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
-    """Restore the previous settings of a schedule, or those of a version; its stops stay."""
+    """Restore a schedule's previous settings or a given version. Pauses and skips are kept."""
     warnings: list[str] = []
     signed = _signed(request, body, revision=body.revision, to=body.to, warn=warnings.append)
     signed["next_period"] = body.next_period
@@ -571,7 +576,7 @@ async def show_signature(request: Request, job: str = "") -> dict[str, Any]:
 
 @adapter("GET /schedules")
 async def list_schedules(request: Request) -> list[JsonObject]:
-    """Return all schedules with their next due times."""
+    """Return all schedules with their upcoming runs."""
     store = console_of(request).schedules
     drift = await store.drift()
     return [
@@ -779,7 +784,7 @@ def _changed(
 ) -> Schedule:
     """Return an edited schedule; values that were shown as hidden stay as they are stored."""
     if edit.unset and old is None:
-        raise Misuse("unset needs a schedule that exists", ErrorCode.INVALID_OPTION)
+        raise Misuse("unset can only be used with an existing schedule", ErrorCode.INVALID_OPTION)
     settings, before = checked_settings(edit.settings), settings_of(old) if old else {}
     for each in settings.keys() & MAPPINGS:
         settings[each] = restored(settings[each], before.get(each, {}))

@@ -21,12 +21,12 @@ Stage = Literal["checking", "saving"]
 
 
 class Checked(Body, frozen=True, kw_only=True):
-    """What imports and edits of many share.
+    """Options common to imports and bulk edits.
 
-    With the `fingerprint` of a preview, the request is refused unless it still does just that.
-    `next_period` is as for the edit of one schedule. `progress` is any unique text, under which
-    /schedule-changes/progress tells how far the request is. `stop_runs` stops the runs of the
-    schedules that get other arguments or are paused.
+    With the `fingerprint` of a preview, the request fails unless it would still make exactly the
+    previewed changes. `next_period` has the same meaning as in a single edit. `progress` is any
+    unique string; pass it to /schedule-changes/progress to follow the request. `stop_runs` stops
+    the runs of schedules that get different arguments or are paused.
     """
 
     why: str = ""
@@ -37,11 +37,12 @@ class Checked(Body, frozen=True, kw_only=True):
 
 
 class Import(Checked, frozen=True):
-    """A CSV or .xlsx `file` in base64. `zone` is for new schedules that name none.
+    """A CSV or .xlsx `file` in base64. `zone` is the default time zone for new schedules.
 
-    `encoding` and `dates`, the order in 01/02/2027, are needed only if the file does not show them.
-    `sheet` is needed if several sheets have schedules. `choices` says by name which side wins for
-    the `conflicts` and `kept_edits` of a preview. With `overwrite`, all other rows replace edits.
+    `encoding` and `dates` (the order of day and month in 01/02/2027) are needed only if they
+    cannot be detected. `sheet` is needed if several sheets contain schedules. `choices` says, by
+    schedule name, which value to keep for the `conflicts` and `kept_edits` of a preview.
+    With `overwrite`, the file's values replace edits in all other rows.
     """
 
     file: bytes
@@ -69,7 +70,7 @@ class EditOfMany(Checked, frozen=True):
 
 
 class ChangePreview(msgspec.Struct):
-    """What would change. With any bad row, nothing can be applied.
+    """What would change. If any row is invalid, nothing can be applied.
 
     `warnings` begins with one line for each of the `conflicts`. `to_record` counts the unchanged
     rows that applying would record as the base for the next import.
@@ -112,25 +113,25 @@ async def export_schedules(
 
 @operation("POST /schedule-changes/import/preview")
 async def preview_import(request: Request, body: Import) -> ChangePreview:
-    """Return what the import of a CSV or .xlsx file would change, and its bad rows."""
+    """Return what the import of a CSV or .xlsx file would change, and its invalid rows."""
     return _preview(await _plan(request, body))
 
 
 @operation("POST /schedule-changes/import")
 async def import_schedules(request: Request, body: Import) -> AppliedChanges:
-    """Create and change the schedules in a CSV or .xlsx file, all or none. It ends no pause."""
+    """Create and change the schedules in a CSV or .xlsx file, all or none. Pauses are kept."""
     return await _apply(request, body)
 
 
 @operation("POST /schedule-changes/edit/preview")
 async def preview_edit_of_many(request: Request, body: EditOfMany) -> ChangePreview:
-    """Return what an edit of many schedules would change, and for which it would fail."""
+    """Return what a bulk edit would change, and the schedules for which it would fail."""
     return _preview(await _plan(request, body))
 
 
 @operation("POST /schedule-changes/edit")
 async def edit_many_schedules(request: Request, body: EditOfMany) -> AppliedChanges:
-    """Change many schedules, all or none. It ends no pause."""
+    """Change many schedules, all or none. Pauses are kept."""
     return await _apply(request, body)
 
 
@@ -138,7 +139,10 @@ async def edit_many_schedules(request: Request, body: EditOfMany) -> AppliedChan
     "GET /schedule-changes/progress", answer={"stage": Stage | None, "done": int, "total": int}
 )
 async def show_progress_of_changes(request: Request, progress: str) -> JsonObject:
-    """Return how far the request with this `progress` is; no `stage` unless this console has it."""
+    """Return the progress of an import or bulk edit.
+
+    There is a `stage` only if this console is handling the request with that `progress` value.
+    """
     stage, done, total = console_of(request).progress.get(progress, (None, 0, 0))
     return {"stage": stage, "done": done, "total": total}
 
@@ -181,7 +185,7 @@ def _preview(plan: ChangePlan) -> ChangePreview:
 async def _apply(request: Request, body: Import | EditOfMany) -> AppliedChanges:
     plan = await _plan(request, body)
     if plan.changes and body.fingerprint not in ("", plan.fingerprint):
-        raise Refused("the schedules have changed since the preview; look at a new one")
+        raise Refused("the schedules have changed since the preview; preview the changes again")
     with _reporting(request, body, "saving") as progress:
         result = await schedules_with_app(request).apply_plan(
             plan,

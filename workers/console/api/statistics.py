@@ -34,7 +34,7 @@ _STATISTICS = {
 
 @operation("GET /functions", released=True, answer=[_FIGURES | {"name": str}])
 async def list_functions(request: Request, queue: str = "") -> list[dict[str, Any]]:
-    """Return the functions that have run, or that a living worker knows, with their totals."""
+    """Return the functions that have run, or that a live worker knows, with their totals."""
     console = console_of(request)
     found: dict[str, Counts] = {}
     for period in (await console.statistics.last_day()).values():
@@ -49,7 +49,7 @@ async def list_functions(request: Request, queue: str = "") -> list[dict[str, An
 
 @operation("GET /statistics", released=True, answer=_STATISTICS)
 async def show_statistics(request: Request, queue: str = "", name: str = "") -> dict[str, Any]:
-    """Return the figures of a `queue`, a function's `name`, or all: in total, and by period."""
+    """Return statistics for a `queue`, a function `name` or all jobs, in total and by period."""
     console = console_of(request)
     periods, now_unix_ms = (
         await console.statistics.last_day(),

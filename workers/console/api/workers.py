@@ -22,12 +22,12 @@ from coord.workers.worker_registry import WorkerCommand, knowing_workers, send_c
 
 
 class EmptyBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A body without fields."""
+    """An empty request body."""
 
 
 @operation("GET /workers", released=True, answer=[{"name": str, "functions": list[str] | None}])
 async def list_workers(request: Request) -> list[dict[str, Any]]:
-    """Return the living workers by name, with their running jobs and known functions."""
+    """Return the live workers by name, with their running jobs and known functions."""
     jobs = console_of(request).jobs
     found = await knowing_workers(jobs.client, jobs.places)
     return [
@@ -61,7 +61,7 @@ def _end_worker(order: WorkerCommand) -> Operation:
         """Tell a worker to end: after its jobs (drain), or within its grace period (stop)."""
         jobs = console_of(request).jobs
         if not await send_command(jobs.client, jobs.places, name, order):
-            raise Refused(f"no living worker named {name!r:.200}")
+            raise Refused(f"no live worker named {name!r:.200}")
         await jobs.activity.record(order.value, "worker", name)
         return {"worker": name, "told_to": order.value}
 

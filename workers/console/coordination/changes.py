@@ -82,7 +82,7 @@ async def _replay(space: KeySpace, span: Span, first: int, last: int) -> list[Ev
             events += (event for event in batch.events if event.kv.mod_revision <= last)
             if batch.revision >= last or len(events) >= _REPLAYED_MAX:
                 return events
-    raise Unavailable("the cluster does not send the last changes")
+    raise Unavailable("the cluster did not send the recent changes")
 
 
 def _change(event: Event) -> str:

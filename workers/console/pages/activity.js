@@ -38,7 +38,7 @@ export function view({ records, after }, { query }, { go, refresh }) {
       ),
       h("button", null, "Filter"),
     ),
-    records.length ? activityTable(records, refresh) : emptyText("No such change was made in the last 30 days."),
+    records.length ? activityTable(records, refresh) : emptyText("No matching changes in the last 30 days."),
     after
       ? h("p", null, link(`/activity?${new URLSearchParams({ ...Object.fromEntries(query), after })}`, "Older →"))
       : null,

@@ -104,7 +104,7 @@ async function request(path, options, timeoutMs) {
     if (response.headers.has(OWN_HEADER)) found = parseJson(await response.text());
   } catch (error) {
     const within = error.name === "TimeoutError" ? ` within ${timeoutMs / 1000} s` : "";
-    throw new ApiError(`The console does not answer${within}.`, 0, "maybe done");
+    throw new ApiError(`The console did not respond${within}.`, 0, "maybe done");
   }
   if (found === undefined) throw foreignAnswer(response);
   if (!response.ok) throw new ApiError(found.error, response.status, found.outcome, found.code);
@@ -112,11 +112,11 @@ async function request(path, options, timeoutMs) {
 }
 
 function foreignAnswer({ type, status }) {
-  if (status >= 500) return new ApiError(`The console does not answer (status ${status}).`, 0, "maybe done");
+  if (status >= 500) return new ApiError(`The console did not respond (status ${status}).`, 0, "maybe done");
   const isTurnedAway = type === "opaqueredirect" || status >= 400;
   const text =
     status >= 400 && ![401, 403, 407].includes(status)
-      ? `A proxy has answered in place of the console, with status ${status}.`
-      : "Another page, such as a sign-in, has answered in place of the console. Reload this page.";
+      ? `A proxy responded instead of the console, with status ${status}.`
+      : "Another page, such as a login page, responded instead of the console. Reload this page.";
   return new ApiError(text, 0, isTurnedAway ? "not done" : "maybe done");
 }

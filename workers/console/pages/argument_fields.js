@@ -12,7 +12,7 @@ const withSeconds = (text) => text.replace(/(^|T)\d\d:\d\d$/, "$&:00");
 /** Read a number that matches a pattern; integers stay exact. */
 const numberLike = (pattern) => (text) => {
   const found = pattern.test(text.trim()) && parseTyped(text.trim().replace(/^(-?)0+(?=\d)/, "$1"));
-  if (typeof found !== "bigint" && !Number.isFinite(found)) throw new SyntaxError("no such number");
+  if (typeof found !== "bigint" && !Number.isFinite(found)) throw new SyntaxError("not a valid number");
   return found;
 };
 
@@ -149,7 +149,7 @@ export function defaultsLeft(schema, args, prefix = "") {
   return membersOf(schema ?? {}).flatMap(({ name, schema, required }) => {
     if (isObject(args[name])) return defaultsLeft(schema, args[name], `${prefix}${name}.`);
     if (required || args[name] !== undefined) return [];
-    return [[labelOf(prefix + name), defaultText(schema) ? `${defaultText(schema)} (the default)` : "its default"]];
+    return [[labelOf(prefix + name), defaultText(schema) ? `${defaultText(schema)} (the default)` : "the default"]];
   });
 }
 
@@ -199,7 +199,7 @@ export function argumentFields(draft, group, schema, onChange) {
         h(
           "button",
           { type: "button", class: "plain", onclick: toggle },
-          isSet ? (required ? "Leave out" : "Use default") : "Fill in",
+          isSet ? (required ? "Omit" : "Use default") : "Fill in",
           h("span", { class: "hidden" }, `: ${path}`),
         ),
     );
@@ -278,7 +278,7 @@ export function argumentFields(draft, group, schema, onChange) {
         h(
           "button",
           { type: "button", class: "plain", onclick: unset },
-          required === false ? "Use default" : "Leave out",
+          required === false ? "Use default" : "Omit",
           h("span", { class: "hidden" }, `: ${path}`),
         ),
       schema.description && h("small", null, schema.description),

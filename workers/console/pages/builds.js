@@ -10,9 +10,9 @@ const STATES = {
   current: ["healthy", "up to date"],
   building: ["running", "building"],
   failing: ["warning", "failing"],
-  stalled: ["warning", "seems to hang"],
-  unbuilt: ["warning", "no builder runs"],
-  given_up: ["error", "given up"],
+  stalled: ["warning", "stalled"],
+  unbuilt: ["warning", "no builder running"],
+  given_up: ["error", "stopped retrying"],
 };
 
 export const hasSamples = true;

@@ -69,7 +69,7 @@ export function distribution(title, buckets, summary) {
     step = WIDTH / Math.max(buckets.length, 1);
   const stops = buckets.map((each, at) => ({
     x: (at + 0.5) * step,
-    text: () => `${rounded(each.count)} of about ${formatShortDuration(each.ms)}`,
+    text: () => `${rounded(each.count)} took about ${formatShortDuration(each.ms)}`,
   }));
   const [first, last] = [buckets[0], buckets.at(-1)].map((each) => (each ? formatShortDuration(each.ms) : ""));
   return frame(
@@ -194,7 +194,7 @@ function frame(title, summary, top, [left, right], drawn, stops, legend, signs =
         class: "plot",
         tabindex: 0,
         role: "img",
-        "aria-label": `${title}, from ${left} to ${right}; the arrow keys read its values`,
+        "aria-label": `${title}, from ${left} to ${right}; use the arrow keys to read the values`,
         onpointermove: point,
         onpointerleave: leave,
         onkeydown: step,

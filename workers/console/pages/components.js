@@ -11,7 +11,10 @@ const SLOW_MS = 3_000; // a change without an answer is reported after this time
 export const link = (path, ...children) => h("a", { href: path }, ...children);
 
 /** A state as it is shown to users. */
-export const stateLabel = (state) => ({ held: "running" })[state] ?? state;
+export const stateLabel = (state) => ({ held: "running", shut: "closed", silent: "not responding" })[state] ?? state;
+
+/** The state of a pipeline's stage as it is shown to users. The API calls a running stage "open". */
+export const stageState = (stage) => (stage.state === "open" ? "running" : stage.state);
 
 /** A state as a coloured label. */
 export const badge = (state) => h("span", { class: "badge", "data-state": state }, stateLabel(state));
@@ -176,7 +179,7 @@ export function actionButton(
           }
           if (refused.length)
             notify(
-              `${count ? `${plural(count, "job")} done, ${refused.length} not` : `Not done for ${about}`}: ${refused[0].error}`,
+              `${count ? `${plural(count, "job")} done, ${refused.length} rejected` : `Not done for ${about}`}: ${refused[0].error}`,
               "bad",
             );
           else if (response.warnings?.length) notify(`${label}: done for ${about}, but ${response.warnings[0]}`, "bad");
@@ -209,7 +212,7 @@ export function subjectOf(path, { ids = null }) {
 /** Like `post`, but says so if the answer takes long. */
 export async function change(subject, path, body) {
   let message = null;
-  const waiting = setTimeout(() => (message = notify(`No answer yet for ${subject}…`, "waits")), SLOW_MS);
+  const waiting = setTimeout(() => (message = notify(`No response yet for ${subject}…`, "waits")), SLOW_MS);
   try {
     return await post(path, body);
   } finally {
@@ -227,7 +230,8 @@ export function keepFocus(pressed) {
 /** Why a request failed, and whether it may have had an effect. */
 export function errorText({ outcome, message }, subject = "") {
   const about = subject && ` for ${subject}`;
-  if (outcome === "maybe done") return `Maybe done${about}; check before you repeat it: ${message}`;
+  if (outcome === "maybe done")
+    return `Outcome unknown${about}. Check whether the change was made before you try again: ${message}`;
   return `${outcome === "partly done" ? "Partly" : "Not"} done${about}: ${message}`;
 }
 
@@ -284,7 +288,7 @@ export function askToConfirm(question, label, ...details) {
       h(
         "div",
         { class: "acts" },
-        h("button", { type: "button", onclick: end(false), autofocus: true }, "No, leave it"),
+        h("button", { type: "button", onclick: end(false), autofocus: true }, "Go back"),
         h("button", { type: "button", class: "strong", onclick: end(true) }, label),
       ),
     );

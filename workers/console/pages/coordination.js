@@ -4,7 +4,7 @@ import { formValues, h } from "./dom.js";
 import { link } from "./components.js";
 import { formatDuration } from "./format.js";
 
-const NOT_SHOWN = { hidden: "(hidden)", binary: "(binary)", large: "(large)", internal: "(data of jobs)" };
+const NOT_SHOWN = { hidden: "(hidden)", binary: "(binary)", large: "(large)", internal: "(job data)" };
 
 /** A path with those parameters that have a value. */
 export function withQuery(path, parameters) {

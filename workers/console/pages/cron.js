@@ -33,7 +33,9 @@ export function toCron({ type, days, times }) {
   if (times.includes("")) throw new Error("Enter a time.");
   const [hours, minutes] = [0, 1].map((part) => sorted(times.map((each) => Number(each.split(":")[part]))));
   if (hours.length * minutes.length !== new Set(times).size)
-    throw new Error("All hours need the same minutes, as 09:30 and 17:30 have. Other times need a second schedule.");
+    throw new Error(
+      "All hours need the same minutes, such as 09:30 and 17:30. For other times, add a second schedule.",
+    );
   if (type === "monthly") return `${minutes} ${hours} ${sorted(days)} * *`;
   const names = sorted(days).map((each) => WEEKDAYS[each - 1].toUpperCase());
   return `${minutes} ${hours} * * ${days.length === 7 ? "*" : names.join().replace(/^MON,TUE,WED,THU,FRI$/, "MON-FRI")}`;

@@ -42,7 +42,7 @@ export function view({ groups, times, suspended }, { query }, tools) {
           ),
           h("small", null, "A # stands for a number, a path or a quoted name."),
         ]
-      : emptyText("No job is dead or waits for a retry."),
+      : emptyText("There are no dead or retrying jobs."),
   ];
 }
 
@@ -53,19 +53,24 @@ function suspendedCard(group, { refresh }) {
       `/api/v1/jobs/${group.sample}/resolve/all`,
       { choice },
       {
-        question: `${decisionLabel(choice)} for all jobs of ${group.name} with this cause, in all queues?`,
+        question: `${decisionLabel(choice)} for all ${group.name} jobs with this cause, in all queues?`,
         details: async () => {
           const { journal } = await get(`/api/v1/jobs/${group.sample}/details`);
           const subject = `${plural(group.count, "job")} in ${group.queue}`;
           return [
             h("p", { class: "quiet" }, group.cause),
-            decisionChange(choice, subject, journal, "These are the values of one job. Each has its own."),
+            decisionChange(
+              choice,
+              subject,
+              journal,
+              "These values are from one example job. Other jobs may have different values.",
+            ),
           ];
         },
         subject: group.name,
         onDone: ({ done }) => {
           notify(
-            `${decisionLabel(choice)}: ${plural(done, "job")} of ${group.name} ${done === 1 ? "continues" : "continue"}`,
+            `${decisionLabel(choice)}: ${plural(done, `${group.name} job`)} ${done === 1 ? "continues" : "continue"}`,
           );
           return refresh();
         },
@@ -83,13 +88,13 @@ function suspendedCard(group, { refresh }) {
       h(
         "p",
         null,
-        `${formatNumber(group.count)} suspended of `,
+        `${formatNumber(group.count)} suspended: `,
         link(`/functions/${encodeURIComponent(group.name)}`, group.name),
         " in ",
         link(`/queues/${group.queue}`, group.queue),
       ),
-      h("p", { class: "quiet" }, "first ", relativeTime(group.first_unix_ms)),
-      h("div", { class: "acts" }, group.choices.map(decide), link(`/jobs/${group.sample}`, "Show one of them")),
+      h("p", { class: "quiet" }, "first seen ", relativeTime(group.first_unix_ms)),
+      h("div", { class: "acts" }, group.choices.map(decide), link(`/jobs/${group.sample}`, "Show an example job")),
     ),
   );
 }
@@ -98,17 +103,17 @@ function card(group, times, { refresh, draw }) {
   const jobs = (state, text) =>
     link(`/jobs?${new URLSearchParams({ queue: group.queue, state, error: group.id })}`, text);
   const these = group.dead === 1 ? "this one" : `these ${formatNumber(group.dead)}`;
-  const act = (verb, style, rights) =>
+  const act = (verb, action, style, rights) =>
     actionButton(
       `${verb} ${these}`,
-      `/api/v1/errors/${group.id}/${verb.toLowerCase()}`,
+      `/api/v1/errors/${group.id}/${action}`,
       { until_unix_ms: group.last_unix_ms },
       {
         subject: group.name,
-        question: `${verb} ${plural(group.dead, "dead job")} of ${group.name}?`,
+        question: `${verb} ${plural(group.dead, `dead ${group.name} job`)}?`,
         details: () =>
           checkedJobChange(
-            verb === "Discard" ? "delete" : "retry",
+            action === "discard" ? "delete" : "retry",
             `/api/v1/errors/${group.id}/retry`,
             { until_unix_ms: group.last_unix_ms },
             plural(group.dead, "job"),
@@ -121,11 +126,11 @@ function card(group, times, { refresh, draw }) {
       },
     );
   const wake = actionButton(
-    `Run ${formatNumber(group.retrying)} retrying now`,
+    `Run ${plural(group.retrying, "retrying job")} now`,
     `/api/v1/errors/${group.id}/wake`,
     { until_unix_ms: group.last_unix_ms },
     {
-      question: `Run ${plural(group.retrying, "retrying job")} of ${group.name} now?`,
+      question: `Run ${plural(group.retrying, `retrying ${group.name} job`)} now?`,
       details: jobChange("wake", plural(group.retrying, "job"), "waiting for a retry"),
       onDone: refresh,
       rights: "/api/v1/jobs/wake",
@@ -146,7 +151,7 @@ function card(group, times, { refresh, draw }) {
     h(
       "div",
       null,
-      h("h2", null, group.text || "(no cause)"),
+      h("h2", null, group.text || "(no error message)"),
       group.origin ? h("p", { class: "quiet cause" }, group.origin) : null,
       h(
         "p",
@@ -156,7 +161,7 @@ function card(group, times, { refresh, draw }) {
           group.dead && group.retrying ? " and " : "",
           group.retrying ? jobs("later", `${formatNumber(group.retrying)} retrying`) : null,
         ],
-        " of ",
+        ": ",
         link(`/functions/${encodeURIComponent(group.name)}`, group.name),
         " in ",
         link(`/queues/${group.queue}`, group.queue),
@@ -165,22 +170,24 @@ function card(group, times, { refresh, draw }) {
         ? h(
             "p",
             { class: "quiet" },
-            "first ",
+            "first seen ",
             relativeTime(group.first_unix_ms),
-            ", last ",
+            ", last seen ",
             relativeTime(group.last_unix_ms),
           )
         : null,
       h(
         "div",
         { class: "acts" },
-        group.dead ? [act("Retry", "strong", "/api/v1/jobs/retry"), act("Discard", "", "/api/v1/jobs/delete")] : null,
+        group.dead
+          ? [act("Retry", "retry", "strong", "/api/v1/jobs/retry"), act("Delete", "discard", "", "/api/v1/jobs/delete")]
+          : null,
         group.retrying ? wake : null,
       ),
       h(
         "details",
         { ontoggle: open },
-        h("summary", null, "Traceback of the last"),
+        h("summary", null, "Traceback of the latest failure"),
         sample
           ? [h("pre", { tabindex: 0 }, coloured(sample.cause)), link(`/jobs/${sample.job}`, "Show this job")]
           : h("p", { class: "quiet" }, "Loading…"),
@@ -193,12 +200,15 @@ function card(group, times, { refresh, draw }) {
 /** The groups in short, for the page of a function or a queue. */
 export function errorTable(groups) {
   return table(
-    "Dead and retrying jobs by their error",
+    "Dead and retrying jobs, grouped by error",
     [
       [
         "error",
         (group) =>
-          link(`/errors?${new URLSearchParams({ queue: group.queue, name: group.name })}`, group.text || "(no cause)"),
+          link(
+            `/errors?${new URLSearchParams({ queue: group.queue, name: group.name })}`,
+            group.text || "(no error message)",
+          ),
       ],
       ["function", (group) => group.name],
       ["dead", (group) => formatNumber(group.dead), "number"],

@@ -20,7 +20,7 @@ export async function load({ name }) {
 }
 
 export const view = ({ statistics, groups, start }, route, tools) => [
-  pageHeader(title(route), link(`/jobs?${new URLSearchParams({ name: route.name })}`, "Show its jobs")),
+  pageHeader(title(route), link(`/jobs?${new URLSearchParams({ name: route.name })}`, "Show jobs")),
   statistics &&
     facts(
       ["Queues", statistics.queues.length > 0 && links(statistics.queues, (queue) => `/queues/${queue}`)],

@@ -25,19 +25,19 @@ const PLACES = {
   later: "scheduled for later",
   parked: "parked",
   dead: "dead",
-  done: "ended",
+  done: "finished",
 };
 const REARMS = {
   never: "stays open",
   empty: "closes after each batch",
-  unmet: "closes when the conditions no longer hold",
+  unmet: "closes when the conditions are no longer met",
 };
 
 /** @type {Record<string, [label: string, words: (value: any) => string]>} */
 const SETTINGS = {
-  condition: ["It opens when", conditionText],
+  condition: ["Opens when", conditionText],
   queue: ["Queue", (name) => name || "none"],
-  rearm: ["Once open, it", (rearm) => REARMS[rearm]],
+  rearm: ["Once open, the gate", (rearm) => REARMS[rearm]],
   hold_returned: ["Retries wait for the next batch", valueText],
   admit_late: ["Late jobs join a batch", valueText],
   note: ["Note", valueText],
@@ -134,15 +134,15 @@ export function form({ draw, refresh, go }, now = null) {
             oninput: set("name"),
             required: true,
             pattern: "[A-Za-z0-9_.@\\-]+",
-            title: "Letters, digits or any of _ . @ -",
+            title: "Use letters, digits and the characters _ . @ -",
             autocomplete: "off",
           }),
         ),
-    h("fieldset", null, h("legend", null, "It opens when"), group(gate.condition, draw)),
+    h("fieldset", null, h("legend", null, "Opens when"), group(gate.condition, draw)),
     h(
       "label",
       null,
-      "Queue to block until then",
+      "Queue to block while the gate is closed",
       h("input", { value: gate.queue, oninput: set("queue"), placeholder: "none", autocomplete: "off" }),
     ),
     h("label", null, "Once open, the gate", h("select", { onchange: set("rearm") }, options(REARMS, gate.rearm))),
@@ -150,7 +150,10 @@ export function form({ draw, refresh, go }, now = null) {
       false: "pass the closed gate",
       true: "wait for the next batch",
     }),
-    batchOption("admit_late", "Jobs that arrive during a batch", { false: "wait for the next batch", true: "join it" }),
+    batchOption("admit_late", "Jobs that arrive during a batch", {
+      false: "wait for the next batch",
+      true: "join that batch",
+    }),
     h("label", null, "Note", h("input", { value: gate.note, oninput: set("note"), autocomplete: "off" })),
     before ? h("p", { class: "quiet", role: "status" }, effect(now)) : null,
     h(
@@ -192,7 +195,11 @@ function comparison(now) {
   const rows = Object.entries(SETTINGS)
     .map(([name, [label, words]]) => [label, words(before[name]), words(gate[name])])
     .filter(([, old, fresh]) => old !== fresh);
-  return beforeAndAfter(rows, effect(now), "If its conditions hold, it opens at once, and its waiting jobs start.");
+  return beforeAndAfter(
+    rows,
+    effect(now),
+    "If its conditions are met, the gate opens immediately and the waiting jobs start.",
+  );
 }
 
 /** A condition with the words of the form. */
@@ -212,7 +219,7 @@ function conditionText(condition) {
 function effect(now) {
   const condition = plain(draft.gate.condition);
   if (JSON.stringify(condition) === JSON.stringify(draft.before.condition))
-    return "Its conditions are unchanged: the gate stays as it is and keeps its approvals.";
+    return "The conditions are unchanged, so the gate keeps its state and its approvals.";
   const given = new Set(
     signals(now.condition, now.verdict)
       .filter((each) => each.holds)
@@ -221,14 +228,14 @@ function effect(now) {
   const named = new Set(signals(condition).map((each) => each.name));
   const approvals = (names, what) => (names.length ? ` The approval of ${names.join(" and ")} ${what}.` : "");
   return [
-    "Once saved, the gate is shut until the new conditions hold.",
+    "After you save, the gate is closed until the new conditions are met.",
     approvals(
       [...given].filter((name) => !named.has(name)),
       "is deleted",
     ),
     approvals(
       [...given].filter((name) => named.has(name)),
-      "stays",
+      "is kept",
     ),
   ].join("");
 }
@@ -261,8 +268,8 @@ function group(condition, draw) {
     condition.of.length > 1
       ? h(
           "select",
-          { "aria-label": "How many of these", onchange: change },
-          options({ all: "all of these hold", any: "any of these holds" }, condition.type),
+          { "aria-label": "How many conditions must be met", onchange: change },
+          options({ all: "all of these are met", any: "any of these is met" }, condition.type),
         )
       : null,
     h(
@@ -340,7 +347,7 @@ function fields(part, draw) {
           { type: "number", min: 1, class: "few" },
           (input) => input.valueAsNumber || 1,
         ),
-        choice("Which jobs", PLACES, part.place ?? "ready", (place) => {
+        choice("Job state", PLACES, part.place ?? "ready", (place) => {
           part.place = place;
         }),
         h("span", null, "in"),
@@ -352,17 +359,17 @@ function fields(part, draw) {
       return [h("span", null, "named"), field("queue", "queue")];
     case "pipeline":
       return [
-        field("name or id of a pipeline", "pipeline"),
+        field("pipeline name or ID", "pipeline"),
         choice(
-          "How it has ended",
-          { true: "has succeeded", false: "has ended in any way" },
+          "Pipeline outcome",
+          { true: "has succeeded", false: "has finished with any outcome" },
           String(part.well),
           (well) => {
             part.well = well === "true";
           },
         ),
         h("span", null, "within the last"),
-        seconds("Seconds since its end, empty for any time", "within_ms", {
+        seconds("Seconds since the pipeline finished; leave empty for no limit", "within_ms", {
           min: 0,
           required: false,
           placeholder: "any",
@@ -382,8 +389,8 @@ function fields(part, draw) {
       ];
     case "job":
       return [
-        field("id of a job", "job"),
-        choice("What of it", { true: "has ended", false: "is there" }, String(Boolean(part.ended)), (ended) => {
+        field("job ID", "job"),
+        choice("Job condition", { true: "has finished", false: "exists" }, String(Boolean(part.ended)), (ended) => {
           part.ended = ended === "true";
         }),
       ];

@@ -39,23 +39,26 @@ export function view(gates, _route, { refresh }) {
             ),
           ),
         )
-      : emptyText("There are no gates. A gate keeps a queue closed until its conditions hold."),
+      : emptyText("There are no gates. A gate keeps a queue closed until its conditions are met."),
   ];
 }
 
-const released = ({ queue, ready }) => (queue ? `That releases ${plural(ready ?? 0, "job")} at present.` : "");
+const released = ({ queue, ready }) => (queue ? `Opening it now would release ${plural(ready ?? 0, "job")}.` : "");
 
 /** What opening a gate by hand does. One for batches releases one, unless the person chooses otherwise. */
 function opening(gate) {
-  const lasting = gate.rearm === "never" ? "open for good" : "open until somebody shuts it";
+  const lasting = gate.rearm === "never" ? "open permanently" : "open until someone closes it";
   if (gate.rearm !== "empty")
-    return beforeAndAfter([[`Gate ${gate.name}`, "shut", lasting]], `${released(gate)} Later jobs pass too.`);
+    return beforeAndAfter(
+      [[`Gate ${gate.name}`, "closed", lasting]],
+      `${released(gate)} Future jobs also pass the gate.`,
+    );
   const either = (one, all) => [h("span", { class: "one-batch" }, one), h("span", { class: "all-batches" }, all)];
   return [
     beforeAndAfter(
       [
-        [`Gate ${gate.name}`, "shut", either("open for one batch", lasting)],
-        ["Later jobs", "wait", either("wait for its conditions again", "pass without its conditions")],
+        [`Gate ${gate.name}`, "closed", either("open for one batch", lasting)],
+        ["Future jobs", "wait", either("wait for the conditions again", "pass regardless of the conditions")],
       ],
       released(gate),
     ),
@@ -81,7 +84,7 @@ export function body(gate, refresh) {
     h(
       "p",
       { class: "quiet" },
-      `${gate.state.is_open ? "Open" : "Shut"} `,
+      `${gate.state.is_open ? "Open" : "Closed"} `,
       elapsedTime(gate.state.since_unix_ms),
       gate.state.by.length ? `: ${gate.state.by.join("; ")}` : "",
       ". ",
@@ -108,7 +111,7 @@ export function body(gate, refresh) {
             question: `Approve ${signal} for gate ${gate.name}?`,
             details: beforeAndAfter(
               [[signal, "missing", "approved"]],
-              `The gate opens once its other conditions hold too. ${released(gate)}`,
+              `The gate opens when its other conditions are also met. ${released(gate)}`,
             ),
             style: "strong",
             ...reloads,
@@ -116,9 +119,9 @@ export function body(gate, refresh) {
         ),
       ),
       gate.state.is_open
-        ? actionButton("Shut", `${at}/shut`, {}, reloads)
-        : actionButton("Open by hand", `${at}/open`, shown, {
-            question: `Open ${gate.name} even though its conditions do not hold?`,
+        ? actionButton("Close gate", `${at}/shut`, {}, reloads)
+        : actionButton("Open gate", `${at}/open`, shown, {
+            question: `Open ${gate.name} even though its conditions are not met?`,
             details: opening(gate),
             ...reloads,
           }),
@@ -143,7 +146,7 @@ function condition(verdict) {
   return h(
     "li",
     { class: holds ? "holds" : "" },
-    h("span", { class: "mark", role: "img", "aria-label": holds ? "holds" : "does not hold yet" }, holds ? "✓" : "○"),
+    h("span", { class: "mark", role: "img", "aria-label": holds ? "met" : "not met yet" }, holds ? "✓" : "○"),
     readable(words),
     !(holds || parts.length || by || target > 1) && h("small", null, " · not yet"),
     parts.length ? h("small", null, ` · ${value} of ${parts.length} met`) : null,
@@ -168,7 +171,7 @@ function batch(value, target) {
       "p",
       null,
       h("strong", null, `${formatNumber(value)} of ${formatNumber(target)}`),
-      h("small", null, " · ", value < target ? `${formatNumber(target - value)} to go` : "full"),
+      h("small", null, " · ", value < target ? `${formatNumber(target - value)} more needed` : "full"),
     ),
   );
 }

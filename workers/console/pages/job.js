@@ -90,7 +90,7 @@ export function view(job, { query }, { refresh, go, draw }) {
       ? h(
           "section",
           { class: "failed" },
-          h("h2", null, job.state === "dead" ? "Why it died" : "The last error"),
+          h("h2", null, job.state === "dead" ? "Why the job failed" : "Last error"),
           h("pre", { tabindex: 0 }, coloured(cause)),
         )
       : blank(),
@@ -137,7 +137,7 @@ const blank = () => h("span", { hidden: true });
 function currentState(job) {
   if (job.state === "held") {
     const cancelled =
-      job.cancel_reason == null ? null : h("p", { class: "bad" }, `It was asked to end: ${job.cancel_reason}`);
+      job.cancel_reason == null ? null : h("p", { class: "bad" }, `Cancellation was requested: ${job.cancel_reason}`);
     return section(
       "Running",
       facts(
@@ -154,7 +154,7 @@ function currentState(job) {
   }
   if (!["ready", "later", "parked"].includes(job.state)) return null;
   return section(
-    "Why it waits",
+    "Why the job is waiting",
     h(
       "ul",
       { class: "reasons" },
@@ -180,18 +180,18 @@ function timeline(job) {
   for (const group of attemptGroups(job)) {
     const [each] = group;
     if (group.length > 1) {
-      steps.push([each.started_unix_ms, `attempt ${each.number} began`]);
+      steps.push([each.started_unix_ms, `attempt ${each.number} started`]);
       steps.push([group.at(-1).ended_unix_ms, `attempts ${numbersOf(group)} failed with the same error`]);
       continue;
     }
-    steps.push([each.started_unix_ms, `attempt ${each.number} began${each.worker ? ` on ${each.worker}` : ""}`]);
+    steps.push([each.started_unix_ms, `attempt ${each.number} started${each.worker ? ` on ${each.worker}` : ""}`]);
     if (each.ended_unix_ms)
       steps.push([
         each.ended_unix_ms,
-        `attempt ${each.number} ended${each.started_unix_ms ? ` after ${took(each.ended_unix_ms - each.started_unix_ms)}` : ""}`,
+        `attempt ${each.number} finished${each.started_unix_ms ? ` after ${took(each.ended_unix_ms - each.started_unix_ms)}` : ""}`,
       ]);
   }
-  steps.push([job.started_unix_ms, `attempt ${job.attempt} began on ${job.worker}`, "held"]);
+  steps.push([job.started_unix_ms, `attempt ${job.attempt} started on ${job.worker}`, "held"]);
   if (job.job?.due_unix_ms < NEVER_UNIX_MS && job.state === "later") steps.push([job.job.due_unix_ms, "due"]);
   if (job.ending) steps.push([job.ending.ended_unix_ms, job.state, job.state]);
   return h(
@@ -218,7 +218,7 @@ const numbersOf = (group) => `${group[0].number}–${group.at(-1).number}`;
 
 const errorOf = (cause, shownCause) =>
   cause === shownCause
-    ? h("p", { class: "quiet" }, "Its error is shown above.")
+    ? h("p", { class: "quiet" }, "The error is shown above.")
     : h("pre", { tabindex: 0 }, coloured(cause));
 
 function attemptGroup(job, group, shownCause) {
@@ -273,7 +273,7 @@ async function readLog(current) {
   current.nextAt = Infinity;
   try {
     const { text } = await get(`/api/jobs/${encodeURIComponent(current.id)}/log/last`);
-    current.problem = text === null ? "Its worker has not sent the log." : "";
+    current.problem = text === null ? "The worker has not sent the log." : "";
     current.text = text ?? current.text;
   } catch (error) {
     current.problem = `The log cannot be read: ${error.message}`;

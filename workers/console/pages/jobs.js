@@ -91,7 +91,7 @@ export function view(data, { query }, tools) {
     filters(data, query, tools),
     savedFilters(query, tools.draw),
     query.get("error")
-      ? h("p", null, "Only jobs with one kind of error. ", link("/errors", "Back to the errors"))
+      ? h("p", null, "Showing only jobs with the selected kind of error. ", link("/errors", "Back to the errors"))
       : null,
     actionBar(data, query, states, tools),
     data.searching ? progress(data.searching) : null,
@@ -142,7 +142,7 @@ const progress = ({ all, left }) =>
     { class: "quiet searching" },
     "Searching… ",
     all
-      ? [h("progress", { value: all - left, max: all, "aria-label": "Searched" }), ` ${plural(left, "job")} to go`]
+      ? [h("progress", { value: all - left, max: all, "aria-label": "Searched" }), ` ${plural(left, "job")} remaining`]
       : null,
   );
 
@@ -305,8 +305,8 @@ async function actOnAll(pressed, act, query, tools) {
     const changed = total - done - refused;
     const parts = [
       plural(done, "job"),
-      refused > 0 && `${formatNumber(refused)} refused (${why})`,
-      changed > 0 && `${formatNumber(changed)} left out because they changed after the count`,
+      refused > 0 && `${formatNumber(refused)} rejected (${why})`,
+      changed > 0 && `${formatNumber(changed)} skipped because they changed after they were counted`,
     ];
     notify(`${verb}: ${parts.filter(Boolean).join(", ")}`, done < total ? "bad" : "good");
   } catch (error) {
@@ -385,7 +385,7 @@ function list(jobs, { draw, refresh }) {
           job.state === "held"
             ? `on ${job.worker}`
             : job.signals.length
-              ? `waits for signal ${job.signals.join(" or ")}`
+              ? `waiting for signal ${job.signals.join(" or ")}`
               : job.due_unix_ms && !job.is_suspended
                 ? ["due ", relativeTime(job.due_unix_ms)]
                 : h("span", { class: "cause" }, job.why),

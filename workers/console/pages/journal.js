@@ -84,7 +84,7 @@ export function journal(job, query, refresh) {
             {},
             "Continue this function now?",
             beforeAndAfter(
-              [[job.name, "waits", "continues now"]],
+              [[job.name, "waiting", "continues now"]],
               "Finished steps are not repeated. A sleep, or the wait for a retry, ends early.",
             ),
           ),
@@ -117,9 +117,7 @@ function attemptSpans({ spans, status, started_unix_ms: start, took_ms: tookMs }
   const end = status === "waiting" ? now : start + tookMs;
   return attempts.flatMap((attempt, at) => {
     const [from, to] = [attempt.to, attempts[at + 1]?.from ?? end];
-    return to > from
-      ? [attempt, { from, to, isWait: true, state: "retried", title: "waited for its retry" }]
-      : [attempt];
+    return to > from ? [attempt, { from, to, isWait: true, state: "retried", title: "waited for a retry" }] : [attempt];
   });
 }
 
@@ -139,8 +137,8 @@ function spansOf(row, now) {
     ];
   if (status === "waiting")
     return [
-      { from, to, state: attempts ? "failed" : "later", title: "its attempts so far" },
-      { from: to, to: now, isWait: true, state: "retried", title: "waits for its retry" },
+      { from, to, state: attempts ? "failed" : "later", title: "attempts so far" },
+      { from: to, to: now, isWait: true, state: "retried", title: "waiting for a retry" },
     ];
   return [
     {
@@ -193,7 +191,7 @@ function actions(job, row, act) {
   const id = `value of ${row.name}`.replaceAll(" ", "-");
   const value = () => {
     const field = document.getElementById(id);
-    if (!(field instanceof HTMLInputElement)) throw new Error("the call no longer waits");
+    if (!(field instanceof HTMLInputElement)) throw new Error("the call is no longer waiting");
     return parsed(field.value);
   };
   const send = row.signal
@@ -202,13 +200,14 @@ function actions(job, row, act) {
         "signals",
         () => ({ name: row.signal, value: value() }),
         `Send the signal ${row.signal}?`,
-        () => beforeAndAfter([[row.signal, "awaited", valueText(value())]], "The function continues with this value."),
-        "The signal is sent. If the function refuses its value, the wait says why.",
+        () =>
+          beforeAndAfter([[row.signal, "not received", valueText(value())]], "The function continues with this value."),
+        "The signal was sent. If the function rejects the value, the journal shows why.",
       )
     : isIdle &&
       row.can_answer &&
       act(
-        "Answer",
+        "Set result",
         "answer",
         () => ({ ...step, value: value() }),
         `Set the result of ${row.name}?`,
@@ -227,7 +226,7 @@ function actions(job, row, act) {
     ],
     (isIdle || job.state === "done") &&
       row.source &&
-      act("Redo", "redo", step, `Forget ${row.name} and all later records, and run their steps again?`, () =>
+      act("Redo", "redo", step, `Delete ${row.name} and all later records, and run those steps again?`, () =>
         redone(job, row),
       ),
   );
@@ -241,7 +240,7 @@ function redone({ journal }, row) {
       [step.name, step.status, "runs again"],
       ...(step === row && typeof row.arguments === "object" ? argumentRows(row.arguments) : []),
     ]),
-    "What these steps have paid or sent is done a second time. Nothing is undone.",
+    "Side effects of these steps, such as payments or messages, happen a second time. Nothing is undone.",
   );
 }
 

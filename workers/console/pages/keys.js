@@ -40,7 +40,7 @@ export async function load({ query }) {
 }
 
 export const view = (data, route, { go }) => [
-  pageHeader("Keys", prefixForm(route, go, "Keys that begin with…")),
+  pageHeader("Keys", prefixForm(route, go, "Keys that start with…")),
   partialNote(data),
   h(
     "div",
@@ -78,7 +78,7 @@ function folder({ prefix, entries, count, after }, route) {
   ];
   return [
     entries.length
-      ? table(`${plural(count, "key")} in all`, columns, entries, (each) => each.key ?? each.prefix)
+      ? table(`${plural(count, "key")} in total`, columns, entries, (each) => each.key ?? each.prefix)
       : emptyText("There are no keys here."),
     pager(route, after),
   ];
@@ -135,6 +135,6 @@ function changeList({ changes, isCut }) {
     );
   return [
     h("ol", { class: "feed card" }, changes.map(row)),
-    isCut && h("small", null, "Some changes are left out. ", h("code", null, "coord watch"), " shows all."),
+    isCut && h("small", null, "Some changes are not shown. ", h("code", null, "coord watch"), " shows all of them."),
   ];
 }

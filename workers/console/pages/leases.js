@@ -20,15 +20,15 @@ const COLUMNS = [
 export const view = ({ leases, count, after }, route) => [
   pageHeader("Leases"),
   leases.length
-    ? table(`${plural(count, "lease")} in all`, COLUMNS, leases, (lease) => lease.id)
-    : emptyText("There are no leases. Each session, such as that of a worker or a lock, has one."),
+    ? table(`${plural(count, "lease")} in total`, COLUMNS, leases, (lease) => lease.id)
+    : emptyText("There are no leases. A lease appears when a worker, a lock or other code opens a session."),
   pager(route, after),
 ];
 
 function firstKeys({ id, keys, count }) {
-  if (count === null) return link(`/leases/${id}`, "Show its keys");
+  if (count === null) return link(`/leases/${id}`, "Show keys");
   return [
     keys.map((key) => h("div", null, keyLink(key))),
-    count > keys.length && h("small", null, `${plural(count, "key")} in all`),
+    count > keys.length && h("small", null, `${plural(count, "key")} in total`),
   ];
 }

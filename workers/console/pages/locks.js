@@ -32,7 +32,7 @@ const count = ({ locks, builds }) => locks.length + builds.length;
 const identity = (lock) => `${lock.kind} ${lock.prefix}`;
 
 export const view = (data, route, { go, refresh }) => [
-  pageHeader(title(), prefixForm(route, go, "Names that begin with…")),
+  pageHeader(title(), prefixForm(route, go, "Names that start with…")),
   partialNote(data),
   count(data) > 0 && h("div", { class: "cards" }, data.builds.map(buildCard), data.locks.map(card)),
   data.isSearching
@@ -43,7 +43,7 @@ export const view = (data, route, { go, refresh }) => [
           h(
             "p",
             { class: "acts quiet" },
-            "There are too many keys to keep this page current. Enter a prefix to follow fewer.",
+            "There are too many keys to update this page automatically. Enter a prefix to narrow the search.",
             h("button", { type: "button", onclick: () => refresh() }, "Search again"),
           ),
         pager(route, data.after),
@@ -76,9 +76,13 @@ function buildCard(build) {
         : ["begun", relativeTime(build.started_unix_ms)],
     ),
     Object.entries(build.progress).slice(0, TASKS_SHOWN).map(task),
-    build.error && h("div", { class: "failed" }, h("pre", { tabindex: 0 }, `It has failed with ${build.error}`)),
+    build.error && h("div", { class: "failed" }, h("pre", { tabindex: 0 }, `The build failed with ${build.error}`)),
     build.state === "given_up" &&
-      h("p", { class: "quiet" }, `It has lost ${build.crashes} builders, and waits for the next rebuild.`),
+      h(
+        "p",
+        { class: "quiet" },
+        `${build.crashes} builders were lost. The build is waiting for the next rebuild request.`,
+      ),
   );
 }
 
@@ -110,7 +114,7 @@ function card(lock) {
       ? h(
           "p",
           { class: "quiet" },
-          "The holder is unknown: there are too many keys under this name, or you may not read them all.",
+          "The holder is unknown: there are too many keys under this name, or you lack permission to read some of them.",
         )
       : [
           h("ol", null, lock.holders.map(contender("holder")), lock.waiters.map(contender("waiting"))),
@@ -118,7 +122,7 @@ function card(lock) {
             h(
               "small",
               null,
-              `In all, ${formatNumber(lock.held)} holding and ${formatNumber(lock.count - lock.held)} waiting`,
+              `In total, ${formatNumber(lock.held)} holding and ${formatNumber(lock.count - lock.held)} waiting`,
             ),
         ],
   );

@@ -45,7 +45,8 @@ export function searchableLog(text, name) {
     wanted
       ? h("div", { class: "tail", tabindex: 0, "data-key": wanted }, h("pre", null, fragment(found.map(marked))))
       : logText(text),
-    text.startsWith("…") && h("small", null, "Only the end is kept. Workers with a larger --job-log-size keep more."),
+    text.startsWith("…") &&
+      h("small", null, "Only the end of the log is kept. To keep more, raise the workers' --job-log-size."),
   );
 }
 

@@ -16,7 +16,7 @@ export function logInPage(done) {
       await post("/api/log-in", formValues(form));
       await done();
     } catch (error) {
-      problem.textContent = error.status === 401 ? "User or password is wrong." : error.message;
+      problem.textContent = error.status === 401 ? "The user name or password is incorrect." : error.message;
       form.querySelector("[name=password]").select();
     } finally {
       pressed.disabled = false;

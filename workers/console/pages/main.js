@@ -56,7 +56,7 @@ async function open({ anew = false } = {}) {
   try {
     page = await findPage(route);
   } catch {
-    notify("The console does not answer. Reload the page.", "bad");
+    notify("The console did not respond. Reload the page.", "bad");
     return;
   }
   if (route !== latestRoute) return; // another page was opened in the meantime
@@ -130,7 +130,8 @@ function showFailure(current, error) {
   if (current.data && !isRefusal) return;
   current.data = null;
   status.isShown = false;
-  const reason = error.status === 403 ? `Your role does not cover this page: ${error.message}` : error.message;
+  const reason =
+    error.status === 403 ? `You do not have permission to view this page: ${error.message}` : error.message;
   morph(main, h("main", null, h("h1", null, current.page.title(current.route)), h("p", { class: "bad" }, reason)));
 }
 
@@ -209,7 +210,7 @@ async function askForNews(current) {
   if (!topic) return false;
   try {
     const { watch, number, lost, log_in: needsLogIn } = await get(`/api/live/last?topic=${topic}`, NEWS_MS);
-    status.outage = lost && !needsLogIn ? `The cluster does not answer (${lost}).` : "";
+    status.outage = lost && !needsLogIn ? `The cluster is not responding (${lost}).` : "";
     // Behind a load balancer, each console counts for itself.
     if (!current.news || current.news.size > WATCHES_MAX) current.news = new Map();
     const before = current.news.get(watch);

@@ -30,7 +30,7 @@ export function view({ members, listed, leader }) {
       emptyText(
         role === "expected"
           ? `${name} is expected and has not started yet.`
-          : `${name} is a member, but the console has no answer from it.`,
+          : `${name} is a member, but it is not responding to the console.`,
       ),
     ),
   ];

@@ -11,11 +11,11 @@ const ROWS = 5; // more would not fit on a screen
 const SEVERITIES = {
   error: ["error", "alert"],
   warning: ["warning", "errors"],
-  waits: ["waits for approval", "clock"],
+  waits: ["waiting for approval", "clock"],
   acknowledged: ["acknowledged", "jobs"],
 };
 const DURATIONS = [
-  ["", "a day if it goes on, else a year"],
+  ["", "a day for ongoing problems, a year for past ones"],
   ["3600", "an hour"],
   ["604800", "a week"],
 ];
@@ -45,7 +45,7 @@ const rowOf = (group, all, refresh) =>
 
 /** The needs in their order. Those of one pattern are folded into one row, and effects into that of their cause. */
 export function needList(needs, refresh) {
-  if (!needs.length) return emptyText("Nothing has failed, is stuck or waits for an approval.");
+  if (!needs.length) return emptyText("Nothing has failed, is stalled or is waiting for approval.");
   const groups = grouped(causes(needs));
   const rows = groups.map((group) => rowOf(group, needs, refresh));
   const more = counted(groups.slice(ROWS).flat());
@@ -93,7 +93,7 @@ function acknowledgeButton(needs, all, refresh) {
   if (!withEffects.every(mayWrite)) return null;
   const isKnown = needs[0].severity === "acknowledged";
   const label =
-    (isKnown ? "Take back" : "Acknowledge") + (needs.length > 1 ? ` all ${formatNumber(counted(needs))}` : "");
+    (isKnown ? "Unacknowledge" : "Acknowledge") + (needs.length > 1 ? ` all ${formatNumber(counted(needs))}` : "");
   const about = needs.length > 1 ? plural(counted(needs), needs[0].kind) : titleOf(needs[0]);
   const after = isKnown ? "needs attention" : "acknowledged";
   const rows = withEffects
@@ -101,20 +101,20 @@ function acknowledgeButton(needs, all, refresh) {
     .map((need) => [titleOf(need), localTimes(need.texts.join("; ")), after]);
   const ask = () =>
     askToConfirm(
-      isKnown ? `Let ${about} need attention again?` : `Acknowledge the problems of ${about}?`,
+      isKnown ? `Remove the acknowledgement for ${about}?` : `Acknowledge the problems of ${about}?`,
       label,
       beforeAndAfter(
         rows,
         isKnown
-          ? "Alerts report it again."
-          : "Nothing is sent or repeated. It leaves this list and the alerts, until it gets worse or happens again.",
+          ? "Alerts will report the problem again."
+          : "No job is started or retried. The problem is hidden from this list and from alerts until it gets worse or happens again.",
       ),
       !isKnown && [
         reasonField(false),
         h(
           "label",
           null,
-          "At most for",
+          "Hide for at most",
           h(
             "select",
             { name: "duration" },
@@ -157,7 +157,7 @@ function row(need, all, refresh) {
         h(
           "details",
           { class: "effects" },
-          h("summary", null, `Follows from it: ${effectsText(effects)}`),
+          h("summary", null, `Also affected: ${effectsText(effects)}`),
           h(
             "ul",
             null,

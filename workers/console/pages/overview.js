@@ -19,7 +19,7 @@ export function view(data, _route, { refresh }) {
   const { needs } = data;
   return [
     pageHeader(
-      needs.length ? `${plural(countNeeds(needs), "thing needs", "things need")} attention` : "All is well",
+      needs.length ? `${plural(countNeeds(needs), "item needs", "items need")} attention` : "No problems",
       health(data),
     ),
     totals(data),
@@ -37,7 +37,12 @@ export function view(data, _route, { refresh }) {
             needList(data.acknowledged, refresh),
           ),
       ),
-      h("div", null, section("Busiest queues", busiestQueues(data.queues)), section("Now and next", nowAndNext(data))),
+      h(
+        "div",
+        null,
+        section("Busiest queues", busiestQueues(data.queues)),
+        section("Running and upcoming", nowAndNext(data)),
+      ),
     ),
     lastHour(data.last_hour),
     liveCharts(data),
@@ -152,7 +157,9 @@ function nowAndNext({ workers, schedules, progress }) {
       row("later", link(`/schedules/${each.name}`, each.name), "schedule", relativeTime(each.next_unix_ms)),
     ),
   ];
-  return rows.length ? h("ul", { class: "upcoming card" }, rows) : emptyText("No job runs, and no schedule is due.");
+  return rows.length
+    ? h("ul", { class: "upcoming card" }, rows)
+    : emptyText("No jobs are running, and there are no upcoming runs.");
 }
 
 function liveCharts({ samples, marks }) {
@@ -164,7 +171,7 @@ function liveCharts({ samples, marks }) {
     h(
       "div",
       { class: "charts" },
-      chart("Ended per second", "ended_per_s"),
+      chart("Attempts finished per second", "ended_per_s"),
       chart("Jobs ready", "ready"),
       chart("Jobs running", "held"),
       chart("Longest wait", "wait_ms", formatShortDuration),

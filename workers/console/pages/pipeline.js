@@ -4,7 +4,17 @@ import { get } from "./api.js";
 import { h } from "./dom.js";
 import { displayJson } from "./json.js";
 import { conditions } from "./gates.js";
-import { absoluteTime, actionButton, badge, beforeAndAfter, facts, link, pageHeader, section } from "./components.js";
+import {
+  absoluteTime,
+  actionButton,
+  badge,
+  beforeAndAfter,
+  facts,
+  link,
+  pageHeader,
+  section,
+  stageState,
+} from "./components.js";
 import { formatShortDuration, plural } from "./format.js";
 import { argumentRows, giveUpButton, reasonField, repairPlan } from "./questions.js";
 import { resetGraph, stageGraph } from "./stage_graph.js";
@@ -15,8 +25,8 @@ const FAILED_SHOWN = 10;
 const FAILED_STAGES_SHOWN = 5;
 const ENDED = ["done", "failed", "cancelled", "skipped"];
 const STAGES_ASKED = 8; // named in a question
-const RETRIED = "Failed and stopped jobs run again, and so do stages that have used their failure.";
-const CANCELLED = "Waiting jobs are cancelled, and running ones are asked to end.";
+const RETRIED = "Failed and stopped jobs run again. Stages that already ran in response to the failure also run again.";
+const CANCELLED = "Waiting jobs are cancelled, and running jobs are asked to stop.";
 
 export const topic = "all"; // the progress of a stage is that of its jobs
 export const title = ({ name }) => `Pipeline ${name}`;
@@ -59,7 +69,7 @@ export function view(data, _route, { refresh, draw }) {
               question: `Approve ${signal} for ${data.title}?`,
               details: beforeAndAfter(
                 [[signal, "missing", "approved"]],
-                `Stage ${stage.name} starts once its other conditions hold too.`,
+                `Stage ${stage.name} starts when its other conditions are also met.`,
               ),
               style: "strong",
               ...reloads,
@@ -73,7 +83,7 @@ export function view(data, _route, { refresh, draw }) {
             `${at}/retry`,
             {},
             {
-              question: `Continue ${data.title}?`,
+              question: `Retry ${data.title}?`,
               details: async () => [
                 stageChange(
                   data.stages.filter((each) => ["failed", "cancelled"].includes(each.state)),
@@ -98,7 +108,7 @@ export function view(data, _route, { refresh, draw }) {
                 unended.filter((each) => each.when !== "always"),
                 "cancelled",
                 CANCELLED,
-                cleansUp && "Its clean-up still runs.",
+                cleansUp && "Cleanup stages still run.",
               ),
               ...reloads,
             },
@@ -106,7 +116,7 @@ export function view(data, _route, { refresh, draw }) {
         : null,
       cleansUp
         ? actionButton(
-            "Skip clean-up and cancel",
+            "Skip cleanup and cancel",
             `${at}/cancel`,
             { hard: true },
             {
@@ -120,7 +130,10 @@ export function view(data, _route, { refresh, draw }) {
     facts(
       ["Schedule", data.schedule && link(`/schedules/${data.schedule}`, data.schedule)],
       ["Started", absoluteTime(data.started_unix_ms)],
-      [runs ? "Running for" : "Took", formatShortDuration((data.ended_unix_ms || Date.now()) - data.started_unix_ms)],
+      [
+        runs ? "Running for" : "Duration",
+        formatShortDuration((data.ended_unix_ms || Date.now()) - data.started_unix_ms),
+      ],
       ["Retries", data.retries || ""],
       ["Started by", data.user],
       ["Parameters", Object.keys(data.info?.params ?? {}).length > 0 && h("code", null, displayJson(data.info.params))],
@@ -143,7 +156,7 @@ export function view(data, _route, { refresh, draw }) {
 const stageChange = (stages, after, ...effects) =>
   beforeAndAfter(
     [
-      ...stages.slice(0, STAGES_ASKED).map((stage) => [`Stage ${stage.name}`, stage.state, after]),
+      ...stages.slice(0, STAGES_ASKED).map((stage) => [`Stage ${stage.name}`, stageState(stage), after]),
       stages.length > STAGES_ASKED && [`${stages.length - STAGES_ASKED} more`, "", after],
     ],
     ...effects,
@@ -202,13 +215,13 @@ function stateOf(data, stage) {
     neededBy(data, stage).every((each) => ENDED.includes(each.state))
   )
     return "gate";
-  return stage.state === "open" ? "running" : stage.state;
+  return stageState(stage);
 }
 
 function summary(data, stage) {
   const state = stateOf(data, stage);
   const note =
-    state === "gate" ? `waits for ${stage.signals[0] ?? "its gate"}` : stage.opened_unix_ms ? progress(stage) : state;
+    state === "gate" ? `waiting for ${stage.signals[0] ?? "its gate"}` : stage.opened_unix_ms ? progress(stage) : state;
   return { state, note, path: pathTo(data, stage) };
 }
 
@@ -260,24 +273,24 @@ function details(data, stage, refresh) {
     const details = async () => [change, await repairPlan(path, body)];
     return actionButton(label, path, body, { question, details, onDone: refresh, subject: data.title });
   };
-  const when = { failure: "only after a failure", always: "also after a failure or a cancel" };
+  const when = { failure: "only after a failure", always: "also after a failure or a cancellation" };
   const failed = Object.entries(stage.failed).slice(0, FAILED_SHOWN);
   const before = neededBy(data, stage).map((each, at) => [at > 0 && ", ", link(pathTo(data, each), each.name)]);
   return [
-    h("h3", null, stage.name, " ", badge(stage.state)),
+    h("h3", null, stage.name, " ", badge(stageState(stage))),
     facts(
       ["Jobs", progress(stage)],
       ["Opened", absoluteTime(stage.opened_unix_ms)],
-      ["Rounds of retries", stage.rounds || ""],
+      ["Retry rounds", stage.rounds || ""],
       ["Runs", when[stage.when]],
-      ["After", before.length > 0 && before],
+      ["Depends on", before.length > 0 && before],
     ),
     [stage.errors.length ? "" : stage.cause, ...stage.unrun].map((text) => h("p", { class: "bad" }, text)),
     detail(
-      "It opened because",
+      "Opened because",
       stage.state !== "waiting" && stage.opened_by.length > 0 && h("p", null, stage.opened_by.join("; ")),
     ),
-    detail("It opens when", stage.waits_for && conditions(stage.waits_for)),
+    detail("Opens when", stage.waits_for && conditions(stage.waits_for)),
     stage.partitions.map(partitionReport),
     detail(
       "Failed jobs",
@@ -292,19 +305,19 @@ function details(data, stage, refresh) {
         retry(
           `Retry from ${stage.name}`,
           {},
-          `Continue ${data.title} from ${stage.name}?`,
+          `Retry ${data.title} from ${stage.name}?`,
           stageChange([stage], "continues", RETRIED),
         ),
       ENDED.includes(data.state) &&
         stage.state === "done" &&
         retry(
-          `Run ${stage.name} anew`,
+          `Rerun ${stage.name}`,
           { again: true },
-          `Run ${stage.name} and the stages after it anew?`,
+          `Rerun ${stage.name} and the stages after it from the beginning?`,
           stageChange(
             fromStage(data, stage),
-            "runs anew",
-            "Their results are deleted, and successful jobs are repeated. Steps of durable functions get new keys.",
+            "runs again",
+            "Their results are deleted, and successful jobs are repeated. Steps of durable functions get new idempotency keys.",
           ),
         ),
       stage.can_open_gate && openGateButton(data, stage, refresh),
@@ -331,7 +344,7 @@ const partitionReport = (report) =>
 function openGateButton(data, stage, refresh) {
   const path = `/api/v1/pipelines/${data.id}/stages/${encodeURIComponent(stage.name)}/open-gate`;
   const details = async () => [
-    stageChange([stage], "starts", "It runs on the input that has arrived. Approvals are still required."),
+    stageChange([stage], "starts", "The stage runs on the input that has arrived. Approvals are still required."),
     await repairPlan(path, { reason: "" }),
     reasonField(),
   ];
@@ -347,7 +360,7 @@ const markDoneButton = (data, stage, refresh) =>
     markDonePath(data, stage),
     {},
     {
-      question: `Let stage ${stage.name} of ${data.title} count as done?`,
+      question: `Mark stage ${stage.name} of ${data.title} as done?`,
       details: async () => [
         stageChange(
           [stage],
@@ -377,7 +390,7 @@ function progress(stage) {
   if (!all) return "no jobs yet";
   return [
     `${stage.done} of ${plural(all, "job")} done`,
-    stage.open ? `, ${stage.open} open` : "",
+    stage.open ? `, ${stage.open} unfinished` : "",
     failed ? `, ${failed} ${isOnlyCancelled(stage) ? "cancelled" : "failed"}` : "",
   ].join("");
 }

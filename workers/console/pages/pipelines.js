@@ -3,7 +3,7 @@
 import { get } from "./api.js";
 import { formValues, h } from "./dom.js";
 import { formatShortDuration } from "./format.js";
-import { badge, emptyText, link, pageHeader, relativeTime, section, table } from "./components.js";
+import { badge, emptyText, link, pageHeader, relativeTime, section, stageState, table } from "./components.js";
 
 export const topic = "pipelines";
 export const title = () => "Pipelines";
@@ -27,7 +27,7 @@ export function view({ running, ended, text }, _route, { go }) {
     name: "text",
     type: "search",
     value: text,
-    placeholder: "such as: nightly failed",
+    placeholder: "for example: nightly failed",
     "data-own": true,
   });
   return [
@@ -38,7 +38,7 @@ export function view({ running, ended, text }, _route, { go }) {
     ),
     running.after ? link(`/pipelines?running=${running.after}`, "More running pipelines →") : null,
     section(
-      "Ended",
+      "Finished",
       h(
         "form",
         { class: "filters", onsubmit: filter },
@@ -50,7 +50,7 @@ export function view({ running, ended, text }, _route, { go }) {
         : emptyText(ended.after ? "None found so far." : "None found."),
     ),
     ended.after
-      ? link(`/pipelines?${new URLSearchParams({ ended: ended.after, text })}`, "More ended pipelines →")
+      ? link(`/pipelines?${new URLSearchParams({ ended: ended.after, text })}`, "More finished pipelines →")
       : null,
   ];
 }
@@ -68,16 +68,12 @@ function list(caption, pipelines) {
             "span",
             { class: "steps" },
             Object.entries(each.stages).map(([name, stage]) =>
-              h(
-                "span",
-                { "data-state": stage.state === "open" ? "running" : stage.state, title: `${name}: ${stage.state}` },
-                name,
-              ),
+              h("span", { "data-state": stageState(stage), title: `${name}: ${stageState(stage)}` }, name),
             ),
           ),
       ],
       ["started", (each) => relativeTime(each.started_unix_ms)],
-      ["took", (each) => formatShortDuration((each.ended_unix_ms || Date.now()) - each.started_unix_ms), "number"],
+      ["duration", (each) => formatShortDuration((each.ended_unix_ms || Date.now()) - each.started_unix_ms), "number"],
     ],
     pipelines,
     (each) => each.id,

@@ -11,31 +11,35 @@ import { toJson } from "./json.js";
 const ACTIONS = {
   retry: [
     "ready",
-    "A job runs again, and repeats what it did before it failed. Finished steps of durable functions are not repeated.",
+    "Each job runs again and repeats what it did before it failed. Finished steps of durable functions are not repeated.",
   ],
-  wake: ["ready", "A job runs now, and not again when it would have been due."],
+  wake: ["ready", "Each job runs now instead of at its scheduled time."],
   cancel: [
     "cancelled",
-    "A waiting job never runs. A running one is asked to end, and may already have had its effect.",
+    "Waiting jobs will not run. Running jobs are asked to stop, but may already have had side effects.",
   ],
-  delete: ["deleted", "A job is gone for good, with its arguments, result and logs."],
+  delete: ["deleted", "Each job is deleted permanently, with its arguments, result and logs."],
 };
 export const RETRY = "/api/v1/bulk/jobs/retry";
 const CHECKED_MAX = 5_000; // jobs in the preview of a retry
 const SKIPPED_UNDOS =
-  "A durable function that is deleted never runs its planned undos. To run them, cancel it while it waits, " +
+  "Deleting a durable function skips its undo steps. To run them, cancel the job while it is waiting, " +
   "or use “coord job retry --undo ID” if it is dead.";
 
 /** For each decision about a suspended function: its label, what becomes of the call, and what follows. */
 const DECISIONS = {
-  same: ["Keep the record", "gets the recorded result", "The step does not run again, so what it did stays as it was."],
-  new: [
-    "Follow the code",
-    "runs as the code now says",
-    "A changed step runs again: if it has paid or sent something, it does so a second time. Nothing is undone.",
+  same: [
+    "Keep recorded result",
+    "gets the recorded result",
+    "The step does not run again. Its earlier side effects remain.",
   ],
-  again: ["Run the step again", "runs again", "The step may already have had its effect, which is then repeated."],
-  drop: ["Drop the signal", "waits for the next signal", "The signal that could not be used is lost."],
+  new: [
+    "Use new code",
+    "runs with the new code",
+    "A changed step runs again. Its side effects, such as payments or messages, happen a second time. Nothing is undone.",
+  ],
+  again: ["Run the step again", "runs again", "If the step already had side effects, they happen a second time."],
+  drop: ["Drop the signal", "waits for the next signal", "The unusable signal is deleted."],
 };
 
 /** What a repair would run and repeat, or why it would be refused as it is. */
@@ -61,7 +65,7 @@ export function jobChange(action, subject, state, { rows = [], mayBeDurable = tr
   const [after, effect] = ACTIONS[action];
   return [
     beforeAndAfter([[subject, state, after], ...rows], effect, action === "delete" && mayBeDurable && SKIPPED_UNDOS),
-    action === "retry" && objection && h("p", { class: "bad" }, `It is sent although ${objection}.`),
+    action === "retry" && objection && h("p", { class: "bad" }, `The job will run even though ${objection}.`),
   ];
 }
 
@@ -142,16 +146,16 @@ export const offerButton = ({ label, path, body, question, changes, effect, argu
 /** The button that lets a pipeline do without a failed job. */
 export const giveUpButton = (id, name, rows, onDone) =>
   actionButton(
-    "Give up",
+    "Skip job",
     `/api/v1/jobs/${id}/give-up`,
     {},
     {
-      question: `Let the pipeline do without ${name}?`,
+      question: `Skip ${name} and continue the pipeline?`,
       details: async () => [
         beforeAndAfter(
-          [[name, "failed", "given up"], ...rows],
+          [[name, "failed", "skipped"], ...rows],
           "The job is deleted and never runs. If no other job of its stage has failed, the later stages run without it.",
-          "The run then says that it has lacked this job.",
+          "The run records that this job was skipped.",
         ),
         await repairPlan(`/api/v1/jobs/${id}/give-up`, { reason: "" }),
         reasonField(),

@@ -92,7 +92,7 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
           ],
           queues,
         )
-      : emptyText(search ? "No queue has such a name." : "No queue has jobs."),
+      : emptyText(search ? "No queue name contains this text." : "No queue has jobs."),
     celery.length
       ? section(
           "Celery",
@@ -101,7 +101,7 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
             [
               ["queue", (queue) => [queue.name, queue.space ? h("small", null, queue.space) : null]],
               ["ready", (queue) => formatNumber(queue.ready), "number"],
-              ["with workers", (queue) => formatNumber(queue.held), "number"],
+              ["held by workers", (queue) => formatNumber(queue.held), "number"],
               ["later", (queue) => formatNumber(queue.later), "number"],
               ["idle workers", (queue) => formatNumber(queue.idle), "number"],
             ],
@@ -114,7 +114,7 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
       "Limits",
       limits.length
         ? table(
-            "How many jobs run at the same time, and start per period",
+            "How many jobs may run at the same time, and how many may start per period",
             [
               ["limit", (limit) => limit.name],
               ["rule", (limit) => limitText(limit.rule) + (limit.pattern ? `, from ${limit.pattern}` : "")],
@@ -133,7 +133,7 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
                           question: `Remove the rule of ${limit.name}?`,
                           details: beforeAndAfter(
                             [[limit.name, limitText(limit.rule), "no rule"]],
-                            `What waits for it can then start, unless a pattern applies: ${plural(limit.waiting, "job")} at present.`,
+                            `${plural(limit.waiting, "waiting job")} can then start, unless a pattern rule also applies.`,
                           ),
                           subject: `limit ${limit.name}`,
                           onDone: refresh,
@@ -153,7 +153,7 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
 
 export function resumeButton(label, name, options = {}) {
   const question = `Resume queue ${name}?`;
-  const details = beforeAndAfter([[`Queue ${name}`, "paused", "active"]], "Its waiting jobs then start.");
+  const details = beforeAndAfter([[`Queue ${name}`, "paused", "active"]], "The jobs waiting in this queue will start.");
   return actionButton(label, `/api/v1/queues/${name}/resume`, {}, { question, details, ...options });
 }
 
@@ -180,7 +180,7 @@ function form(queues, limits, refresh) {
     const before = limitText(limits.find((each) => each.name === fields.limit)?.rule);
     const details = beforeAndAfter(
       [[fields.limit, before, limitText(rule)]],
-      "Waiting jobs start as far as the new rule allows. Running ones go on.",
+      "Waiting jobs start when the new rule allows it. Running jobs continue.",
     );
     if (!(await askToConfirm(`Set the limit ${fields.limit}?`, "Save", details))) return;
     try {
@@ -215,16 +215,16 @@ function form(queues, limits, refresh) {
       field("Jobs at the same time (0 for no limit)", "concurrency", 0, integer),
       field("Jobs started per period (0 for no limit)", "rate", 0, integer),
       field("Period in seconds", "per", 1, { type: "number", min: 0.001, step: "any" }),
-      field("Jobs started at once after a quiet time (0 to follow the rate)", "burst", 0, integer),
       field(
-        "Cost per job: the argument or header that holds it. The numbers above then count these units",
-        "cost",
-        "",
-        {
-          placeholder: "1 for each job",
-          autocomplete: "off",
-        },
+        "Burst: jobs that may start together after an idle period (0 to derive it from the rate)",
+        "burst",
+        0,
+        integer,
       ),
+      field("Argument or header with each job's cost (the limits above then count cost instead of jobs)", "cost", "", {
+        placeholder: "1 for each job",
+        autocomplete: "off",
+      }),
       h("div", { class: "acts" }, h("button", { class: "strong" }, "Save")),
     ),
   );

@@ -9,7 +9,7 @@ import { reasonField } from "./questions.js";
 import { pageOf } from "./runs.js";
 
 const MARKS = { done: "✓", failed: "✕", running: "•", gate: "!", waiting: "", cancelled: "–" };
-const WORDS = { gate: "waits at its gate", missing: "no run recorded" };
+const WORDS = { gate: "waiting for its gate", missing: "no run recorded" };
 let lastShown = ""; // today if empty
 let period = { first: "", last: "" }; // to run again
 const USUAL = { only: "all", max_running: "", steps: "never repeat" };
@@ -127,7 +127,7 @@ export function runGrid(schedule, { stages, days }, backfill, { draw, refresh })
 }
 
 function cell(subject, state, href = null, hasGaps = false) {
-  const title = `${subject}: ${WORDS[state] ?? state}${hasGaps ? "; some due times have no run" : ""}`;
+  const title = `${subject}: ${WORDS[state] ?? state}${hasGaps ? "; some occurrences have no run" : ""}`;
   return h(
     href ? "a" : "span",
     {
@@ -158,21 +158,18 @@ function stageCell({ day, stages }, name) {
 function progress(path, backfill, refresh) {
   const reloads = { onDone: refresh };
   const shown = { period: [backfill.after_unix_ms, backfill.until_unix_ms] };
-  const question = "Cancel the backfill, including its runs that have not ended?";
+  const question = "Cancel the backfill, including its unfinished runs?";
   const left = plural(backfill.total - backfill.started, "more run");
-  const details = beforeAndAfter(
-    [["Backfill", `${left} to start`, "cancelled"]],
-    "Runs that have ended stay as they are.",
-  );
+  const details = beforeAndAfter([["Backfill", `${left} to start`, "cancelled"]], "Finished runs are not affected.");
   return h(
     "div",
     { class: "backfill acts" },
     h("progress", { value: backfill.started, max: backfill.total, "aria-hidden": "true" }),
-    h("p", null, `At present, ${backfill.text}.`),
+    h("p", null, `Currently, ${backfill.text}.`),
     backfill.paused
       ? actionButton("Resume the backfill", `${path}/resume`, shown, {
           question: "Start the remaining runs of the backfill?",
-          details: beforeAndAfter([["Backfill", "paused", "running"]], `It starts ${left}.`),
+          details: beforeAndAfter([["Backfill", "paused", "running"]], `The backfill will start ${left}.`),
           ...reloads,
         })
       : actionButton("Pause the backfill", `${path}/pause`, {}, reloads),
@@ -198,21 +195,22 @@ function backfillForm(path, revision, today, choose, refresh) {
     const body = { ...period, max_running: max_running ? Number(max_running) : null };
     try {
       const { dues, text, warnings: foreseen } = await post(`${path}/plan`, period).catch(withoutEffect);
-      if (!dues.length) notify("This period has no such due time.", "bad");
+      if (!dues.length) notify("This period has no matching occurrences.", "bad");
       else if (
         await askToConfirm(
           `Start ${plural(dues.length, "run")}?`,
           "Start the backfill",
           beforeAndAfter(
             [[dueList(text), only === "all" ? "in any state" : only, "run now"]],
-            only === "all" && "What has been sent for one of them is sent a second time.",
+            only === "all" &&
+              "Occurrences that have already run will run again, so their messages are sent a second time.",
             period.again && "Finished jobs and the steps of durable functions are repeated.",
             ...foreseen,
           ),
         )
       ) {
         const { warnings } = await change(subject, path, { ...body, revision, last: dues.at(-1) }); // not what has become due while the question was open
-        notify([`The backfill of ${subject} is started`, ...warnings].join("; "), warnings.length ? "bad" : "good");
+        notify([`The backfill of ${subject} has started`, ...warnings].join("; "), warnings.length ? "bad" : "good");
         form.steps.value = how.steps = USUAL.steps; // it was meant for these days
         choose("", "");
         await refresh();
@@ -229,11 +227,11 @@ function backfillForm(path, revision, today, choose, refresh) {
       const { dues, text } = await post(`${path}/plan`, holes).catch(withoutEffect);
       if (!dues.length) return notify("Nothing has failed or is missing in this period.", "bad");
       const answers = await askToConfirm(
-        `Let ${plural(dues.length, "due time")} count as done?`,
+        `Mark ${plural(dues.length, "occurrence")} as done?`,
         "Mark as done",
         beforeAndAfter(
           [[dueList(text), "failed or missing", "done"]],
-          "Nothing runs for them. What waits for them goes on.",
+          "No jobs run for these occurrences. Work that is waiting for them continues.",
         ),
         reasonField(),
       );
@@ -273,22 +271,22 @@ function backfillForm(path, revision, today, choose, refresh) {
       "div",
       { class: "about" },
       h("h3", null, "Backfill past days"),
-      h("small", null, "Press two days above, or enter them."),
+      h("small", null, "Select the first and last day above, or enter them here."),
     ),
     h("button", { type: "button", onclick: () => choose(addDays(monday, -7), addDays(monday, -1)) }, "Last week"),
     date("First day", "first"),
     date("Last day", "last"),
-    h("label", null, "Due times", select("only", "all", "failed", "missing", "failed or missing", "outdated")),
+    h("label", null, "Occurrences", select("only", "all", "failed", "missing", "failed or missing", "outdated")),
     h(
       "label",
       null,
-      "Runs at once",
+      "Concurrent runs",
       h("input", {
         name: "max_running",
         type: "number",
         min: 1,
         class: "few",
-        placeholder: "as usual",
+        placeholder: "default",
         value: how.max_running,
         oninput: note,
         "data-own": true,

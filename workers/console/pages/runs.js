@@ -6,14 +6,14 @@ import { formatShortDuration } from "./format.js";
 import { repairPlan } from "./questions.js";
 
 const RUNS_SHOWN = 7;
-const CAUSES = { due: "", run: "run by hand", backfill: "backfill", buffered: "after the previous run" };
+const CAUSES = { due: "", run: "manual run", backfill: "backfill", buffered: "after the previous run" };
 
 /** The page of the job or pipeline that a schedule has started. */
 export const pageOf = (id) => (id.includes(":") ? `/jobs/${id}` : `/pipelines/${id}`);
 
 /** The runs, given oldest first; all but the newest are folded. */
 export function runList(schedule, runs, refresh) {
-  if (!runs.length) return section("Runs", emptyText("It has not run yet."));
+  if (!runs.length) return section("Runs", emptyText("This schedule has not run yet."));
   const earlier = runs.slice(0, -RUNS_SHOWN);
   return section(
     "Runs",
@@ -31,15 +31,15 @@ function againButton(schedule, run, refresh) {
     beforeAndAfter(
       [[`Run of ${run.due_text}`, run.state, "starts now"]],
       run.state === "done"
-        ? "It has succeeded already, so what it has sent is sent a second time."
-        : "A failed pipeline or durable function continues. Any other job runs from its start, with the present settings.",
+        ? "This run has already succeeded. Anything that it sent will be sent a second time."
+        : "A failed pipeline or durable function continues. Any other job runs from the beginning, with the current settings.",
     ),
     await repairPlan(path, body),
     h(
       "label",
       { class: "choice" },
       h("input", { type: "checkbox", name: "again" }),
-      "Start anew: repeat all finished jobs, and the steps of durable functions under new keys",
+      "Start from the beginning: repeat all finished jobs, and repeat durable steps with new idempotency keys",
     ),
   ];
   const question = `Run ${run.due_text} again?`;

@@ -35,7 +35,7 @@ export function savedFilters(query, draw) {
           {
             type: "button",
             class: "plain",
-            "aria-label": `Forget ${name}`,
+            "aria-label": `Delete saved search ${name}`,
             onclick: () => change((all) => all.delete(name)),
           },
           "×",
@@ -46,7 +46,7 @@ export function savedFilters(query, draw) {
       ? h(
           "details",
           null,
-          h("summary", null, "Keep this search"),
+          h("summary", null, "Save this search"),
           h(
             "form",
             { class: "acts", onsubmit: save },
@@ -55,10 +55,10 @@ export function savedFilters(query, draw) {
               required: true,
               pattern: ".*\\S.*",
               "aria-label": "Name of the search",
-              placeholder: "its name",
+              placeholder: "name",
               "data-own": true,
             }),
-            h("button", null, "Keep"),
+            h("button", null, "Save"),
           ),
         )
       : null,

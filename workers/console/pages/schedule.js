@@ -176,9 +176,9 @@ export function view(data, route, tools) {
         h(
           "p",
           { class: "quiet" },
-          "It starts with all settings of ",
+          "All settings are copied from ",
           link(`/schedules/${data.like}`, data.like),
-          ", which stays as it is.",
+          ", which is not changed.",
         ),
       editor(data, tools),
     ];
@@ -199,7 +199,7 @@ export function view(data, route, tools) {
         h(
           "p",
           { class: "bad" },
-          `It has skipped ${plural(skipped, "due time")} because the previous run had not ended.`,
+          `This schedule has skipped ${plural(skipped, "occurrence")} because the previous run had not finished.`,
         ),
       drift(data),
     ),
@@ -215,7 +215,7 @@ function summary(data, refresh) {
   return h(
     "div",
     { class: "card summary" },
-    h("p", { class: "sent", dir: "auto" }, data.text || `It starts ${data.runs}.`),
+    h("p", { class: "sent", dir: "auto" }, data.text || `This schedule starts ${data.runs}.`),
     data.description && h("p", { class: "description quiet", dir: "auto" }, data.description),
     facts(
       ...Object.entries(data.details).map(([name, text]) => [labelOf(name), h("bdi", null, text)]),
@@ -223,7 +223,7 @@ function summary(data, refresh) {
       ["Next", relativeTime(data.next_unix_ms)],
       ["Skips", data.skips_unix_ms.length > 0 && skips(data, refresh)],
       data.missed_unix_ms
-        ? ["Last due time", [absoluteTime(data.missed_unix_ms), " ", badge("missed")]]
+        ? ["Last occurrence", [absoluteTime(data.missed_unix_ms), " ", badge("missed")]]
         : ["Last run", last && [link(pageOf(last.id), last.due_text), " ", badge(last.state)]],
       ["Tags", tagLinks(data.tags)],
       ["Paused", pauses.length > 0 && pauses.map((each) => h("div", null, signature(each)))],
@@ -236,7 +236,7 @@ function otherActions(data, { refresh, go }) {
   const copy = (label, query) =>
     isAllowed("/api/v1/schedules") &&
     h("a", { class: "button plain", href: `/schedules/${NEW}?like=${data.name}${query}` }, label);
-  const unsaved = isUnsaved() ? "Your changes in the form are not saved, and do not apply." : "";
+  const unsaved = isUnsaved() ? "Your unsaved changes in the form will not be used." : "";
   return [
     skipButton(data, refresh),
     pauseUntilButton(data, refresh, "plain"),
@@ -257,7 +257,7 @@ function underWay(data, refresh) {
   return h(
     "p",
     { class: isStopped ? "bad" : "quiet", "data-key": "under way" },
-    link(pageOf(runs[0].id), `${plural(runs.length, "run has", "runs have")} not ended`),
+    link(pageOf(runs[0].id), `${plural(runs.length, "run has", "runs have")} not finished`),
     isStopped ? `, and can still send although the schedule is ${data.removed ? "removed" : "paused"}. ` : ". ",
     stopRunsButton(data, refresh),
   );
@@ -268,7 +268,7 @@ function skipButton(data, refresh) {
   const [next, subject] = [data.next[0], nameOf(data)];
   if (!next || data.paused) return null;
   const [when, following] = [dueText(next), data.next[1]];
-  const effect = following ? `On ${dueText(following)} it ${sends(data)} again.` : "It is never due again.";
+  const effect = following ? `On ${dueText(following)} it ${sends(data)} again.` : "There are no upcoming runs.";
   return switchButton(
     "skip",
     data,
@@ -287,11 +287,11 @@ function skips(data, refresh) {
   const [times, where] = [data.skips_unix_ms, data.rule.zone];
   const after = data.pauses.length ? `it ${sends(data)}, unless it is still paused` : `it ${sends(data)}`;
   const options = {
-    question: `Let ${nameOf(data)} run at the skipped times after all?`,
+    question: `Restore the skipped runs of ${nameOf(data)}?`,
     details: () =>
       beforeAndAfter(
         times.slice(0, 10).map((each) => [absoluteTime(each, where), "nothing is sent", after]),
-        `${plural(times.length, "skip is", "skips are")} taken back. The times are in ${where}.`,
+        `${plural(times.length, "skipped run")} will be restored. The times are in ${where}.`,
       ),
     subject: nameOf(data),
     style: "small",
@@ -301,7 +301,7 @@ function skips(data, refresh) {
     times.slice(0, 3).map((each, at) => [at > 0 && ", ", absoluteTime(each, where)]),
     times.length > 3 && " and more",
     ` in ${where} `,
-    actionButton("Take back", `${apiPath(data)}/unskip`, {}, options),
+    actionButton("Undo skips", `${apiPath(data)}/unskip`, {}, options),
   ];
 }
 
@@ -324,10 +324,10 @@ function editor(stored, tools) {
     refresh();
   };
   const heading = data.paused
-    ? "Due times if it were resumed"
+    ? "Upcoming runs if resumed"
     : isUnsaved()
-      ? "Due times after saving"
-      : "Next due times";
+      ? "Upcoming runs after saving"
+      : "Upcoming runs";
   return h(
     "div",
     { class: "beside", "data-key": "editor" },
@@ -340,7 +340,7 @@ function editor(stored, tools) {
             "aside",
             null,
             h("h2", null, "Once, now"),
-            h("p", { class: "quiet" }, "It runs a few seconds after you have confirmed it, and never again."),
+            h("p", { class: "quiet" }, "The schedule runs only once, a few seconds after you confirm."),
           )
         : nextTimes(heading, data.preview),
       data.preview.days && scheduleMonth(data.preview, data.past, data.paused, showMonth),
@@ -365,7 +365,7 @@ async function save({ refresh, go }) {
     else refresh();
   } catch (error) {
     const isTaken = current.schedule.isNew && error.code === "schedule_changed"; // the preview expects none
-    notify(errorText(isTaken ? new Error("This name is taken.") : error, subject), "bad");
+    notify(errorText(isTaken ? new Error("A schedule with this name already exists.") : error, subject), "bad");
     refresh();
   } finally {
     isSaving = false;
@@ -388,7 +388,7 @@ async function confirmed(current, name, subject, body) {
   if (preview.repeats_in)
     preview.once = await post(`${apiPath({ name })}/preview`, { ...body, next_period: true }).catch(withoutEffect);
   const answers = await askToConfirm(
-    `${verbOf(current)} ${subject} like this?`,
+    `${verbOf(current)} ${subject} with these settings?`,
     verbOf(current),
     withRepeatChoice(preview, (variant) =>
       comparison(variant, body.settings, schedule, derived.signature.schema, defaults),
@@ -434,7 +434,7 @@ async function edit(current, name, subject) {
     } catch (error) {
       if (error.code !== "schedule_changed" || attempt === SAVES_MAX) throw error;
       const stored = await get(apiPath({ name }));
-      if (stored.removed) throw new Error("It has been removed.");
+      if (stored.removed) throw new Error("The schedule has been removed.");
       current.rebase(stored);
     }
   }

@@ -26,7 +26,7 @@ import {
 
 const BULK = "/api/v1/bulk/schedules";
 const LABELS = {
-  skip: "Skip the next one",
+  skip: "Skip next run",
   until: "Pause until then",
   pause: "Pause",
   resume: "Resume",
@@ -50,7 +50,7 @@ export function pauseBadge({ paused, paused_until_unix_ms: until }, where = unde
 const timeField = (label, name) =>
   h("label", null, label, h("input", { type: "datetime-local", name, required: true }));
 const reasonField = () =>
-  h("label", null, "Reason, for the history", h("input", { name: "why", maxlength: 1000, dir: "auto" }));
+  h("label", null, "Reason (saved in the history)", h("input", { name: "why", maxlength: 1000, dir: "auto" }));
 
 /** The details of the question before an action; with `where`, it asks for the end of a pause in that zone. */
 export async function actionDetails(action, names, where = "") {
@@ -61,7 +61,7 @@ export async function actionDetails(action, names, where = "") {
   );
   return [
     previewDetails(preview, { isUntil: Boolean(where), stops: ["pause", "remove"].includes(action) }),
-    where && timeField(`Due again from this time on, in ${where}`, "until"),
+    where && timeField(`Resume at this time, in ${where}`, "until"),
     ["pause", "remove"].includes(action) && reasonField(),
   ];
 }
@@ -98,16 +98,16 @@ export function pauseUntilButton(schedule, refresh, style = "") {
   const details = () => [
     beforeAndAfter(
       [["State", pauseBadge(schedule, where), "paused until the time below"]],
-      `From then on it ${sends(schedule)} again at its due times.`,
+      `After that, the schedule ${sends(schedule)} again at its usual times.`,
     ),
-    timeField(`Due again from this time on, in ${where}`, "at"),
+    timeField(`Resume at this time, in ${where}`, "at"),
   ];
   return actionButton(
     "Resume later…",
     `${apiPath(schedule)}/resume`,
     { revision: schedule.revision },
     {
-      question: `When is ${subject} to resume?`,
+      question: `When should ${subject} resume?`,
       details,
       ...options,
     },
@@ -125,7 +125,7 @@ export function runButton(schedule, onDone, style = "", remark = "") {
   const details = async () => {
     const { plan, due } = await post(path, { ...body, dry_run: true });
     const [purpose, ...warnings] = plan;
-    const effect = `It ${sends(schedule)} now${isPaused(schedule) ? ", although it is paused" : ""}. ${sentence(purpose)}.`;
+    const effect = `The schedule ${sends(schedule)} now${isPaused(schedule) ? ", although it is paused" : ""}. ${sentence(purpose)}.`;
     return [
       beforeAndAfter([["Starts", schedule.runs], ...rows], effect, remark),
       warningLines(warnings),
@@ -136,7 +136,7 @@ export function runButton(schedule, onDone, style = "", remark = "") {
     question: `Run ${nameOf(schedule)} now?`,
     details,
     subject: nameOf(schedule),
-    done: `A run of ${nameOf(schedule)} is started`,
+    done: `A run of ${nameOf(schedule)} has started`,
     style,
     onDone,
   });
@@ -146,13 +146,13 @@ export function stopRunsButton(schedule, refresh) {
   const unended = schedule.unended_runs;
   const details = () => [
     beforeAndAfter(
-      [["Runs under way", formatNumber(unended.length), "none"]],
-      "What waits or is dead is cancelled. What is being sent is asked to end, but may go out.",
+      [["Unfinished runs", formatNumber(unended.length), "none"]],
+      "Waiting and dead jobs are cancelled. Running jobs are asked to stop, but may still send their messages.",
     ),
     unendedRuns({ unended: unended.slice(-10), unended_count: unended.length }),
   ];
   return actionButton(
-    "Stop its runs",
+    "Stop runs",
     `${apiPath(schedule)}/stop-runs`,
     {},
     {
@@ -181,7 +181,7 @@ export function reported(label, answer) {
   const remarks = [
     failed.length > 0 &&
       errorText({ outcome: failed[0].outcome, message: failed[0].error }, failed[0].name) + more(failed.length),
-    leftName && `${leftName} stays as it is${more(Object.keys(left).length)}: ${why}`,
+    leftName && `${leftName} was not changed${more(Object.keys(left).length)}: ${why}`,
     warnings.length > 0 && warnings[0] + more(warnings.length),
   ].filter(Boolean);
   notify(

@@ -15,10 +15,10 @@ const OUTCOMES = {
   "": "all",
   "failed expired missed": "failed, expired or missed",
   done: "done",
-  "waiting running": "under way",
+  "waiting running": "waiting or running",
   planned: "planned",
   moved: "moved",
-  "paused skipped cancelled": "paused, skipped or stopped",
+  "paused skipped cancelled": "paused, skipped or cancelled",
 };
 const ZONES = ["UTC", ...Intl.supportedValuesOf("timeZone")];
 
@@ -61,7 +61,7 @@ export function dayList(page, query, tools) {
   const zones = Object.fromEntries([where, ...ZONES].map((each) => [each, each]));
   const outcome = query.get("outcome") ?? "";
   const only = query.get("name");
-  const caption = `${count > times.length ? `${times.length} of ` : ""}${plural(count, "due time")}, in ${where}`;
+  const caption = `${count > times.length ? `${times.length} of ` : ""}${plural(count, "occurrence")}, in ${where}`;
   return [
     h(
       "div",
@@ -82,7 +82,7 @@ export function dayList(page, query, tools) {
       choice("Outcome", "outcome", { ...OUTCOMES, [outcome]: OUTCOMES[outcome] ?? outcome }, outcome),
     ),
     totals(page, query),
-    only && h("p", null, `Only the schedule ${only}. `, link(pathWith(query, { name: "" }), "Show all")),
+    only && h("p", null, `Showing only schedule ${only}. `, link(pathWith(query, { name: "" }), "Show all")),
     mayEdit && count > 0 && selectionBar(page, tools),
     times.length
       ? h(
@@ -95,15 +95,19 @@ export function dayList(page, query, tools) {
             (each) => `${each.name} ${each.at_unix_ms} ${each.id}`,
           ),
         )
-      : emptyText(query.get("search") || query.get("outcome") ? "No due time matches." : "Nothing is due on this day."),
+      : emptyText(
+          query.get("search") || query.get("outcome")
+            ? "No matching occurrences."
+            : "Nothing is scheduled for this day.",
+        ),
     pageLinks(query, page.after, { day }),
-    leftOut("Not in this list, as they are due too often:", page.frequent, query),
-    leftOut("Runs of this day may have left the history of:", page.forgotten, query),
+    leftOut("These schedules run too often to be listed here:", page.frequent, query),
+    leftOut("The history of these schedules may no longer include this day:", page.forgotten, query),
     day < today &&
       h(
         "p",
         { class: "quiet" },
-        "A schedule that has deleted itself, as one of “Send once” does after 30 days, is no longer listed.",
+        "Automatically deleted schedules are not listed. A “Send once” schedule is deleted after 30 days.",
       ),
   ];
 }
@@ -140,11 +144,11 @@ function columns(page, query, tools) {
     due !== at && h("small", null, `for ${moment(due)}`),
     original > 0 && h("small", null, `originally ${when(original)}`),
     started > at + LATE_MS && h("small", null, `started ${when(started)}`),
-    ["run", "backfill"].includes(cause) && h("small", null, "on request"),
+    ["run", "backfill"].includes(cause) && h("small", null, "manual run"),
   ];
   const named = ({ name, title, is_removed: isRemoved, tags }) => [
     link(`/schedules/${name}`, h("bdi", null, title || name)),
-    h("small", null, [title && name, isRemoved && "removed since"].filter(Boolean).join(" · ")),
+    h("small", null, [title && name, isRemoved && "schedule removed"].filter(Boolean).join(" · ")),
     tagLinks(tags, query),
   ];
   const outcome = ({ id, outcome, note, at_unix_ms: at, ended_unix_ms: ended, moved_to_unix_ms: movedTo, by, why }) => [

@@ -77,7 +77,7 @@ function withUnit(typed) {
   const text = typed.trim();
   if (/^\d+\s*M?$/.test(text))
     throw new Error(
-      `Which unit does "${text}" have? Write it in full, as in "90 minutes", or give a time such as 07:00.`,
+      `The unit of "${text}" is unclear. Write it in full, as in "90 minutes", or give a time such as 07:00.`,
     );
   return text;
 }
@@ -255,7 +255,7 @@ export class Draft {
   /** The changed `settings`, and the entries to `unset`. Throws if a field is invalid or in conflict. */
   changes() {
     if (Object.keys(this.conflicts).length)
-      throw new Error("Somebody else has changed the same setting. Choose which value stays.");
+      throw new Error("Someone else has changed the same setting. Choose which value to keep.");
     for (const { fault } of [...this.typed.args.values(), ...this.typed.params.values()])
       if (fault) throw new Error(fault);
     const settings = { ...this.ruleSettings(), ...this.#changed(OTHERS) };

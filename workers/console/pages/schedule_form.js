@@ -12,13 +12,13 @@ const TYPES = {
   monthly: "on days of the month",
   recurring: "every few days, weeks or months",
   every: "at a fixed interval",
-  once: "once, at a time",
+  once: "once, at a set time",
   cron: "by a cron expression",
 };
 export const OVERLAP = {
-  skip: "skip this time",
+  skip: "skip the new run",
   queue: "run afterwards",
-  queue_all: "run every due time, in order",
+  queue_all: "run every occurrence, in order",
   cancel_old: "cancel the previous run",
   allow: "run both",
 };
@@ -60,7 +60,7 @@ export function scheduleForm(draft, { signature, suggestedName }, { onChange, on
         ? h(
             "p",
             null,
-            `It starts ${schedule.runs}, with the stages ${schedule.pipeline.stages.map((stage) => stage.name).join(", ")}.`,
+            `This schedule starts ${schedule.runs}, with the stages ${schedule.pipeline.stages.map((stage) => stage.name).join(", ")}.`,
           )
         : [
             row(
@@ -71,7 +71,7 @@ export function scheduleForm(draft, { signature, suggestedName }, { onChange, on
               }),
               field("Queue", "queue", {
                 required: !schedule.isNew,
-                placeholder: signature.queue ? `as declared: ${signature.queue}` : "as declared",
+                placeholder: signature.queue ? `default: ${signature.queue}` : "the function's default",
               }),
             ),
             suggestions("functions", signature.offered ?? []),
@@ -84,7 +84,7 @@ export function scheduleForm(draft, { signature, suggestedName }, { onChange, on
     part(
       "When",
       row(
-        choice("It runs", "type", schedule.isNew ? { now: "once, now", ...TYPES } : TYPES),
+        choice("Run", "type", schedule.isNew ? { now: "once, now", ...TYPES } : TYPES),
         field("Time zone", "zone", { list: "zones", required: true }),
       ),
       suggestions("zones", ["UTC", ...Intl.supportedValuesOf("timeZone")]),
@@ -94,28 +94,28 @@ export function scheduleForm(draft, { signature, suggestedName }, { onChange, on
           "Holidays and exceptions",
           row(
             choice("Days", "days", { all: "all days", working: "working days only" }),
-            field("Not on the public holidays of", "holidays", { placeholder: "US, DE-BY, NYSE" }),
+            field("Skip the public holidays of", "holidays", { placeholder: "US, DE-BY, NYSE" }),
             field("First day", "first_day", { type: "date" }),
             field("Last day", "last_day", { type: "date" }),
           ),
-          field("Not on these days", "exclude", { placeholder: "2027-12-24, 2027-12-31" }),
+          field("Skip these days", "exclude", { placeholder: "2027-12-24, 2027-12-31" }),
         ),
       folded(
         "Overlap, deadlines and expiry",
         row(
-          choice("If the previous run has not ended", "overlap", OVERLAP),
+          choice("If the previous run has not finished", "overlap", OVERLAP),
           schedule.pipeline &&
             fields.overlap === "cancel_old" &&
-            choice("The cancelled pipeline", "cancel", { soft: "still cleans up", hard: "skips its clean-up" }),
+            choice("The cancelled pipeline", "cancel", { soft: "runs its cleanup", hard: "skips its cleanup" }),
         ),
         row(
           field("Must start by", "start_by", { placeholder: "07:00 or 90m" }),
           field("Must finish by", "finish_by", { placeholder: "07:00 or 90m" }),
-          field("Days to keep it after its last run", "forget", {
+          field("Days to keep the schedule after its last run", "forget", {
             type: "number",
             min: 0,
             step: "any",
-            placeholder: "for ever",
+            placeholder: "forever",
           }),
         ),
       ),
@@ -123,12 +123,12 @@ export function scheduleForm(draft, { signature, suggestedName }, { onChange, on
     part(
       "In the console",
       row(
-        field("Title of the schedule", "title", { maxlength: 200, dir: "auto", placeholder: "in any language" }),
+        field("Schedule title", "title", { maxlength: 200, dir: "auto", placeholder: "in any language" }),
         schedule.isNew &&
-          field("Name, for links and programs", "name", {
+          field("Name (used in links and programs)", "name", {
             placeholder: suggestedName,
             pattern: "[A-Za-z0-9_.@\\-]+",
-            title: "Letters, digits or any of _ . @ -",
+            title: "Use letters, digits and the characters _ . @ -",
           }),
       ),
       area("Description", "description"),
@@ -138,11 +138,11 @@ export function scheduleForm(draft, { signature, suggestedName }, { onChange, on
       ? h(
           "div",
           { class: draft.isEdited ? "submit unsaved" : "submit", "data-key": "submit" },
-          field("Reason, for the history", "why"),
+          field("Reason (saved in the history)", "why"),
           h("button", { class: "strong" }, verbOf(draft)),
           draft.isEdited && h("button", { type: "button", onclick: onDiscard }, "Discard"),
         )
-      : h("p", { class: "quiet" }, "Your role may not change this schedule."),
+      : h("p", { class: "quiet" }, "You do not have permission to change this schedule."),
   );
 }
 
@@ -158,8 +158,8 @@ function conflict(draft, name, onChange) {
   return h(
     "div",
     { class: "conflict", role: "alert", "data-key": `conflict ${name}` },
-    h("p", null, h("strong", null, label), " was changed meanwhile, to: ", valueText(draft.conflicts[name])),
-    h("div", { class: "acts" }, choose("Keep mine", true), choose("Take theirs", false)),
+    h("p", null, h("strong", null, label), " was changed by someone else to: ", valueText(draft.conflicts[name])),
+    h("div", { class: "acts" }, choose("Keep mine", true), choose("Use theirs", false)),
   );
 }
 
@@ -206,7 +206,7 @@ function when(draft, { field, choice }, onChange) {
       h(
         "small",
         null,
-        "It runs at the same local time all year. In a month without that day, it runs on the last day.",
+        "The schedule runs at the same local time all year. In a month without that day, it runs on the last day.",
       ),
     ];
   if (draft.kind === "every")
@@ -231,12 +231,12 @@ function when(draft, { field, choice }, onChange) {
     h(
       "p",
       { class: "quiet" },
-      "Days and times cannot be picked for this rule. It stays as it is unless you edit its expression, or choose another kind of rule.",
+      "Days and times cannot be picked for this rule. To change it, edit the cron expression or choose another kind of rule.",
     );
   return [
     h("div", { class: "part" }, draft.picked ? [dayPicker(draft.picked, pick), timePicker(draft.picked, pick)] : note),
     row(
-      field(draft.picked ? "The same as a cron expression" : "Minute, hour, day, month, day of the week", "line", {
+      field(draft.picked ? "Equivalent cron expression" : "Minute, hour, day, month, day of the week", "line", {
         required: true,
         class: "code",
       }),
@@ -265,7 +265,7 @@ function dayPicker({ type, days }, pick) {
       h("div", { class: "toggles" }, range(1, type === "weekly" ? 7 : 31).map(toggle)),
       type === "weekly" && Object.entries(PRESETS).map(([label, days]) => plainButton(label, () => pick({ days }))),
     ),
-    days.some((day) => day > 28) && h("small", null, "A day is left out in the months that do not have it."),
+    days.some((day) => day > 28) && h("small", null, "If a month does not have a selected day, that run is skipped."),
   );
 }
 

@@ -11,7 +11,7 @@ const VERBS = {
   skip: "skipped",
   move: "occurrence moved",
   restore: "occurrence restored",
-  unskip: "skips taken back",
+  unskip: "skips undone",
   remove: "removed",
   undo: "undone",
 };
@@ -36,7 +36,7 @@ export function historyList({ history, removed }, restore) {
         h("strong", null, `${edit.number}. ${edit.number === 1 ? "created" : (VERBS[edit.what] ?? edit.what)}`),
         " ",
         signature(edit),
-        edit.action && h("small", null, " · together with others"),
+        edit.action && h("small", null, " · part of a bulk action"),
       ),
       changeList(edit),
       edit.is_version && !edit.removed && isOther && restore(edit.number),

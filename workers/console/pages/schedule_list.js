@@ -11,9 +11,9 @@ import { exportSchedules, forgetChanges } from "./schedule_sheets.js";
 
 const STATES = { "": "all", false: "active", true: "paused" };
 const LAST_RUNS = { "": "any", true: "failed or missed" };
-const ORDERS = { "": "name", title: "title", next: "next due time", edited: "last edit" };
+const ORDERS = { "": "name", title: "title", next: "next run", edited: "last edit" };
 const ACTIONS = {
-  skip: "Skip the next one",
+  skip: "Skip next run",
   until: "Pause until…",
   pause: "Pause",
   resume: "Resume",
@@ -112,7 +112,7 @@ function next(each) {
   const skips = each.skips_unix_ms.length > 0 && `; skips ${formatNumber(each.skips_unix_ms.length)}`;
   if (each.next_unix_ms)
     return [absoluteTime(each.next_unix_ms), h("small", null, relativeTime(each.next_unix_ms), skips)];
-  return each.firings ? "no more" : "never";
+  return each.firings ? "no more runs" : "never";
 }
 
 /** What came of its last due time. Earlier losses are in the list of a day. */
@@ -121,7 +121,7 @@ function lastRun({ last_run: run, missed_unix_ms: missed, skipped_in_a_row: skip
   return [
     missed ? badge("missed") : outcome,
     (missed || run) && h("small", null, relativeTime(missed || run.fired_unix_ms)),
-    skipped > 0 && h("small", { class: "bad" }, `${formatNumber(skipped)} skipped for overlap`),
+    skipped > 0 && h("small", { class: "bad" }, `${formatNumber(skipped)} skipped because of overlap`),
   ];
 }
 

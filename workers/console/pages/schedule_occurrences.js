@@ -12,10 +12,22 @@ const PATH = "/api/v1/bulk/occurrences";
 const ANSWER_MS = 600_000; // an action can cover 20,000 schedules
 const ROWS_SHOWN = 8;
 const ACTIONS = {
-  send: { label: "Send now", done: "started", effect: "They are sent now, with the current text. There is no undo." },
-  skip: { label: "Skip", done: "skipped", effect: "They are not sent. All other occurrences stay as they are." },
-  move: { label: "Move…", done: "moved", effect: "They are sent at the new time only. The schedules do not change." },
-  restore: { label: "Restore", done: "restored", effect: "The skip or the move of each is undone." },
+  send: {
+    label: "Send now",
+    done: "started",
+    effect: "These occurrences are sent now, with the current text. You cannot undo this.",
+  },
+  skip: {
+    label: "Skip",
+    done: "skipped",
+    effect: "These occurrences are not sent. Other occurrences are not affected.",
+  },
+  move: {
+    label: "Move…",
+    done: "moved",
+    effect: "These occurrences are sent at the new time only. The schedules do not change.",
+  },
+  restore: { label: "Restore", done: "restored", effect: "These occurrences are no longer skipped or moved." },
 };
 const ROW_ACTIONS = {
   planned: ["skip", "move"],
@@ -141,7 +153,7 @@ async function act(action, occurrences, { day, zone }) {
         h("input", { type: "checkbox", required: true }),
         "These may have been delivered already. Send them a second time.",
       ),
-    h("label", null, "Reason, for the history", h("input", { name: "why", maxlength: 1000, dir: "auto" })),
+    h("label", null, "Reason (saved in the history)", h("input", { name: "why", maxlength: 1000, dir: "auto" })),
   );
   if (!answers) return;
   const agreed = preview.done.map((outcome) => outcome.occurrence);
@@ -159,7 +171,12 @@ async function askForTime(count, day, zone) {
     `Move ${plural(count, "occurrence")} to when?`,
     "Preview",
     h("label", null, "New day", h("input", { type: "date", name: "day", value: addDays(day, 1), required: true })),
-    h("label", null, `New time in ${zone}, or empty to keep each time`, h("input", { type: "time", name: "time" })),
+    h(
+      "label",
+      null,
+      `New time in ${zone} (leave empty to keep the current times)`,
+      h("input", { type: "time", name: "time" }),
+    ),
   );
   return answers && [answers.day, answers.time].filter(Boolean).join("T");
 }

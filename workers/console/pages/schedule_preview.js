@@ -44,14 +44,14 @@ export function comparison(preview, settings, schedule, schema, defaults) {
   const unended = (before && schedule.unended_runs?.length) ?? 0;
   const effect = after.next
     ? nextEffect({ ...preview, ...after, paused: schedule.paused })
-    : `It ${sends(preview)} in a few seconds, once.`;
+    : `The schedule ${sends(preview)} once, in a few seconds.`;
   return [
     beforeAndAfter(before ? rows : rows.map(([label, , fresh]) => [label, fresh]), effect),
     occurrenceList(preview.occurrences, warnings),
     before &&
-      h("p", { class: "quiet" }, "Everything else stays as it is.", schedule.paused && " The schedule stays paused."),
+      h("p", { class: "quiet" }, "All other settings are unchanged.", schedule.paused && " The schedule stays paused."),
     unended > 0 &&
-      h("p", { class: "bad" }, `${plural(unended, "run has", "runs have")} not ended, and will go on unchanged.`),
+      h("p", { class: "bad" }, `${plural(unended, "run has", "runs have")} not finished, and will continue unchanged.`),
     warningLines(warnings),
   ];
 }

@@ -11,7 +11,7 @@ import { OVERLAP } from "./schedule_form.js";
 
 const IN_RULE_WORDS = ["cron", "every_ms", "anchor", "repeat", "start", "at", "zone"];
 const WORDS = { overlap: (each) => OVERLAP[each], forget_after_ms: (ms) => (ms ? formatDuration(ms) : "never") };
-const LABELS = { title: "Title of the schedule" }; // the message may have a title too
+const LABELS = { title: "Schedule title" }; // the message may have a title too
 const OCCURRENCES_SHOWN = 8;
 const QUOTED_MAX = 120;
 
@@ -20,7 +20,7 @@ export const dueText = ({ there, zone: own }) =>
   `${formatDay(there.slice(0, 10))} ${there.slice(11, 19).replace(/:00$/, "")} (${own})`;
 
 /** The first due times. */
-export function dueList(next, count, none = h("p", { class: "bad" }, "It is never due again.")) {
+export function dueList(next, count, none = h("p", { class: "bad" }, "There are no upcoming runs.")) {
   if (!next.length) return none;
   const item = ({ there, unix_ms: at, zone: own }) =>
     h(
@@ -76,8 +76,8 @@ export function sends({ text, runs }) {
 
 /** What a schedule does next. */
 export function nextEffect(side) {
-  if (side.paused) return "Nothing is sent until it is resumed.";
-  return side.next.length ? `On ${dueText(side.next[0])} it ${sends(side)}.` : "It is never due again.";
+  if (side.paused) return "Nothing is sent until the schedule is resumed.";
+  return side.next.length ? `On ${dueText(side.next[0])} it ${sends(side)}.` : "There are no upcoming runs.";
 }
 
 /** What an edit does to the occurrences near the present. Those among the warnings are shown there. */
@@ -119,11 +119,7 @@ export function previewDetails(preview, { isUntil = false, stops = false, maySto
     withRepeatChoice(preview, (variant) => changeDetails(variant, isUntil)),
     unendedRuns(preview, isStopping || isSetBack),
     (isStopping || isSetBack) &&
-      choice(
-        "stop_runs",
-        "Also stop what is under way, such as a send that waits for its retry or is dead",
-        isStopping,
-      ),
+      choice("stop_runs", "Also stop unfinished runs, including retrying and dead jobs", isStopping),
   ];
 }
 
@@ -137,7 +133,7 @@ function changeDetails(preview, isUntil) {
     table || h("p", { class: "effect" }, "Nothing would change."),
     isOne && occurrenceList(schedules[0].occurrences, warnings),
     leftCount > 0 && [
-      h("p", null, `${plural(leftCount, "schedule stays as it is", "schedules stay as they are")}:`),
+      h("p", null, `${plural(leftCount, "schedule")} will not be changed:`),
       list(left, leftCount, (each) => [h("bdi", null, each.title || each.name), `: ${each.why}`]),
     ],
     warningLines(warnings),
@@ -151,16 +147,16 @@ export function unendedRuns({ unended, unended_count: count }, isStopping = true
   if (!count)
     return (
       isStopping &&
-      h("p", { class: "quiet" }, "No run is under way at the moment, but jobs that earlier runs have spawned may be.")
+      h("p", { class: "quiet" }, "All runs have finished, but jobs that they enqueued may still be waiting or running.")
     );
   const run = (each) => [
     each.name && [h("bdi", null, each.title || each.name), ", "],
     `${each.due_text} `,
     badge(each.state),
   ];
-  const remark = isStopping ? "" : ", and will go on unchanged";
+  const remark = isStopping ? "" : ", and will continue unchanged";
   return [
-    h("p", { class: isStopping ? "bad" : "quiet" }, `${plural(count, "run has", "runs have")} not ended${remark}:`),
+    h("p", { class: isStopping ? "bad" : "quiet" }, `${plural(count, "run has", "runs have")} not finished${remark}:`),
     list(unended, count, run),
   ];
 }
@@ -201,9 +197,9 @@ function rowsOfOne(row, isUntil) {
 }
 
 function effectOfOne({ what, before, after }, isUntil) {
-  if (what === "run") return `It ${sends(before)} now.`;
-  if (what === "stop runs") return "The run that the action has started is stopped, unless it has ended.";
-  if (!after) return "Nothing is sent any more. It can be restored.";
+  if (what === "run") return `The schedule ${sends(before)} now.`;
+  if (what === "stop runs") return "The run that this action started is stopped, unless it has already finished.";
+  if (!after) return "Nothing more is sent. You can restore the schedule later.";
   return isUntil && !before.paused
     ? `Nothing is sent until then. Afterwards it ${sends(after)} again.`
     : nextEffect(after);
@@ -232,15 +228,15 @@ function effectOfMany({ schedules: [{ what }], count }, isUntil) {
   const these = count === 1 ? "this schedule" : `these ${formatNumber(count)} schedules`;
   const effects = {
     pause: isUntil
-      ? `Nothing of ${these} is sent until then. A longer pause stays as it is.`
-      : `Nothing of ${these} is sent until you resume or undo this.`,
-    remove: `Nothing of ${these} is sent any more. One undo brings all back.`,
-    resume: `One pause ends. From its next due time on, each of ${these} is sent again, unless another pause holds it.`,
-    skip: `Each of ${these} leaves out one due time.`,
-    run: `Each of ${these} is sent now.`,
-    "stop runs": "The runs that the action has started are stopped, unless they have ended.",
+      ? `Nothing is sent by ${these} until then. An existing longer pause is not shortened.`
+      : `Nothing is sent by ${these} until you resume or undo this.`,
+    remove: `Nothing more is sent by ${these}. You can undo the whole removal in one step.`,
+    resume: `One pause is removed. Unless another pause applies, ${these} will run again from the next occurrence.`,
+    skip: `The next run of ${these} is skipped.`,
+    run: `This runs ${these} now.`,
+    "stop runs": "The runs that this action started are stopped, unless they have already finished.",
   };
   return (
-    effects[what] ?? `From now on, ${these} will be sent as under “After”. What has gone out cannot be taken back.`
+    effects[what] ?? `From now on, ${these} will run as shown under “After”. Messages already sent cannot be recalled.`
   );
 }

@@ -66,9 +66,9 @@ export function importForm({ draw, go }) {
     h(
       "p",
       { class: "description" },
-      "Each row of an Excel or CSV file creates or changes one schedule. You see all changes before any is made. ",
-      "An import removes nothing and ends no pause, and it applies only what has changed in the file. New rows without a zone get ",
-      `${zone}. For the columns, begin with `,
+      "Each row of an Excel or CSV file creates or changes one schedule. You can review all changes before you apply them. ",
+      "An import never removes or resumes a schedule, and applies only what has changed in the file. New rows without a time zone use ",
+      `${zone}. To get the right columns, start from `,
       h("button", { type: "button", class: "small", onclick: () => exportSchedules({}).catch(report) }, "an export"),
     ),
     h(
@@ -94,7 +94,7 @@ export function importForm({ draw, go }) {
         h("input", { name: "sheet", placeholder: "Detect automatically", disabled: isSaving(), ...own }),
       ),
       choice("Encoding", "encoding", ENCODINGS, "", { disabled: isSaving(), ...own }),
-      choice("Order in dates", "dates", DATE_ORDERS, "", { disabled: isSaving(), ...own }),
+      choice("Date order", "dates", DATE_ORDERS, "", { disabled: isSaving(), ...own }),
     ),
     outcome("import", { draw, go }),
   ];
@@ -121,7 +121,7 @@ export function editOfMany({ names, columns }, { draw, go }) {
       ({ column, cell }) => ({ cells: { [column]: cell } }),
       field("Column, such as time or args.text", "column", { required: true, list: "columns" }),
       h("datalist", { id: "columns" }, options),
-      field("New value; empty for the default", "cell"),
+      field("New value (leave empty for the default)", "cell"),
     ),
     form(
       "replace",
@@ -138,7 +138,7 @@ const report = (error) => notify(errorText(error), "bad");
 
 async function base64Of(file) {
   if (file.size > FILE_BYTES_MAX)
-    throw new Error(`The file has more than ${formatBytes(FILE_BYTES_MAX)}. Split it, or use coord schedule import.`);
+    throw new Error(`The file is larger than ${formatBytes(FILE_BYTES_MAX)}. Split it, or use coord schedule import.`);
   const buffer = await file.arrayBuffer().catch(() => Promise.reject(new Error("Choose the file again.")));
   return btoa(Array.from(new Uint8Array(buffer), (each) => String.fromCharCode(each)).join(""));
 }
@@ -224,7 +224,7 @@ function resultOf({ action, created, changed, warnings }, go) {
     h(
       "div",
       { class: "acts" },
-      h("a", { class: "button", href: "/schedules?view=day" }, "See what is due today"),
+      h("a", { class: "button", href: "/schedules?view=day" }, "Show today's runs"),
       action && undoOfferButton(undo, "", showActions),
     ),
   ];
@@ -239,14 +239,14 @@ function previewOf(work, draw) {
     work.rowsShown *= 10;
     draw();
   };
-  const badColumns = [...rowColumn, ["name", (each) => each.name], ["what is wrong", (each) => each.error, "bad"]];
+  const badColumns = [...rowColumn, ["name", (each) => each.name], ["error", (each) => each.error, "bad"]];
   const warned = changes.toSorted((a, b) => b.warnings.length - a.warnings.length);
   const shown = (bad.length ? bad : warned).slice(0, work.rowsShown);
   const hidden = (bad.length || changes.length) - shown.length;
   const key = (each) => `${each.row} ${each.name}`;
   return [
     bad.length
-      ? h("h2", { class: "bad" }, `${plural(bad.length, "bad row")}; nothing is changed until all are fixed`)
+      ? h("h2", { class: "bad" }, `${plural(bad.length, "invalid row")}; nothing is changed until all are fixed`)
       : h("h2", null, changes.length ? `${counts}, ${formatNumber(unchanged)} unchanged` : "Nothing would change"),
     warningsOf(warnings.slice(conflicts.length)),
     !bad.length && conflictChoices(work, draw),
@@ -260,11 +260,11 @@ function previewOf(work, draw) {
         " The next import then applies only what you change in it.",
       ),
     !bad.length && changes.length > 0 && applyForm(work, draw),
-    bad.length > 0 && table("Bad rows", badColumns, shown, key),
+    bad.length > 0 && table("Invalid rows", badColumns, shown, key),
     !bad.length &&
       changes.length > 0 &&
-      table("The changes, those with warnings first", [...rowColumn, ...CHANGE_COLUMNS], shown, key),
-    hidden > 0 && h("button", { type: "button", onclick: showMore }, `Show more of the other ${formatNumber(hidden)}`),
+      table("Changes (rows with warnings first)", [...rowColumn, ...CHANGE_COLUMNS], shown, key),
+    hidden > 0 && h("button", { type: "button", onclick: showMore }, `Show more (${formatNumber(hidden)} remaining)`),
   ];
 }
 
@@ -295,7 +295,7 @@ function conflictChoices(work, draw) {
     ["schedule", (row) => [row.name, h("small", null, row.reason)]],
     [
       "if you use the file",
-      (row) => (row.is_removed ? "It was removed. The file would restore it." : cellChanges(row.cells)),
+      (row) => (row.is_removed ? "The schedule was removed. The file would restore it." : cellChanges(row.cells)),
       "cells",
     ],
     ["choice", (row) => sides([row])],
@@ -347,7 +347,7 @@ const CHANGE_COLUMNS = [
     ],
     "cells",
   ],
-  ["next due", (each) => formatTime(each.next_unix_ms) || "not due"],
+  ["next run", (each) => formatTime(each.next_unix_ms) || "none"],
 ];
 
 function applyForm(work, draw) {
@@ -366,7 +366,9 @@ function applyForm(work, draw) {
     h(
       "p",
       null,
-      first < Infinity ? `The first of them is next due at ${formatTime(first)} in ${zone}. ` : "None of them is due. ",
+      first < Infinity
+        ? `The earliest upcoming run is at ${formatTime(first)} in ${zone}. `
+        : "These schedules have no upcoming runs. ",
       "Paused schedules stay paused.",
     ),
     "next_period" in work.body &&
@@ -381,12 +383,12 @@ function applyForm(work, draw) {
         "label",
         { class: "choice" },
         h("input", { type: "checkbox", name: "stop_runs", ...stop }),
-        "Stop the runs that still have an old text",
+        "Stop the runs that still use the old text",
       ),
     h(
       "form",
       { class: "filters", id: "apply", onsubmit },
-      h("label", { class: "wide" }, "Reason, for the history", h("input", { name: "why", ...why })),
+      h("label", { class: "wide" }, "Reason (saved in the history)", h("input", { name: "why", ...why })),
       h("button", { class: "strong" }, `Apply to ${plural(changes.length, "schedule")}`),
     ),
   ];

@@ -22,7 +22,7 @@ const NAMES_SHOWN = 3;
 const NOUNS = { remove: "removal", resume: "resumption" };
 const STATES = {
   running: "still running",
-  interrupted: "interrupted: done only in part",
+  interrupted: "interrupted: partly done",
   "rolled back": "failed, and changed nothing",
 };
 
@@ -40,7 +40,7 @@ export function viewTaken({ shown, actions, schedules, count, after }, { refresh
 }
 
 function actionTable(actions, refresh) {
-  if (!actions.length) return emptyText("There was no action on many schedules in the last 30 days.");
+  if (!actions.length) return emptyText("There were no bulk actions in the last 30 days.");
   const names = ({ names, count }) => [
     names.slice(0, NAMES_SHOWN).map((name, at) => [at > 0 && ", ", link(`/schedules/${name}`, name)]),
     count > NAMES_SHOWN && ` and ${formatNumber(count - NAMES_SHOWN)} more`,

@@ -51,14 +51,14 @@ export function view(data, { query }, tools) {
       ],
     ),
     tabs(
-      "Views of the schedules",
+      "Schedule views",
       [
         tab("", "List"),
         tab("day", "By day"),
         mayEdit && tab("import", "Import"),
-        tab("actions", "Actions on many"),
+        tab("actions", "Bulk actions"),
         tab("removed", "Removed"),
-        data.shown === "edit" && tab("edit", "Edit many"),
+        data.shown === "edit" && tab("edit", "Bulk edit"),
       ].filter(Boolean),
     ),
     content[data.shown](),

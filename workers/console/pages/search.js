@@ -98,6 +98,6 @@ export function view({ text, kinds }) {
         ),
       ),
     ),
-    !found.length && emptyText(text ? "Nothing has this text." : "Type into the search field. The key / leads there."),
+    !found.length && emptyText(text ? "No results." : "Type in the search field. Press / to jump to it."),
   ];
 }

@@ -107,8 +107,8 @@ function tools(found, all, size, draw) {
       oninput,
     }),
     h("small", { role: "status" }, view.search.trim() ? `${found} of ${all} stages` : `${all} stages`),
-    zoomButton("Smaller", () => view.zoom / ZOOM_STEP),
-    zoomButton("Larger", () => view.zoom * ZOOM_STEP),
+    zoomButton("Zoom out", () => view.zoom / ZOOM_STEP),
+    zoomButton("Zoom in", () => view.zoom * ZOOM_STEP),
     zoomButton("Show all", whole),
     zoomButton("Full size", () => 1),
   );
@@ -132,7 +132,7 @@ function grouped(stages, isWanted) {
       label,
       state,
       needs,
-      note: `${state}; press to list them`,
+      note: `${state}; click to list these stages`,
       members: members.map((each) => each.name),
     };
     for (const each of members) groupOf.set(each.name, group);

@@ -31,7 +31,7 @@ function spansOf(job) {
     to,
     isWait: true,
     state: before ? "retried" : "later",
-    title: before ? "waited for its retry" : "waited in its queue",
+    title: before ? "waited for a retry" : "waited in its queue",
   });
   if (job.started_unix_ms)
     attempts.push({ from: job.started_unix_ms, to: Date.now(), state: "running", title: "runs" });
@@ -46,12 +46,12 @@ function details(job) {
     facts(
       ["Queue", job.queue],
       ["Worker", job.worker],
-      ["Ended", absoluteTime(job.ended_unix_ms)],
+      ["Finished", absoluteTime(job.ended_unix_ms)],
       ["Due", absoluteTime(job.due_unix_ms)],
     ),
     detail(
       "Arguments",
-      job.arguments ? jsonText(job.arguments) : h("p", { class: "quiet" }, "They are no longer kept."),
+      job.arguments ? jsonText(job.arguments) : h("p", { class: "quiet" }, "The arguments are no longer stored."),
     ),
     detail("Result", job.state === "done" && jsonText(job.result)),
     job.attempts

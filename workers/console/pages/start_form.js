@@ -41,11 +41,11 @@ export function startForm(title, { name, like, signature, place, draft: own, giv
         [
           ...argumentRows(args),
           ...defaultsLeft(signature?.schema, args),
-          ["Queue", queue || signature?.queue || "as declared"],
+          ["Queue", queue || signature?.queue || "the function's default"],
         ],
         like
-          ? "It runs once, in addition to the job that it is a copy of."
-          : "It runs once, as soon as a worker is free.",
+          ? "The copy runs once, in addition to the original job."
+          : "The job runs once, as soon as a worker is free.",
       );
       if (!(await askToConfirm(`Enqueue ${name} with these arguments?`, "Enqueue", details))) return;
       pressed.busy = pressed.disabled = true;
@@ -70,7 +70,7 @@ export function startForm(title, { name, like, signature, place, draft: own, giv
     "Arguments, as JSON",
     h("textarea", { name: "args", rows: 6, class: "code", spellcheck: "false", oninput }, draft.fields.args),
   );
-  const placeholder = signature?.queue ? `as declared: ${signature.queue}` : "as declared";
+  const placeholder = signature?.queue ? `default: ${signature.queue}` : "the function's default";
   const discard = () => {
     place.discard();
     Object.assign(own, { edits: {}, typed: { args: new Map() } });

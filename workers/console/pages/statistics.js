@@ -8,9 +8,9 @@ import { formatNumber, formatShortDuration } from "./format.js";
 const duration = (ms) => (ms == null ? "" : formatShortDuration(ms));
 
 export function lastDay(statistics) {
-  if (!statistics) return section("The last day", emptyText("Your role does not cover these figures."));
+  if (!statistics) return section("Last 24 hours", emptyText("You do not have permission to view these statistics."));
   const { total, periods, period_ms: periodMs, marks, waits, runs } = statistics;
-  if (!total.done && !total.retried && !total.dead) return section("The last day", emptyText("No job has run."));
+  if (!total.done && !total.retried && !total.dead) return section("Last 24 hours", emptyText("No job has run."));
   const times = (title, what) =>
     timeChart(
       title,
@@ -27,13 +27,13 @@ export function lastDay(statistics) {
     );
   const every = `per ${periodMs / 60_000} min`;
   return section(
-    "The last day",
+    "Last 24 hours",
     h(
       "div",
       { class: "charts large" },
       timeChart(`Done, ${every}`, periods, [["done", (each) => each.done]], {
         marks,
-        summary: `${formatNumber(total.done)} in all`,
+        summary: `${formatNumber(total.done)} in total`,
       }),
       times("Running time", "run"),
       times("Waiting time", "wait"),
@@ -44,7 +44,7 @@ export function lastDay(statistics) {
           ["retried", (each) => each.retried, "retried"],
           ["dead", (each) => each.dead, "dead"],
         ],
-        { marks, summary: `${formatNumber(total.retried + total.dead)} in all` },
+        { marks, summary: `${formatNumber(total.retried + total.dead)} in total` },
       ),
       distribution("Running times", runs, runs.length ? `95 % ≤ ${duration(total.run_p95_ms)}` : ""),
       distribution("Waiting times", waits, waits.length ? `95 % ≤ ${duration(total.wait_p95_ms)}` : ""),
@@ -61,7 +61,7 @@ function successRate({ done, retried, dead }) {
 
 export const functionTable = (functions) =>
   table(
-    "In the last day",
+    "In the last 24 hours",
     [
       ["function", (each) => link(`/functions/${encodeURIComponent(each.name)}`, each.name), "long"],
       ["successful attempts", successRate, "short"],
@@ -76,5 +76,4 @@ export const functionTable = (functions) =>
 /** Names as links, with commas. */
 export const links = (names, pathOf) => names.map((name, at) => [at ? ", " : "", link(pathOf(name), name)]);
 
-export const workerLinks = (workers) =>
-  workers.length ? links(workers, () => "/workers") : "No living worker runs it.";
+export const workerLinks = (workers) => (workers.length ? links(workers, () => "/workers") : "No live workers.");

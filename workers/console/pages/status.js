@@ -19,7 +19,7 @@ export function drawStatus() {
   const problem = outage || failure;
   const isBehind = [behindSince, askingSince].some((since) => since > 0 && Date.now() - since > SLOW_MS);
   const state = !isShown ? "" : remark || (isBehind ? "updating…" : "live");
-  const text = problem ? `${problem} What is shown may be out of date; this page tries again by itself.` : state;
+  const text = problem ? `${problem} This page may be out of date. Retrying automatically.` : state;
   document.body.classList.toggle("lost", Boolean(problem));
   live.classList.toggle("behind", text !== "live");
   if (live.textContent !== text) live.textContent = text;

@@ -1,5 +1,6 @@
 // A run on a time axis: a row of bars for each stage, job or step, and the details of the selected one.
 
+import { stateLabel } from "./components.js";
 import { h } from "./dom.js";
 import { formatShortDuration, formatTime } from "./format.js";
 
@@ -34,7 +35,7 @@ export function timeAxis(rows) {
           row.label,
           " ",
           h("small", null, row.note),
-          h("span", { class: "hidden" }, ` ${row.state}`),
+          h("span", { class: "hidden" }, ` ${stateLabel(row.state)}`),
         ),
         h(
           "span",
@@ -58,7 +59,7 @@ export function timeAxis(rows) {
       { class: "lane ruler" },
       h("small", null, `From ${formatTime(scale.start)}`),
       h("span", { class: "track" }, TICKS.map(tick)),
-      h("small", null, "Took"),
+      h("small", null, "Duration"),
     ),
     rows.map(group),
     h(
@@ -69,7 +70,7 @@ export function timeAxis(rows) {
       all.some((row) => row.spans.some((span) => span.state === "retried" && !span.isWait)) &&
         sample("span", "retried", "ran, with retries"),
       sample("span wait", "later", "waited"),
-      scale.cuts.length > 0 && sample("cut", null, "a long wait, drawn shorter"),
+      scale.cuts.length > 0 && sample("cut", null, "a long wait, not to scale"),
     ),
   );
 }

@@ -42,7 +42,7 @@ export function view(workers, _route, { refresh }) {
                       "div",
                       null,
                       link(`/jobs/${job.id}`, job.name),
-                      job.started_unix_ms ? ` ${formatDuration(Date.now() - job.started_unix_ms)}` : " waits",
+                      job.started_unix_ms ? ` ${formatDuration(Date.now() - job.started_unix_ms)}` : " waiting",
                     ),
                   ),
                 worker.held > JOBS_SHOWN
@@ -53,7 +53,7 @@ export function view(workers, _route, { refresh }) {
             ],
             ["done", (worker) => formatNumber(worker.done), "number"],
             ["failed", (worker) => formatNumber(worker.failed), "number"],
-            ["up", (worker) => formatDuration(Date.now() - worker.started_unix_ms), "short"],
+            ["uptime", (worker) => formatDuration(Date.now() - worker.started_unix_ms), "short"],
             [
               "functions",
               (worker) =>
@@ -78,10 +78,10 @@ export function view(workers, _route, { refresh }) {
                         `/api/v1/workers/${worker.name}/drain`,
                         {},
                         {
-                          question: `End ${worker.name} after its ${plural(worker.held, "job")}?`,
+                          question: `Stop ${worker.name} after it finishes its ${plural(worker.held, "job")}?`,
                           details: beforeAndAfter(
-                            [[worker.name, "working", "ends after its jobs"]],
-                            "It takes no more jobs. None is interrupted or repeated.",
+                            [[worker.name, "working", "stops when its jobs finish"]],
+                            "The worker takes no new jobs. No job is interrupted or repeated.",
                           ),
                           onDone: refresh,
                         },
@@ -91,7 +91,7 @@ export function view(workers, _route, { refresh }) {
                         `/api/v1/workers/${worker.name}/stop`,
                         {},
                         {
-                          question: `End ${worker.name} within its grace period?`,
+                          question: `Stop ${worker.name} within its grace period?`,
                           details: beforeAndAfter(
                             [[worker.name, `holds ${plural(worker.held, "job")}`, "stopped"]],
                             "Unfinished jobs return to their queues, and another worker runs them again.",
