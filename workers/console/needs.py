@@ -232,15 +232,17 @@ def _gates(runs: RunHealth) -> Iterator[Need]:
     for found in runs.shut:
         if found.signals:
             gate, since = found.gate, found.state.since_unix_ms
-            behind = f"; {_jobs(found.ready)} behind it" if gate.queue else ""
+            behind = f"; {_jobs(found.ready)} behind the gate" if gate.queue else ""
             path, subject = f"/api/v1/gates/{gate.name}/signal", f"gate {gate.name}"
-            effect = "The gate opens once its other conditions hold too."
-            effect += f" That releases {jobs_text(found.ready)} at present." if gate.queue else ""
+            effect = "The gate opens when its other conditions are also met."
+            effect += (
+                f" Opening it now would release {jobs_text(found.ready)}." if gate.queue else ""
+            )
             yield Need(
                 "waits",
                 "gate",
                 gate.name,
-                (f"waits for somebody to approve {' and '.join(found.signals)}{behind}",),
+                (f"waiting for someone to approve {' and '.join(found.signals)}{behind}",),
                 (gate.note,) if gate.note else (),
                 tuple(
                     approval(path, each, subject, {"signal": each, "since_unix_ms": since}, effect)
@@ -261,7 +263,7 @@ async def _pipelines(console: Console, runs: RunHealth) -> list[Need]:
             return None  # it was removed in the meantime
         signals = dict.fromkeys(name for stage in found.stages for name in stage.signals)
         path, texts = f"/api/v1/pipelines/{pipeline_id}/signals", (f"waits: {found.waits_for}",)
-        effect = "The stages that wait for it start once their other conditions hold too."
+        effect = "The waiting stages start when their other conditions are also met."
         offers = tuple(approval(path, each, run.title, {"name": each}, effect) for each in signals)
         need = Need("waits", "pipeline", pipeline_id, texts, (), offers, run.title)
         pattern = f"waits pipeline {_VARYING.sub('#', texts[0])}"
