@@ -82,7 +82,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.schedules.many.action_plans": "Planned",
         "coord.workers.schedules.many.action_records": "ScheduleAction",
         "coord.workers.schedules.many.actions": "ActionResult",
-        "coord.workers.schedules.starting.unended": "StoppedRuns",
+        "coord.workers.schedules.starting.unfinished_runs": "StoppedRuns",
         "coord.workers.schedules.sheets.changes": (
             "BadRow CellChange ChangePlan RowChange RowConflict"
         ),

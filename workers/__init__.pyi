@@ -162,7 +162,7 @@ from coord.workers.schedules.sheets.changes import RowChange as RowChange
 from coord.workers.schedules.sheets.changes import RowConflict as RowConflict
 from coord.workers.schedules.starting.intervals import IntervalRecord as IntervalRecord
 from coord.workers.schedules.starting.runs import RunRecord as RunRecord
-from coord.workers.schedules.starting.unended import StoppedRuns as StoppedRuns
+from coord.workers.schedules.starting.unfinished_runs import StoppedRuns as StoppedRuns
 from coord.workers.schedules.store import ScheduleStore as ScheduleStore
 from coord.workers.steward.chore import Chore as Chore
 from coord.workers.steward.chore import Tenure as Tenure

@@ -59,7 +59,7 @@ from coord.workers.schedules.sheets.csv_file import Separator
 from coord.workers.schedules.sheets.imported_rows import Choice as SheetsChoice
 from coord.workers.schedules.starting.intervals import IntervalRecord
 from coord.workers.schedules.starting.runs import RunRecord
-from coord.workers.schedules.starting.unended import StoppedRuns
+from coord.workers.schedules.starting.unfinished_runs import StoppedRuns
 from coord.workers.timetable.intervals import Fired
 
 class ActivityLog:

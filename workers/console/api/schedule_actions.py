@@ -28,7 +28,7 @@ from coord.workers.schedules.message import details_of, text_of
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.pauses.gaps import paused_until, skipped_dues
 from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.starting.unended import StoppedRuns
+from coord.workers.schedules.starting.unfinished_runs import StoppedRuns
 from coord.workers.views.run_text import record_json
 from coord.workers.views.schedule_text import rule_words
 

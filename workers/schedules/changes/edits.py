@@ -55,7 +55,7 @@ from coord.workers.schedules.starting.firing import edit_skip_event
 from coord.workers.schedules.starting.misses import noting_edit, noting_move
 from coord.workers.schedules.starting.plan import after_edit, is_settled_ahead
 from coord.workers.schedules.starting.stored_form import decode_state, encode_state
-from coord.workers.schedules.starting.unended import unended_runs
+from coord.workers.schedules.starting.unfinished_runs import unended_runs
 from coord.workers.timetable.times import next_due
 
 Change = Callable[[Schedule | None], Schedule | None]

@@ -75,7 +75,7 @@ from coord.workers.schedules.starting.intervals import (
 )
 from coord.workers.schedules.starting.misses import Missed, decode_missed
 from coord.workers.schedules.starting.outdated import OutdatedSearch, with_outdated
-from coord.workers.schedules.starting.owed import requested
+from coord.workers.schedules.starting.pending_intervals import requested
 from coord.workers.schedules.starting.repairs import (
     UNDER_WAY,
     Repairs,
@@ -90,7 +90,7 @@ from coord.workers.schedules.starting.repairs import (
 from coord.workers.schedules.starting.requested_runs import request_run
 from coord.workers.schedules.starting.runs import read_firings, read_runs
 from coord.workers.schedules.starting.stored_form import encode_backfill
-from coord.workers.schedules.starting.unended import cancel_run
+from coord.workers.schedules.starting.unfinished_runs import cancel_run
 from coord.workers.timetable.intervals import Fired, Interval, last_runs
 from coord.workers.timetable.timeline import RuleVersion, Timeline
 from coord.workers.timetable.times import (

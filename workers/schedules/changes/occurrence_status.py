@@ -16,7 +16,7 @@ from coord.workers.schedules.occurrences.ledger import EDITS_READ
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.schedule import Schedule, ScheduleState
 from coord.workers.schedules.starting.intervals import FAILED, complete_since
-from coord.workers.schedules.starting.owed import is_owed
+from coord.workers.schedules.starting.pending_intervals import is_owed
 from coord.workers.schedules.starting.runs import read_firings, read_runs
 from coord.workers.schedules.starting.stored_form import decode_state
 

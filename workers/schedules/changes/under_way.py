@@ -15,7 +15,7 @@ from coord.workers.schedules.changes.edits import EditAuthor, EditContext
 from coord.workers.schedules.changes.manual_runs import set_backfill_paused, site_of
 from coord.workers.schedules.starting.requested_runs import request_stop
 from coord.workers.schedules.starting.stored_form import decode_backfill, decode_state
-from coord.workers.schedules.starting.unended import (
+from coord.workers.schedules.starting.unfinished_runs import (
     ALL_RUNS,
     StoppedRuns,
     Wanted,

@@ -22,7 +22,7 @@ from coord.workers.schedules.schedule import (
     ScheduleState,
     decode,
 )
-from coord.workers.schedules.starting.owed import is_owed
+from coord.workers.schedules.starting.pending_intervals import is_owed
 from coord.workers.timetable.days import first_dues
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.rules import Rule

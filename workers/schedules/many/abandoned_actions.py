@@ -26,7 +26,7 @@ from coord.workers.schedules.many.action_records import (
     storing,
 )
 from coord.workers.schedules.many.action_work import ActionWork
-from coord.workers.schedules.starting.half_done import abandoned
+from coord.workers.schedules.starting.incomplete_actions import abandoned
 from coord.workers.steward.chore import Tenure
 
 log = LazyLog("schedules")

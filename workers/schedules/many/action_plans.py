@@ -33,7 +33,7 @@ from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.pauses import gaps, stops
 from coord.workers.schedules.schedule import FOR_GOOD, Overlap, Schedule
 from coord.workers.schedules.starting.firing import unchanged
-from coord.workers.schedules.starting.owed import count_owed
+from coord.workers.schedules.starting.pending_intervals import count_owed
 from coord.workers.schedules.starting.stored_form import decode_state
 from coord.workers.timetable.times import count_dues, dues, iso, next_due, parse_time
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from coord.workers.schedules.occurrences.ledger import Ledger
 from coord.workers.schedules.pauses.gaps import is_skipped, moves_of, without_stops
 from coord.workers.schedules.schedule import Edit, Occurrence, Overlap, Schedule, ScheduleState
-from coord.workers.schedules.starting.owed import is_owed
+from coord.workers.schedules.starting.pending_intervals import is_owed
 from coord.workers.schedules.starting.plan import is_settled_ahead
 from coord.workers.timetable.intervals import Fired
 from coord.workers.timetable.times import is_due, is_in_pause, previous_due

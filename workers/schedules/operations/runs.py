@@ -33,7 +33,7 @@ from coord.workers.schedules.starting.firing import active_job
 from coord.workers.schedules.starting.intervals import IntervalRecord
 from coord.workers.schedules.starting.outdated import with_outdated
 from coord.workers.schedules.starting.runs import RunRecord, read_firings, read_runs
-from coord.workers.schedules.starting.unended import ALL_RUNS, StoppedRuns, unended_runs
+from coord.workers.schedules.starting.unfinished_runs import ALL_RUNS, StoppedRuns, unended_runs
 from coord.workers.timetable.intervals import Fired, decode_fired, started_id
 
 

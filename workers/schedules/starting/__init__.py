@@ -1,13 +1,13 @@
 """How due times become runs. Begin with `plan`.
 
-plan, owed                       decide the next step, and which due times wait (no I/O)
+plan, pending_intervals          decide the next step, and which due times wait (no I/O)
 chore, firing                    the steward's loop, and the transaction for each decision
-half_done                        keeps the edits of a killed import from taking effect
+incomplete_actions               keeps the edits of a killed import from taking effect
 stored_form                      the state of a schedule as it is stored and shown
 runs, intervals                  the history of runs, and the record of each interval
 repairs, outdated                how an interval runs again; the runs that a repair has outdated
 misses                           the due times that are lost, until they are run
 deadlines, expiry                reports late runs; deletes a schedule after its last run
-unended                          finds and cancels the runs that are under way
+unfinished_runs                  finds and cancels unfinished runs
 requested_runs                   what the steward does for a role that may not write to queues
 """

@@ -55,7 +55,11 @@ from coord.workers.schedules.starting.firing import (
     skip_events,
     take,
 )
-from coord.workers.schedules.starting.half_done import abandoned, undecided, without_half_done
+from coord.workers.schedules.starting.incomplete_actions import (
+    abandoned,
+    undecided,
+    without_half_done,
+)
 from coord.workers.schedules.starting.plan import Plan, plan, wake_unix_ms
 from coord.workers.schedules.starting.repairs import (
     cancel_left,

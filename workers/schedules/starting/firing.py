@@ -44,7 +44,7 @@ from coord.workers.schedules.schedule import (
     rule_header,
 )
 from coord.workers.schedules.starting.misses import forgetting, making_up, noting, trimming
-from coord.workers.schedules.starting.owed import is_owed, owed_dues
+from coord.workers.schedules.starting.pending_intervals import is_owed, owed_dues
 from coord.workers.schedules.starting.plan import Plan, new_deadlines
 from coord.workers.schedules.starting.stored_form import (
     decode_backfill,
@@ -85,7 +85,8 @@ class ScheduleSnapshot:
         backfill_revision: the revision of the last change of `backfill`; 0 if there is none.
         queue_limited: whether its whole queue is under a limit.
         running: the number of runs like `standing`; a backfill can have several.
-        is_earlier: whether `schedule` is the version before that revision; see `half_done`.
+        is_earlier: whether `schedule` is the version before that revision;
+            see `incomplete_actions`.
     """
 
     schedule: Schedule

@@ -13,7 +13,7 @@ from coord.workers.jobs.run_info import RunStatus, local_time
 from coord.workers.jobs.site import Site
 from coord.workers.schedules.schedule import Overlap, StartedId
 from coord.workers.schedules.starting.firing import ScheduleSnapshot
-from coord.workers.schedules.starting.owed import is_owed, owed_by
+from coord.workers.schedules.starting.pending_intervals import is_owed, owed_by
 from coord.workers.schedules.starting.runs import read_runs
 from coord.workers.timetable.intervals import Fired, last_runs
 from coord.workers.timetable.times import is_in_pause

@@ -26,7 +26,7 @@ from coord.workers.schedules.schedule import (
     Schedule,
     ScheduleState,
 )
-from coord.workers.schedules.starting.owed import (
+from coord.workers.schedules.starting.pending_intervals import (
     SPANS_MAX,
     first_owed,
     interval_of,

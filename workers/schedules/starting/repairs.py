@@ -50,7 +50,7 @@ from coord.workers.pipelines.spec import Stage
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.starting.firing import ScheduleSnapshot
 from coord.workers.schedules.starting.intervals import FAILED, IntervalRecord
-from coord.workers.schedules.starting.owed import owed_by
+from coord.workers.schedules.starting.pending_intervals import owed_by
 from coord.workers.schedules.starting.runs import read_outcomes, read_runs
 from coord.workers.timetable.intervals import (
     NO_PIPELINE,

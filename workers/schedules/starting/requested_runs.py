@@ -46,7 +46,11 @@ from coord.workers.schedules.starting.repairs import (
     superseding,
 )
 from coord.workers.schedules.starting.stored_form import encode_state
-from coord.workers.schedules.starting.unended import StoppedRuns, cancel_started, find_started
+from coord.workers.schedules.starting.unfinished_runs import (
+    StoppedRuns,
+    cancel_started,
+    find_started,
+)
 from coord.workers.steward.chore import Tenure
 from coord.workers.timetable.intervals import (
     NO_PIPELINE,

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.schedules.schedule import Backfill, Owed, Rule, ScheduleState, decode, encode
-from coord.workers.schedules.starting.owed import first_owed
+from coord.workers.schedules.starting.pending_intervals import first_owed
 from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.times import interval_start
 

@@ -22,7 +22,7 @@ from coord.workers.schedules.many.abandoned_actions import AbandonedActionChore
 from coord.workers.schedules.many.action_records import ALIVE_MS, OpenAction
 from coord.workers.schedules.schedule import Cron, Overlap, Schedule, encode
 from coord.workers.schedules.starting.requested_runs import StopRequest
-from coord.workers.schedules.starting.unended import StoppedRuns
+from coord.workers.schedules.starting.unfinished_runs import StoppedRuns
 from coord.workers.timetable.times import parse_time
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "schedule-action-2.json"

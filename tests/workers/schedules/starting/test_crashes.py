@@ -10,7 +10,7 @@ from coord.simulation.jobs.harness.schedule_world import START_UNIX_MS, Schedule
 from coord.testing.local import settle
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.schedule import Cron, Overlap, Schedule
-from coord.workers.schedules.starting.owed import owed_dues
+from coord.workers.schedules.starting.pending_intervals import owed_dues
 
 MINUTE_MS = 60_000
 FOUR_DUES = [f"2026-11-22T10:0{n}:00Z" for n in range(1, 5)]

@@ -25,7 +25,7 @@ from coord.workers.schedules.schedule import (
     decode,
     encode,
 )
-from coord.workers.schedules.starting.owed import SPANS_MAX, owed_dues
+from coord.workers.schedules.starting.pending_intervals import SPANS_MAX, owed_dues
 from coord.workers.schedules.starting.plan import after_edit, plan
 from coord.workers.schedules.starting.stored_form import (
     decode_backfill,

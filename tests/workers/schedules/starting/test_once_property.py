@@ -21,7 +21,7 @@ from coord.testing.local import settle
 from coord.workers.errors import DuplicateJob, NothingToUndo, UnknownSchedule
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.schedules.schedule import CatchUp, Cron, Every, Overlap, Rule, Schedule
-from coord.workers.schedules.starting.owed import owed_dues
+from coord.workers.schedules.starting.pending_intervals import owed_dues
 from coord.workers.timetable.times import dues, parse_time
 
 RULES: tuple[Rule, ...] = (

@@ -18,7 +18,7 @@ from coord.workers.schedules.schedule import (
     Schedule,
     ScheduleState,
 )
-from coord.workers.schedules.starting.owed import owed_dues
+from coord.workers.schedules.starting.pending_intervals import owed_dues
 from coord.workers.schedules.starting.plan import (
     AHEAD_MS_MAX,
     DUES_MAX,

@@ -31,10 +31,10 @@ from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.changes.manual_runs import site_of
 from coord.workers.schedules.many.abandoned_actions import settle_abandoned
-from coord.workers.schedules.starting import requested_runs, unended
+from coord.workers.schedules.starting import requested_runs, unfinished_runs
 from coord.workers.schedules.starting.firing import read_schedule
 from coord.workers.schedules.starting.requested_runs import RunRequest, RunRequestChore, StopRequest
-from coord.workers.schedules.starting.unended import ALL_RUNS
+from coord.workers.schedules.starting.unfinished_runs import ALL_RUNS
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.intervals import Cause, Interval
 from tests.dates import far_cron, far_day
@@ -312,7 +312,7 @@ def test_stopping_schedules_that_share_an_order_key_lets_no_job_advance(
     limit = f"@order.{user}.{has_spawned}"
     names = [f"push-{user}-{has_spawned}-{n}" for n in range(5)]
     monkeypatch.setattr(concurrently, "AT_ONCE", 2)
-    monkeypatch.setattr(unended, "LINE_JOBS", 3)
+    monkeypatch.setattr(unfinished_runs, "LINE_JOBS", 3)
 
     async def work() -> None:
         async with (

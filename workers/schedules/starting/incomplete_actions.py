@@ -1,7 +1,7 @@
-"""Keeps the steward from starting what an action on many has written, until that has ended.
+"""Keeps the steward from starting schedules that an incomplete bulk action has written.
 
-While the action lives, its schedules wait. If its process has died, it is set back, but that needs
-a right to edit schedules, which a steward may lack.
+While the action is running, its schedules wait. If its process has died, the action is rolled back.
+That needs permission to edit schedules, which a steward may lack.
 """
 
 from collections.abc import Mapping

@@ -1,6 +1,6 @@
-"""Finds and cancels what schedules have started and could still be sent, also by a retry.
+"""Finds and cancels scheduled work that could still run, including through a retry.
 
-The history tells of the runs. A search of the queues also finds the jobs that these have spawned,
+The history lists the runs. A search of the queues also finds the jobs that those runs spawned,
 and runs that are older than the history.
 """
 
