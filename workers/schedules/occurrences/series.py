@@ -1,7 +1,7 @@
 """The occurrences of one schedule at one moment, from its rule, its edits and its runs."""
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -11,7 +11,7 @@ from coord.workers.schedules.schedule import Edit, Occurrence, Overlap, Schedule
 from coord.workers.schedules.starting.pending_intervals import is_owed
 from coord.workers.schedules.starting.plan import is_settled_ahead
 from coord.workers.timetable.intervals import Fired
-from coord.workers.timetable.times import is_due, is_in_pause, previous_due
+from coord.workers.timetable.times import dues, is_due, is_in_pause, previous_due
 
 
 class Series:
@@ -63,8 +63,8 @@ class Series:
 
     def latest_due(self) -> int | None:
         """Return the time of the most recent occurrence that is not in the future."""
-        rule = without_stops(self.schedule.rule)
-        times = [previous_due(rule, self.now_unix_ms + 1), *self.ledger.by_due, *self._runs]
+        by_rules = next(filter(self.exists, self._past_dues()), None)
+        times = [by_rules, *self.ledger.by_due, *self._runs]
         past = sorted((due for due in times if due and due <= self.now_unix_ms), reverse=True)
         return next(filter(self.exists, past), None)
 
@@ -110,6 +110,17 @@ class Series:
         if due in self._runs or self.ledger.at(due).ran_unix_ms == due or is_owed(self.state, due):
             return True
         return self.schedule.overlap is Overlap.QUEUE_ALL and self.is_undecided(due)
+
+    def _past_dues(self) -> Iterator[int]:
+        """Yield the due times of each version of the schedule while it applied, latest first."""
+        until = self.now_unix_ms
+        for edit in reversed(self.edits):
+            rule = without_stops(edit.schedule.rule) if edit.schedule else None
+            while rule and any(dues(rule, edit.at_unix_ms, until)):
+                due = previous_due(rule, until + 1) or 0
+                yield due
+                until = due - 1
+            until = min(until, edit.at_unix_ms)
 
     def _version_at(self, due: int) -> Schedule | None:
         if due > self.now_unix_ms or not self.edits:
