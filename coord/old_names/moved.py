@@ -916,7 +916,9 @@ MOVED = {
     "coord.workers.steward.together": "coord.recipes.parts.waits together=first_of",
     "coord.workers.store.cancelling": "coord.workers.jobs.operations.cancellation",
     "coord.workers.store.collecting": "coord.workers.jobs.queries.waits",
-    "coord.workers.store.enqueueing": "coord.workers.jobs.operations.enqueue",
+    "coord.workers.store.enqueueing": (
+        "coord.workers.jobs.operations.enqueue replay=coord.workers.job_retry:replay"
+    ),
     "coord.workers.store.finding": "coord.workers.jobs.queries.lookup",
     "coord.workers.store.found": "coord.workers.jobs.queries.lookup",
     "coord.workers.store.holding": "coord.workers.jobs.queries.lookup",
