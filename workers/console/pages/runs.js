@@ -58,7 +58,7 @@ function runTable(schedule, runs, refresh) {
       ["due", (run) => [link(pageOf(run.id), run.due_text), h("small", null, CAUSES[run.cause])], "short"],
       ["outcome", (run) => [badge(run.state), run.error && h("small", null, run.error)]],
       [
-        "took",
+        "duration",
         (run) => (run.ended_unix_ms ? formatShortDuration(run.ended_unix_ms - run.fired_unix_ms) : ""),
         "number",
       ],
