@@ -100,7 +100,7 @@ class _Shared:
 
     def __init__(self, alias: str, options: Mapping[str, Any]) -> None:
         if unknown := sorted(options.keys() - set(_OPTIONS)):
-            detail = f"coord has no option {unknown[0]!r}; there are {', '.join(_OPTIONS)}"
+            detail = f"unknown coord option {unknown[0]!r}; valid options: {', '.join(_OPTIONS)}"
             raise ImproperlyConfigured(detail)
         given = {name: options[name] for name in _OF_APP if name in options}
         for name in ("hooks", "codecs"):
@@ -387,7 +387,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             )
         for alias in filter(_fails_beside_a_writer, outboxes):
             yield checks.Warning(
-                f'beside the relay, requests can fail with "database is locked" on {alias!r}',
+                f'while the relay runs, requests can fail with "database is locked" on {alias!r}',
                 hint=f'Add to settings.py: DATABASES["{alias}"].setdefault("OPTIONS", {{}})'
                 '["transaction_mode"] = "IMMEDIATE"',
                 id="coord.W002",
@@ -510,7 +510,10 @@ def _fails_beside_a_writer(alias: str) -> bool:
 
 def _check_queue(name: str) -> None:
     if len(check_name("queue", name)) > QUEUE_CHARS_MAX:
-        raise Misuse(f"queue {name!r}: at most {QUEUE_CHARS_MAX} characters, for Django's ids")
+        raise Misuse(
+            f"queue {name!r} must have at most {QUEUE_CHARS_MAX} characters to fit in "
+            "Django's task IDs"
+        )
 
 
 def coord_backends() -> list[Backend]:

@@ -69,10 +69,10 @@ def scheduled_tasks(options: Mapping[str, Any]) -> dict[str, Any]:
     """
     schedules, found = options.get("schedules", {}), {}
     if not isinstance(schedules, Mapping):
-        raise ImproperlyConfigured("schedules: a dict of schedules by name")
+        raise ImproperlyConfigured("schedules must be a dict that maps names to schedules")
     for name, entry in schedules.items():
         if not (isinstance(entry, Mapping) and {"task", "when"} <= entry.keys()):
-            raise ImproperlyConfigured(f'schedule {name}: a dict with "task" and "when"')
+            raise ImproperlyConfigured(f'schedule {name} must be a dict with "task" and "when"')
         found[name] = import_string(str(entry["task"]))
         if not is_task(found[name]):
             raise ImproperlyConfigured(f"schedule {name}: {entry['task']} is not a task")

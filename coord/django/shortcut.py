@@ -139,12 +139,19 @@ class _Breaker:
         except CoordError as error:
             # A short program often ends, and closes its client, while this is under way.
             level = logging.INFO if error.code is ErrorCode.STOPPING else logging.WARNING
-            log.log(level, "%d rows are left to the relay: %s", len(rows), error)
+            log.log(
+                level,
+                "%d rows were not enqueued on commit, and are left to the relay: %s",
+                len(rows),
+                error,
+            )
             self._open_until_s = time.monotonic() + PAUSE_S
             return {}
         self._open_until_s = 0.0
         for why in {each for each in found.values() if not isinstance(each, JobId)}:
-            log.warning("rows are left to the relay: %s", why)  # refused, as by a quota
+            log.warning(
+                "rows were not enqueued on commit, and are left to the relay: %s", why
+            )  # refused, as by a quota
         return {row: job_id for row, job_id in found.items() if isinstance(job_id, JobId)}
 
 

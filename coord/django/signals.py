@@ -25,4 +25,4 @@ def _logged() -> Iterator[None]:
     try:
         yield
     except Exception:  # Django's own log fails for a receiver without a name, such as a partial
-        log.exception("a receiver of a task's signal has failed")
+        log.exception("a task signal receiver raised an exception")

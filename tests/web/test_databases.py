@@ -45,7 +45,7 @@ def test_sqlalchemy_enqueues_what_it_commits(shop):
         part.rollback()
     with engine.begin() as connection:
         shop.outbox.add(connection, shop.ship.call(2))
-    with pytest.raises(Misuse, match="Engine is no connection"):
+    with pytest.raises(Misuse, match="Engine is not a PostgreSQL"):
         shop.outbox.add(engine, shop.ship.call(3))
     assert (Relay(shop.outbox, engine).run_once(), shop.orders()) == (2, [1, 2])
     engine.dispose()

@@ -142,7 +142,7 @@ def test_the_schedules_are_those_of_the_newest_release_that_runs(deploy):
     old.wait()
     deploy.worker("old")
     assert deploy.schedules() == ["changed"]
-    assert "a newer release runs" in deploy.log()
+    assert "a newer release is running" in deploy.log()
     new.terminate()  # a rollback
     deploy.until(lambda: deploy.schedules() == ["dropped"])
 

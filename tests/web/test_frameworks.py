@@ -130,7 +130,7 @@ def test_a_blocking_enqueue_in_a_loop_warns_once(endpoints, caplog):
         job = jobs.job(name="f")(lambda: None)
         asyncio.run(handler())
     assert caplog.messages == [
-        "enqueue() stops the event loop while it waits; await enqueue_async()"
+        "enqueue() blocks the event loop while it waits; await enqueue_async()"
     ]
 
 

@@ -117,7 +117,7 @@ def test_it_gives_a_silent_connection_up_and_says_so(shop, proxy, driver, caplog
         until(lambda: relay.relayed == 1 and relay._next_report_s > 0, lambda: caplog.text)
         proxy.fail_over()
         shop.order("after")
-        until(lambda: "are enqueued again" in caplog.text, lambda: caplog.text)
+        until(lambda: "has recovered" in caplog.text, lambda: caplog.text)
         until(lambda: relay.relayed == 2, lambda: caplog.text)
     assert shop.orders() == ["before", "after"]
     assert "has not answered for 1 s; the relay connects again" in caplog.text

@@ -436,11 +436,11 @@ class Signature:
     def _check(self, parameter: inspect.Parameter) -> None:
         detail = ""
         if parameter.kind is _Kind.VAR_POSITIONAL:
-            detail = f"*{parameter.name}: arguments of a job have names"
+            detail = f"*{parameter.name} is not supported, because job arguments are passed by name"
         elif parameter.default is _Kind.empty and self._hints.means(parameter.name, Context):
-            detail = f"{parameter.name}: a context is the first parameter"
+            detail = f"{parameter.name}: a Context must be the first parameter"
         elif self._hints.flow(parameter.name):
-            detail = f"{parameter.name}: a flow is the first parameter"
+            detail = f"{parameter.name}: a Flow must be the first parameter"
         if detail:
             raise Misuse(f"job {self._name}: {detail}", ErrorCode.INVALID_OPTION)
 

@@ -130,12 +130,15 @@ class BatchFunction:
             found = tolist()  # an array, with a row for each job
         if not isinstance(found, list | tuple):
             what = "None" if found is None else f"a {type(found).__name__}"
-            detail = "return a list with one outcome for each, or annotate it with `-> None`"
+            detail = (
+                "return a list with one outcome for each job, or annotate the function with "
+                "`-> None`"
+            )
             raise BadOutcomes(f"the function returned {what} for {count} jobs; {detail}")
         if len(found) != count:
             raise BadOutcomes(f"the function returned {len(found)} outcomes for {count} jobs")
         if _is_reordered(items, given) and any(each is not found[0] for each in found):
-            detail = "so it is unknown whose each outcome is; sort a copy"
+            detail = "so the outcomes cannot be matched to the jobs; sort a copy"
             raise BadOutcomes(f"the function has reordered its list of {count} jobs, {detail}")
         return found
 
@@ -184,10 +187,13 @@ def batch_function(
             name, f"the arguments of {item!r:.100} are unknown; give a class such as a dataclass"
         )
     if inspect.iscoroutinefunction(item):
-        _refuse(name, "its items are made by a class or a `def`, not by an `async def`")
+        _refuse(name, "the item type must be a class or a `def`, not an `async def`")
     signature = _ItemSignature(name, item, hints)
     if signature.flow is not None or any(hints.flow(each.name) for each in parameters):
-        _refuse(name, "a durable function has a journal for one job, so it cannot take many")
+        _refuse(
+            name,
+            "a durable function cannot be a batch function, because its journal belongs to one job",
+        )
     try:
         found.bind(*[None] * (1 + takes_context))
     except TypeError:

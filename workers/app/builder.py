@@ -49,7 +49,7 @@ class Output(Generic[R_co]):
         return f"Output(name={self.name!r})"
 
     def __str__(self) -> str:
-        raise _invalid(f"{self.name} is a stage, and no text; its name is `.name`")
+        raise _invalid(f"{self.name} is a stage, not a string; use `.name` for its name")
 
     def result(self) -> R_co:
         """Return a placeholder for the result of the stage's only job; None if it was skipped."""
@@ -159,7 +159,7 @@ class PipelineBuilder:
         fields: dict[str, Any] = dict(options)
         for each in sorted(fields.keys() - StageOptions.__annotations__.keys()):
             known = ", ".join(StageOptions.__annotations__)
-            raise _invalid(f"stage {name!r}: no option {each!r}; there are {known}")
+            raise _invalid(f"stage {name!r}: no option {each!r}; valid options: {known}")
         for each in fields.keys() & {"after", "removes"}:
             given = fields[each]
             fields[each] = tuple(
@@ -182,7 +182,9 @@ class PipelineBuilder:
             if kind in ("result", "results"):
                 inputs[arg] = source if kind == "result" else (source,)
             elif sources:
-                raise _invalid(f"{job.name}: one of each(), each_result() and failures() at most")
+                raise _invalid(
+                    f"{job.name}: use at most one of each(), each_result() and failures()"
+                )
             elif kind == "failures":
                 sources["collect"] = Collect((source,), call, failures_arg=arg)
             else:
@@ -191,7 +193,7 @@ class PipelineBuilder:
 
     def _own(self, output: object) -> str:
         if not isinstance(output, Output) or output._builder is not self:
-            raise _invalid(f"{output!r} is no stage of pipeline {self._name!r}")
+            raise _invalid(f"{output!r} is not a stage of pipeline {self._name!r}")
         return output.name
 
 

@@ -401,7 +401,9 @@ class Context(HidesPlumbing):
         if (codecs := self.codecs) is None:
             return found
         if codecs.requires_seal and not all(map(codecs.is_sealed, found.params.values())):
-            raise NoRetry(f"{self.name} requires encryption, and a parameter of its run is plain")
+            raise NoRetry(
+                f"{self.name} requires encryption, but a parameter of its run is not encrypted"
+            )
         return msgspec.structs.replace(found, params=codecs.decode_params(found.params))
 
     @property
@@ -651,8 +653,8 @@ def report_wait(job_id: str, timeout_s: float | None) -> Iterator[None]:
         return
     if timeout_s is None:
         job.log.warning(
-            "waits for job %s without a time limit: if all slots wait like this, no job ends; "
-            "set a timeout, or use ctx.spawn or a pipeline",
+            "waits for job %s without a time limit: if the jobs in all worker slots do "
+            "this, none can finish; set a timeout, or use ctx.spawn or a pipeline",
             job_id,
         )
     is_reported = False

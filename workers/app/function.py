@@ -202,7 +202,7 @@ class JobType(Generic[P, R]):
             )
             unique = unique_hash(self.name, options.queue, options.unique, args, codecs)
         except TypeError as error:
-            raise BadArguments(f"{self.name}: its unique key cannot be made: {error}") from error
+            raise BadArguments(f"{self.name}: cannot compute its unique key: {error}") from error
         # Late, like the job store.
         from coord.workers.jobs.queries.business_keys import find_by_key, has_other_values
 
@@ -279,7 +279,10 @@ def version_of(
     if signature.flow is None and given is not None:
         detail = "only durable functions have a version; their first parameter is a Flow"
     elif signature.flow and signature.flow.is_async is not inspect.iscoroutinefunction(function):
-        detail = "an AsyncFlow is for an `async def`, a Flow for a `def`; decorators must be alike"
+        detail = (
+            "use AsyncFlow with an `async def`, and Flow with a `def`; decorators must keep "
+            "the function async or sync"
+        )
     if detail:
         raise Misuse(f"job {name}: {detail}", ErrorCode.INVALID_OPTION)
     if given is not None:
@@ -304,7 +307,11 @@ def place_of(name: str, function: Callable[..., Any], run_in: RunIn | None) -> R
     if run_in not in get_args(RunIn):
         raise Misuse(f"run_in {run_in!r}; child, thread or loop", ErrorCode.INVALID_OPTION)
     if is_async is not (run_in == "loop"):
-        what = "an async function runs in the loop" if is_async else "it would block the loop"
+        what = (
+            "an async function must run in the event loop"
+            if is_async
+            else "a synchronous function would block the loop"
+        )
         raise Misuse(f"job {name}: run_in {run_in!r}; {what}", ErrorCode.INVALID_OPTION)
     return run_in
 
@@ -352,11 +359,11 @@ class Origin:
 def _fault(function: object) -> str:
     """Return why something cannot run as a job, and what to do; "" if it can."""
     if isinstance(function, type):
-        return "a class; declare a function that creates an instance"
+        return "a class cannot be a job; declare a function that creates an instance"
     if not callable(function):
         return f"{type(function).__name__} cannot be called; declare a function"
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        return "a generator; return a list instead"
+        return "a generator cannot be a job; return a list instead"
     try:
         parameters = list(signature_of(function).parameters)
     except (TypeError, ValueError):
@@ -365,7 +372,7 @@ def _fault(function: object) -> str:
     in_class = outside and not outside.endswith("<locals>")
     if in_class and parameters[:1] and parameters[0] in _BOUND:
         return (
-            f"a method, and workers do not have its {parameters[0]!r}; declare a function outside "
-            "the class, or a static method"
+            "a method cannot be a job, because workers do not have its "
+            f"{parameters[0]!r}; declare a function outside the class, or a static method"
         )
     return ""

@@ -201,7 +201,7 @@ class AsyncJobHandle(Generic[R]):
         refuse_in_body("wait_for_state")
         store = await self._reached()
         values, last = driven(store, follow_state(store, self.id, name)), "not set"
-        late = f"state {name!r} of job {self.id} is not as awaited"
+        late = f"state {name!r} of job {self.id} has not reached the expected value"
         async with time_limit(to_seconds("timeout", timeout, None), late), aclosing(values):
             async for stored in values:
                 value = await self._published(name, stored, kind)

@@ -23,7 +23,10 @@ def namesake_fault(name: str, called: str, own: str) -> str:
             f"this is a call of {called}.{name}, and the worker has only {own}.{name}; give one of "
             "them another name with @app.job(name=...), and include both modules in the App"
         )
-    text = "a call of %s.%s runs %s.%s, as if that had moved; if it has not, give it another name"
+    text = (
+        "a call of %s.%s runs %s.%s, assuming that the function has moved; if these are "
+        "different functions, give one of them another name"
+    )
     logging.getLogger(LOGGER).warning(text, called, name, own, name)
     return ""
 

@@ -68,7 +68,7 @@ def refuse_nested(function: str, value: object, *others: type) -> None:
         seen[id(each)] = each
         if isinstance(each, (Placeholder, *others)) or (isinstance(each, str) and _MARK in each):
             raise BadArguments(
-                f"{function}: {each!r:.200} cannot be one of the parts of a value; {_WAY_OUT}"
+                f"{function}: {each!r:.200} cannot be nested inside another value; {_WAY_OUT}"
             )
         left += _parts(each)
 

@@ -297,7 +297,7 @@ class Runnable:
                 if found is not None and isinstance(found, Awaitable):
                     returned.append(found)
             except Exception:  # logged with the attempt
-                context.log.exception("hook %s failed after the end", type(each).__name__)
+                context.log.exception("hook %s failed after the job ended", type(each).__name__)
         return returned
 
     def _after_end_blocking(self, context: Context, error: BaseException | None) -> None:
@@ -444,7 +444,7 @@ async def _awaited(context: Context, hooks: Iterable[Awaitable[None]]) -> None:
         try:
             await each
         except Exception:  # logged with the attempt
-            context.log.exception("a hook failed after the end")
+            context.log.exception("a hook failed after the job ended")
 
 
 def published_parameters(parameters: Sequence[inspect.Parameter]) -> Parameters:

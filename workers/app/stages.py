@@ -86,7 +86,7 @@ def _warn_if_unique(name: str, options: JobOptions) -> None:
 
 @cache
 def _warn_once(name: str) -> None:
-    log.warning("%s, and options(unique=None) to go without this warning", unique_warning(name))
+    log.warning("%s, and options(unique=None) to silence this warning", unique_warning(name))
 
 
 def arrival_of(call: AppCall[Any]) -> Arrived:
@@ -176,7 +176,7 @@ def stage_call(
     It has no `retry_for` that is the declared one, which its worker knows.
     """
     if options.delay_ms or options.at is not None:
-        detail = f"{name}: a job of a pipeline has no delay or time of its own"
+        detail = f"{name}: a job in a pipeline cannot have its own delay or start time"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     job = replace(options.job_template, name=name, args=args, limits=())
     call = JobTemplate.of(options.queue, options.priority, job)

@@ -56,7 +56,9 @@ class Codecs:
         self.names = tuple(sorted(self._decoders))
         """All that it can decode."""
         if len(self.names) < len(decoders) or not all(map(_NAME.fullmatch, self.names)):
-            detail = f"codecs {self.names}: each needs a name of its own, of letters and digits"
+            detail = (
+                f"codecs {self.names}: each codec needs a unique name made of letters and digits"
+            )
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         encrypting = [each for each in self._codecs if each.name.startswith(ENCRYPTED)]
         self.encrypts = bool(encrypting)
@@ -105,7 +107,11 @@ class Codecs:
             digest, *added = msgspec.convert(self.decode(job, _CALL, stored[SEAL]), list[str])
         except Undecodable as error:
             return str(error)
-        return "" if digest == _digest(stored, added) else "its arguments were changed or mixed"
+        return (
+            ""
+            if digest == _digest(stored, added)
+            else "its arguments were changed or mixed with those of another job"
+        )
 
     def is_sealed(self, stored: object) -> bool:
         """Tell whether a value names a sealing codec, so that decoding it proves its origin."""
@@ -161,7 +167,9 @@ class Codecs:
             data = base64.b64decode(found[2])
             for name in reversed(found[1].split()):
                 if name not in self._decoders:
-                    raise Undecodable(f"it is {codecs_text(name)}, which this program cannot undo")
+                    raise Undecodable(
+                        f"it is {codecs_text(name)}, which this program cannot decode"
+                    )
                 data = self._decoders[name](data, place)
             return (msgspec.json if data[:1] == _JSON else msgspec.msgpack).decode(data[1:])
         except (Undecodable, binascii.Error, *UNREADABLE) as error:

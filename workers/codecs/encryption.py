@@ -89,7 +89,10 @@ def _decrypt(cipher: AESGCM, data: bytes, place: bytes) -> bytes:
     try:
         return cipher.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], place)
     except (InvalidTag, ValueError):
-        detail = "it was changed, moved from another place, or made with another key"
+        detail = (
+            "it was changed, copied from another argument or function, or encrypted with "
+            "another key"
+        )
         raise Undecodable(detail) from None
 
 
@@ -106,6 +109,9 @@ def _key(what: str, given: object) -> bytes:
     except (binascii.Error, ValueError):
         key = b""
     if len(key) != _KEY_BYTES:
-        detail = f"{what}: {_KEY_BYTES} random bytes, such as from `openssl rand -base64 32`"
+        detail = (
+            f"{what} must be {_KEY_BYTES} random bytes; generate them with `openssl rand "
+            "-base64 32`"
+        )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return key

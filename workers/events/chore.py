@@ -78,7 +78,10 @@ def _deliveries(
     queue, is_restricted, _ = name.partition(":")
     is_own = event.type is EventType.JOB_CANCELLED and event.subject.startswith(f"{queue}:")
     if is_restricted and not is_own:
-        log.error("deleting an event that a user of one queue cannot cause", key=kv.key)
+        log.error(
+            "deleting an event that a user restricted to one queue is not allowed to create",
+            key=kv.key,
+        )
         return []
     event = msgspec.structs.replace(event, id=name)
     return [

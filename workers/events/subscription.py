@@ -69,7 +69,7 @@ def event_types(patterns: Iterable[object]) -> tuple[str, ...]:
     for pattern in tuple(patterns) or ("",):
         matching = [each for each in known if fnmatchcase(each, str(pattern).strip().lower())]
         if not matching:
-            detail = f"no event type {pattern!r:.100}; name '*' or some of {', '.join(known)}"
+            detail = f"no event type {pattern!r:.100}; use '*' or any of {', '.join(known)}"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         found.update(matching)
     return tuple(sorted(found))

@@ -387,7 +387,10 @@ def _check_connection(endpoints: object, access: Iterable[str]) -> None:
         refuse_unknown_settings(unknown, list(dict.fromkeys(known)))
     if isinstance(endpoints, str) and endpoints.strip().lower() not in ("", REQUIRED):
         if ":" not in endpoints and not connection_value(endpoints, {}):
-            detail = f"{endpoints!r:.100} is no address such as tcp://host:7412; for a name, write"
+            detail = (
+                f"{endpoints!r:.100} is not an address such as tcp://host:7412; to set a "
+                "name, write"
+            )
             raise Misuse(f"{detail} App(name=...)", ErrorCode.INVALID_OPTION)
         if endpoints.startswith(("redis", "amqp")) and "://" in endpoints.partition(",")[0]:
             detail = "coord needs no broker; leave its URL out, or give tcp://host:7412"
@@ -407,7 +410,10 @@ def _further_queues(bind_queues: object) -> dict[str, tuple[str, ...]] | None:
     if isinstance(bind_queues, bool):
         return {} if bind_queues else None
     if not isinstance(bind_queues, Mapping):
-        detail = f"bind_queues {bind_queues!r:.100}: True, or further queues by name of function"
+        detail = (
+            f"bind_queues {bind_queues!r:.100} must be a bool, or a dict that maps function "
+            "names to additional queues"
+        )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return {name: _queues(queues) for name, queues in bind_queues.items()}
 

@@ -96,7 +96,9 @@ class Declarations(Schedules):
         def declare(given: Any) -> Any:
             runs = given.call() if isinstance(given, JobType) else given
             if not isinstance(runs, Call | Pipeline):
-                detail = f"app.periodic: {given!r:.100} is no job; put @app.job below @app.periodic"
+                detail = (
+                    f"app.periodic: {given!r:.100} is not a job; put @app.job below @app.periodic"
+                )
                 raise Misuse(detail, ErrorCode.INVALID_OPTION)
             own = name or runs.name
             if isinstance(runs, Pipeline):

@@ -43,4 +43,7 @@ def _is_slip(name: str, other: str) -> bool:
 def complaint(about: str, name: str, similar: str) -> str:
     """Return the words for a limit without a rule; `about` tells who names it, and where."""
     advice = f"did you mean {similar!r}?" if similar else "declare one with app.declare_limit"
-    return f"{about} names the limit {name!r}, which admits every job without a rule; {advice}"
+    return (
+        f"{about} names the limit {name!r}, which has no rule and therefore limits nothing; "
+        f"{advice}"
+    )

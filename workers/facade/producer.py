@@ -318,7 +318,7 @@ class Producer(AppBase):
         if not self._has_warned and asyncio._get_running_loop() and not hasattr(sys, "ps1"):
             self._has_warned = True
             logging.getLogger("coord.workers").warning(
-                "%s() stops the event loop while it waits; await %s_async()", method, method
+                "%s() blocks the event loop while it waits; await %s_async()", method, method
             )
 
     def _warn_in_a_transaction(self, calls: Sequence[Call[Any]]) -> None:
@@ -368,7 +368,7 @@ class Producer(AppBase):
         if not names or name in names:
             return ""
         waits = ", ".join(map(repr, sorted(names)))
-        return f"job {job} has no wait for the signal {name!r}; it waits for {waits}"
+        return f"job {job} never waits for the signal {name!r}; it waits for {waits}"
 
     def _children(self, ids: list[JobId], calls: list[Call[Any]]) -> list[AsyncJobHandle[Any]]:
         """Return handles that connect only when they are asked for more than the result."""

@@ -170,8 +170,14 @@ def _guarded(store: type) -> "type[BlockingProxy]":
 
     def portal(self: "BlockingProxy") -> object:
         if (app := vars(self)["_cluster_of"]) is not None and app.is_borrowed:
-            detail = f"this {kind} is from before the test kit, and would reach the real cluster"
-            raise Misuse(f"{detail}; ask the application for it again", ErrorCode.INVALID_OPTION)
+            detail = (
+                f"this {kind} was created before the test kit started, and would use the "
+                "real cluster"
+            )
+            raise Misuse(
+                f"{detail}; get it from the application again inside the kit",
+                ErrorCode.INVALID_OPTION,
+            )
         return super(guarded, self)._portal
 
     changes = {name: guard_change(name) for name in changing_methods(store)}

@@ -14,7 +14,7 @@ class UnknownJob(Refused):
     """The job does not exist: it was never enqueued, or its result has expired."""
 
     def __init__(self, job_id: JobId | str, why: str = "") -> None:
-        end = f": {why}" if why else ", or its ending is not kept any more"
+        end = f": {why}" if why else ", or its result has expired"
         super().__init__(f"no job {job_id}{end}")
         self.job_id = cast("JobId", job_id)  # as it was given
 
@@ -42,7 +42,7 @@ class BeingCancelled(DuplicateJob):
     def __init__(self, job_id: JobId) -> None:
         super().__init__(job_id)
         problem = f"its unique key is taken by job {job_id}, which is cancelled but still runs"
-        self.args = (f"{problem}; wait for its end, and enqueue again",)
+        self.args = (f"{problem}; wait until it has stopped, and enqueue again",)
 
 
 class KeyClash(BadArguments):
@@ -112,4 +112,4 @@ class NotKept(NotDone):
     @classmethod
     def of(cls, job_id: JobId) -> Self:
         """Return the error for a job."""
-        return cls(f"the ending of job {job_id} is not kept: its result_ttl_ms is 0")
+        return cls(f"the result of job {job_id} is not kept: its result_ttl_ms is 0")

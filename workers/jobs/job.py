@@ -82,10 +82,12 @@ class JobId(str):
         queue, colon, item = text.partition(":")
         if not colon and ROW_ID_FORM.fullmatch(text):
             detail = f"{text} is the id of a row in an outbox or of a Django task; give the job's"
-            detail += " own id here, which `app.handle(id).id` and `coord job show` tell"
+            detail += " own id here; get it from `app.handle(id).id` or `coord job show`"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
         if not colon or not _ITEM.fullmatch(item):
-            detail = f"job id {text!r}: a queue, a colon, a digit and 20 hexadecimal digits"
+            detail = (
+                f"job id {text!r}: expected a queue, a colon, a digit and 20 hexadecimal digits"
+            )
             raise error_from(ErrorCode.INVALID_OPTION, detail)
         return cls(check_name("queue", queue), item)
 
@@ -105,7 +107,7 @@ def rank(priority: object) -> str:
         Misuse: the priority is invalid.
     """
     if not isinstance(priority, int) or not 0 <= priority <= PRIORITY_MAX:
-        detail = f"priority {priority!r:.100}: 0 to {PRIORITY_MAX}, higher runs sooner"
+        detail = f"priority {priority!r:.100}: must be 0 to {PRIORITY_MAX}, higher runs sooner"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     return str(PRIORITY_MAX - priority)
 

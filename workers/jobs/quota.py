@@ -93,7 +93,7 @@ def check_quota_name(name: object) -> str:
     if name == SPACE:
         return SPACE
     if not (isinstance(name, str) and name.startswith(QUEUE_PREFIX)):
-        detail = f"quota {name!r:.100}: 'queue.NAME' for one queue, or 'space' for all together"
+        detail = f"quota {name!r:.100}: use 'queue.NAME' for one queue, or 'space' for all queues"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return QUEUE_PREFIX + check_name("queue", name.removeprefix(QUEUE_PREFIX))
 
@@ -120,7 +120,8 @@ def parse_size(text: str) -> int:
     found = _SIZE.fullmatch(text.strip().lower())
     if found is None:
         raise Misuse(
-            f"size {text!r:.100}: bytes, or such as 500MB or 2GiB", ErrorCode.INVALID_OPTION
+            f"size {text!r:.100}: expected a number of bytes, or a size such as 500MB or 2GiB",
+            ErrorCode.INVALID_OPTION,
         )
     number, prefix, binary = found.groups()
     unit: int = (1024 if binary else 1000) ** ("kmgt".index(prefix) + 1 if prefix else 0)

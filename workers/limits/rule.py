@@ -93,11 +93,12 @@ def check_rule(rule: Limit) -> Limit:
     check_whole("period_ms", rule.period_ms, 1, NUMBER_MAX)
     cost: object = rule.cost
     if not isinstance(cost, str) or len(cost) > COST_CHARS_MAX:
-        detail = f"cost {rule.cost!r:.100}: the name of an argument or a header"
+        detail = f"cost {rule.cost!r:.100}: must be the name of an argument or a header"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     if not rule.concurrency and not rule.rate:
         raise error_from(
-            ErrorCode.INVALID_OPTION, "a limit needs a concurrency or a rate; to stop, pause"
+            ErrorCode.INVALID_OPTION,
+            "a limit needs a concurrency or a rate; to stop all jobs, pause their queue",
         )
     return rule
 
@@ -135,7 +136,7 @@ def check_rule_name(name: object) -> str:
     elif len(start.encode()) > HEAD_BYTES_MAX or not start.endswith("."):
         fault = f"a pattern has at most {HEAD_BYTES_MAX} bytes before its *"
     elif name.startswith(QUEUE):
-        fault = "patterns do not apply to queues; set the limit of each by its name"
+        fault = "patterns do not apply to queues; set a separate limit for each queue"
     if fault:
         raise error_from(ErrorCode.INVALID_OPTION, f"limit {name!r:.200}: {fault}")
     return start + "*"

@@ -65,7 +65,9 @@ def manifest_from(
     with at_entry(()):
         top = resolved_names(_mapping(data), ("source", *SECTIONS))
         if not top.keys() & SECTIONS:  # so that a file that was cut off removes nothing
-            raise _invalid("there are no schedules, gates or limits; for none, write schedules: {}")
+            raise _invalid(
+                "there are no schedules, gates or limits; if that is intended, write schedules: {}"
+            )
     with at_entry(("source",)):
         source = from_data(top.get("source", ""), str)
     found: dict[DataPath, Definition[Any]] = {}
@@ -148,7 +150,9 @@ def _definition(
 def _entries(section: str, given: object) -> Iterator[tuple[DataPath, str, object]]:
     """Yield the entries of a section, which has them by name or as a list."""
     if not isinstance(given, dict | list):
-        raise InvalidEntry(f"{section} needs entries by name; for none, write {{}}", (section,))
+        raise InvalidEntry(
+            f"{section} needs entries by name; for an empty section, write {{}}", (section,)
+        )
     if len(given) > ENTRIES_MAX:
         raise InvalidEntry(f"{len(given)} {section}; {ENTRIES_MAX} are allowed", (section,))
     if isinstance(given, dict):

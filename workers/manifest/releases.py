@@ -84,12 +84,16 @@ class Release:
                     continue
                 if functions and each.known and each.known.functions.keys().isdisjoint(functions):
                     return (
-                        f"worker {each.worker.name} has none of these jobs, but an application of "
-                        "the same name; if that is another, give one of them App(name=...)"
+                        f"worker {each.worker.name} runs an application of the same "
+                        "name, but has none of these jobs; if it is a different "
+                        "application, give one of them App(name=...)"
                     )
                 living |= digests
             if any(ranks.get(each, 0) > ranks.get(self.digest, 0) for each in living):
-                return "a newer release runs, or was applied; `coord apply` stores this one at once"
+                return (
+                    "a newer release is running, or was applied; to store this release now, "
+                    "run `coord apply`"
+                )
         return ""
 
     @asynccontextmanager

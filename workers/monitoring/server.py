@@ -171,5 +171,5 @@ class _Numbers:
             why = f"counting takes more than {ANSWER_S:g} s"
         except CoordError as error:
             why = str(error)
-        log.warning("the metrics of all jobs are left out of this scrape", why=why)
+        log.warning("this scrape omits the cluster-wide job metrics", why=why)
         return None

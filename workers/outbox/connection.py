@@ -130,7 +130,7 @@ class TimedConnection:
             if self._connection is not None:
                 self._connection.close()
         except Exception as error:  # noqa: BLE001 - it is broken, and what broke it was raised
-            log.debug("a connection of the relay was not closed in order: %s", error)
+            log.debug("a connection of the relay was not closed cleanly: %s", error)
         finally:
             self._closed.set_result(None)
 

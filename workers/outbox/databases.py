@@ -100,7 +100,7 @@ def library_of(connection: Any) -> str:
             library = kind.__module__.partition(".")[0]
             if library in (*_DRIVERS, "django", "sqlalchemy"):
                 return library
-    detail = f"{name} is no connection or session of PostgreSQL, MySQL or SQLite"
+    detail = f"{name} is not a PostgreSQL, MySQL or SQLite connection or session"
     raise Misuse(f"{detail}; give the one whose transaction you commit", ErrorCode.INVALID_OPTION)
 
 
@@ -295,7 +295,7 @@ def connector(database: Any) -> Connect:
     database = _url_as_text(database)
     scheme, colon, rest = str(database).strip().partition(":")
     if not isinstance(database, str) or not colon:
-        detail = "a database is a URL, an engine, or a function that connects"
+        detail = "the database must be a URL, an engine, or a function that returns a connection"
         raise Misuse(f"{detail}; such as sqlite:///shop.db", ErrorCode.INVALID_OPTION)
     try:
         return _from_url(scheme.lower(), rest)
@@ -304,7 +304,7 @@ def connector(database: Any) -> Connect:
     except ImportError as error:
         detail = f"{scheme}: needs the package {error.name}; install it"
     except ValueError:  # its text may have the password
-        detail = f"{scheme}: no URL of a database; in a password, write / as %2F and @ as %40"
+        detail = f"{scheme}: invalid database URL; in a password, write / as %2F and @ as %40"
     raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 

@@ -115,7 +115,7 @@ class Pending(Generic[R]):
     def _source(self, database: Any, *, read_row: bool) -> Any:
         """Return the database from which to read the row; None if it cannot or need not be read."""
         if order_limit(self._new.job):
-            detail = "a row with an order key is left to the relay; call relay.wake() instead"
+            detail = "only the relay can enqueue a row with an order key; call relay.wake() instead"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         return (self._database if database is None else database) if read_row else None
 
@@ -140,8 +140,9 @@ class Pending(Generic[R]):
             found = await unless(late, job_of_row(store.site, self.id), None)
         if found is None:
             raise Unavailable(
-                f"no relay has enqueued the row {self.id}, and its connection does not tell where "
-                "to read it; use enqueue(url), or read_row=False if you know that it was committed"
+                f"no relay has enqueued the row {self.id}, and coord cannot identify its "
+                "database from the connection; use enqueue(url), or read_row=False if "
+                "you know that it was committed"
             )
         return self._handle(store, found)
 

@@ -32,11 +32,13 @@ BATCH_BYTES = 8 * MIB
 ASIDE_S = 60.0  # then a row is tried again: a new release may know its job
 STUCK_S = 2.0  # rows wait so long behind one that another relay does not let go
 OTHER_SPACE = "it is for another space, whose relay has not taken it"
-_OTHER_RELEASE = "; if an earlier release allows it, run `coord outbox relay --once` of that one"
+_OTHER_RELEASE = (
+    "; if an earlier release allows it, run `coord outbox relay --once` with that release"
+)
 _OUTDATED = (
-    "the trigger of %s is outdated: it can make commits fail. As the table's owner, "
-    "run `coord outbox create`, or `manage.py migrate` in Django; the application can go on "
-    "meanwhile"
+    "the trigger of %s is outdated: it can make commits fail. As the table's owner, run "
+    "`coord outbox create`, or `manage.py migrate` in Django; the application can keep "
+    "running"
 )
 _ERROR_CHARS_MAX = 1_000
 
@@ -95,7 +97,7 @@ class Relay:
         receipts_ms = to_ms("receipts", receipts, receipts_ms, DAY_MS)
         self._timeout_s: float = to_seconds("timeout", timeout, TIMEOUT_S, TIMEOUT_S)
         if not 0 < self._timeout_s <= DAY_MS / 1000:
-            raise Misuse("timeout: more than 0, and at most a day", ErrorCode.INVALID_OPTION)
+            raise Misuse("timeout must be more than 0, and at most a day", ErrorCode.INVALID_OPTION)
         self.relayed = 0
         self._app, self._table = outbox.app, outbox.table
         self._outbox = outbox
@@ -150,10 +152,12 @@ class Relay:
                 if failure.partition("\n")[0] != previous.partition("\n")[0]:
                     then = "stops" if self._stopping.done() else "connects again"
                     name = self._table.name
-                    log.warning("the rows of %s wait: %s; the relay %s", name, failure, then)
+                    log.warning(
+                        "cannot enqueue the rows of %s: %s; the relay %s", name, failure, then
+                    )
             else:
                 if failure:
-                    log.warning("the rows of %s are enqueued again", self._table.name)
+                    log.warning("the relay of %s has recovered", self._table.name)
                 failure = ""
             if not self._is_stopping:
                 self._report(failure.partition(":")[0])

@@ -35,7 +35,7 @@ _POSTGRES_NOW_US = "CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000000 AS BIGI
 
 def _checked(name: str) -> str:
     if not _NAME.fullmatch(name):  # it becomes part of statements
-        detail = f"table {name!r:.100}: letters, digits and _, perhaps after a schema and a dot"
+        detail = f"table {name!r:.100}: use only letters, digits and _, optionally as schema.table"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return name
 

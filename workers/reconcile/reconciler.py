@@ -260,10 +260,10 @@ def conflict_text(change: Change) -> str:
     first = change.drift.edits[0]
     if first.field != EXISTS:
         fields = ", ".join(map(field_label, change.drift.conflicts))
-        return f"both its source and a person have changed {fields}; the person's edit stays"
+        return f"{fields} changed both in its source and manually; the manual edit is kept"
     if first.stored:
-        return "it has left its source, but stays because a person has edited it"
-    return "a person has removed it, and it stays removed"
+        return "it was deleted from its source, but is kept because it was edited manually"
+    return "it was removed manually, and stays removed"
 
 
 async def _inferred(definition: Definition[T], stored: T | None) -> LastDeclared | None:

@@ -116,7 +116,7 @@ class _Common:
     async def _report_failures(self, *, may_raise: bool = True) -> None:
         """Raise or log the failures that the test has not looked at."""
         if failures := await self._world.unnoticed():
-            error = error_about(UnnoticedFailure, "the test has not looked at that", failures)
+            error = error_about(UnnoticedFailure, "the test did not check this failure", failures)
             if self._check_failures and may_raise:
                 raise error
             notes = getattr(error, "__notes__", ())

@@ -148,7 +148,7 @@ class KitOutboxes:
         try:
             await self.take()
         except Exception as error:  # noqa: BLE001 - the test may have dropped its database
-            log.info("the outbox is not emptied: %s", error)
+            log.info("could not delete the test's outbox rows: %s", error)
 
 
 class _KitRelay(Relay):

@@ -40,7 +40,7 @@ TTL_MS = 86_400_000  # time to live of the worker's session; long, so that it is
 EMPTY_TURNS = 3  # loop iterations without another ready task, after which all tasks are waiting
 TURNS = 1_000  # iterations without a request, if some task is always ready
 NAME = "kit"
-_STUCK = "nothing is left to be done now; time has to pass: see advance()"
+_STUCK = "nothing more can run until time passes; call advance()"
 R = TypeVar("R")
 Host = Callable[[Coroutine[Any, Any, Any]], Coroutine[Any, Any, Any]]
 _is_answered = ContextVar("whether the world runs for this task", default=False)
@@ -127,7 +127,7 @@ class KitWorld:
     async def advance(self, by_ms: int) -> None:
         """Let time pass; see `Kit.advance`."""
         if by_ms < 0:
-            raise Misuse("time does not run backwards", ErrorCode.INVALID_OPTION)
+            raise Misuse("the clock cannot move backwards", ErrorCode.INVALID_OPTION)
         depth = self.nested
         self._helped.set()
         async with self._at_work():

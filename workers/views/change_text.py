@@ -38,7 +38,7 @@ def drift_lines(drift: Drift) -> Iterator[str]:
         if each.field != EXISTS:
             text = "{field} is {stored}; {0} has {declared}".format(source, **_texts(each))
         elif each.stored:
-            text = f"it has left {source}, but stays because it was edited"
+            text = f"it was deleted from {source}, but is kept because it was edited"
         else:
             text = f"it stays removed, though {source} has it"
         yield f"{'conflict' if each.field in drift.conflicts else 'edited'}: {text}"

@@ -112,7 +112,7 @@ def waits(view: FlowView) -> Iterator[str]:
         for name, record in list(view.waiting())[:ROWS_MAX]:
             yield _wait(view, name, record)
     for name, count in sorted(view.signals.items()):
-        yield f"has not yet taken {count} of the signal {name!r}"
+        yield f"has not yet read {count} of the signal {name!r}"
 
 
 def _trouble(view: FlowView, name: str, record: Record) -> Iterator[str]:
@@ -123,7 +123,7 @@ def _trouble(view: FlowView, name: str, record: Record) -> Iterator[str]:
         child = name.rpartition(ENDINGS)[2]
         yield f"job {child} has not succeeded; if it is dead, first: coord job retry {child}"
     elif record.is_fatal:
-        advice = f"after a fix, go on without repeating finished steps: coord job retry {job}"
+        advice = f"after a fix, continue without repeating finished steps: coord job retry {job}"
         yield f"stopped at {short_name(name)}, {record.line}; {advice}"
         if record.kind in (Kind.STEP, Kind.SIGNAL):
             yield f"or give its result: coord job answer {job} {step} VALUE"

@@ -100,7 +100,7 @@ def _restored_entries(
 def _restored(new: object, old: object, secrecy: _Secrecy) -> object:
     if new == HIDDEN:
         if not (isinstance(old, str) or _is_shown_as(old, new, secrecy)):
-            raise BadArguments(f"a value is {HIDDEN}, but its place has changed; enter it again")
+            raise BadArguments(f"a value that is shown as {HIDDEN} was moved; enter it again")
         return old
     if _is_shown_as(old, new, secrecy):
         return old

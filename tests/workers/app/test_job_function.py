@@ -37,11 +37,11 @@ async def pages() -> AsyncIterator[int]:
 @pytest.mark.parametrize(
     ("function", "why"),
     [
-        (Mailer.send, "a method, and workers do not have its 'self'"),
+        (Mailer.send, "workers do not have its 'self'"),
         (Mailer.__dict__["make"], "cannot be called"),
         (Mailer, "a class"),
-        (lines, "a generator; return a list"),
-        (pages, "a generator; return a list"),
+        (lines, "a generator cannot be a job; return a list"),
+        (pages, "a generator cannot be a job; return a list"),
         (min, "declare a function that calls it"),
         (lambda: 1, "give it one"),
         (functools.partial(Mailer.check, "ann"), "give it one"),

@@ -232,7 +232,7 @@ def test_a_hook_that_fails_after_the_end_is_logged_and_changes_nothing(
         return 5
 
     assert found(app, "work").call(Attempt(), {}) == 5
-    assert "hook Told failed after the end" in caplog.text
+    assert "hook Told failed after the job ended" in caplog.text
     assert told[-1] == "a after None 2"
 
 

@@ -43,7 +43,7 @@ def test_the_application_and_its_store_warn() -> None:
             lambda name: app.signal_or_start(job.call(1), name, 1),
         ]
         for send in ways:
-            with pytest.warns(UserWarning, match="no wait for the signal 'piad'") as warned:
+            with pytest.warns(UserWarning, match="never waits for the signal 'piad'") as warned:
                 send("piad")
             assert [each.filename for each in warned] == [__file__]
             send("paid")  # a warning would be an error
@@ -57,9 +57,9 @@ async def test_an_async_handle_warns_too() -> None:
     job = app.job(unique=Unique(key="{number}"))(order)
     async with AsyncKit(app):
         handle = await job.enqueue_async(1)
-        with pytest.warns(UserWarning, match="no wait for the signal 'piad'") as warned:
+        with pytest.warns(UserWarning, match="never waits for the signal 'piad'") as warned:
             await handle.signal("piad", 1)
-        with pytest.warns(UserWarning, match="no wait for the signal 'piad'") as again:
+        with pytest.warns(UserWarning, match="never waits for the signal 'piad'") as again:
             await app.signal_or_start_async(job.call(2), "piad", 1)
     assert [each.filename for each in (*warned, *again)] == [__file__] * 2
 

@@ -217,7 +217,7 @@ def test_a_context_may_be_left_out_in_a_call_and_is_no_later_parameter() -> None
     def misplaced(n: int, ctx: Context) -> None: ...
 
     assert Signature("f", function).takes_context
-    with pytest.raises(Misuse, match="ctx: a context is the first parameter"):
+    with pytest.raises(Misuse, match="ctx: a Context must be the first parameter"):
         Signature("f", misplaced)
 
 

@@ -48,7 +48,7 @@ def test_a_template_takes_the_rest_of_its_arguments_later_and_its_limits_are_nam
 
 
 def test_a_delay_has_no_meaning_in_a_pipeline() -> None:
-    with pytest.raises(Misuse, match="no delay or time"):
+    with pytest.raises(Misuse, match="its own delay or start time"):
         listed(read.options(delay_ms=1).call("x", "a"))
 
 

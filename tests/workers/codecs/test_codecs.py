@@ -136,7 +136,7 @@ def test_a_worker_without_the_key_leaves_the_job_to_one_that_has_it():
             kit.run()
             found = app.jobs.find(job_id)
             assert (found.state, found.attempt) == (State.PARKED, 0)
-            assert b"encrypted (key 2), which this application cannot undo" in stored(kit)
+            assert b"encrypted (key 2), which this application cannot decode" in stored(kit)
     app, _ = application(Encryption({2: TWO, 3: ONE}))
     with Kit(app):
         assert app.handle(app.jobs.enqueue(new.queue, new.job)).result() == {"a": 1}
@@ -154,7 +154,7 @@ def test_a_value_that_was_changed_or_moved_is_refused():
         ("f", "argument a", encoded_text(["aes-gcm.1"], bytes(data))),
         ("f", "argument a", encoded_text(["aes-gcm.1"], b"")),
     ):  # fmt: skip
-        with pytest.raises(Undecodable, match="changed, moved"):
+        with pytest.raises(Undecodable, match="changed, copied"):
             chain.decode(job, part, text)
     with pytest.raises(Undecodable, match=r"encrypted \(key 1\)"):
         Codecs([Encryption({2: ONE})]).decode("f", "argument a", value)
@@ -166,7 +166,7 @@ def test_keys_are_read_as_people_keep_them():
     sealed = Encryption({1: key}).encode(b"x", b"")
     for text in texts:
         assert Encryption({1: f" {text.decode()}\r\n"}).decode(sealed, b"") == b"x"
-    with pytest.raises(Misuse, match="key 1: 32 random bytes") as raised:
+    with pytest.raises(Misuse, match="key 1 must be 32 random bytes") as raised:
         Encryption({1: "hunter2"})
     assert "hunter2" not in str(raised.value)
 

@@ -125,7 +125,7 @@ async def test_nothing_is_logged_without_a_subscription_and_a_worker_subscribes_
 @pytest.mark.parametrize(
     ("types", "options", "message"),
     [
-        ((), {}, "name '\\*' or some of job.done"),
+        ((), {}, "use '\\*' or any of job.done"),
         (("job.failed",), {}, "no event type 'job.failed'"),
         (("*",), {"delay": timedelta(hours=1)}, "cannot have delay"),
         (("*",), {"only": ()}, "names or patterns"),

@@ -206,7 +206,7 @@ def test_signal_or_start_says_why_it_cannot() -> None:
     with Kit(app) as kit:
         for call, why in [
             (plain.call(), "takes no signals"),
-            (digests.job.options(unique=None).call("ann"), "by its unique key"),
+            (digests.job.options(unique=None).call("ann"), "needs a unique key"),
             (digests.job, "a call"),
         ]:
             with pytest.raises(Misuse, match=why):

@@ -303,9 +303,9 @@ def test_the_kind_of_flow_must_match_the_function() -> None:
 
     def ordinary() -> None: ...
 
-    with pytest.raises(Misuse, match="an AsyncFlow is for an `async def`, a Flow for a `def`"):
+    with pytest.raises(Misuse, match="use AsyncFlow with an `async def`, and Flow with a `def`"):
         App().job(plain)
-    with pytest.raises(Misuse, match="an AsyncFlow is for"):
+    with pytest.raises(Misuse, match="use AsyncFlow with"):
         App().job(awaited)
     with pytest.raises(Misuse, match="only durable functions have a version"):
         App().job(version=2)(ordinary)

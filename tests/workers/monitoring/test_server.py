@@ -126,7 +126,7 @@ async def test_a_slow_count_is_left_out_with_a_warning_and_serves_the_next_scrap
         with closing(listen_for_http("http://127.0.0.1:0", worker, store)) as server:
             with capture_logs() as logged:
                 assert "coord_workers" not in (await get(server, "/metrics"))[1]
-            assert any("left out" in each["event"] for each in logged)
+            assert any("this scrape omits" in each["event"] for each in logged)
             monkeypatch.setattr(monitoring, "ANSWER_S", 20)
             may_end.set()
             assert "coord_workers 1" in (await get(server, "/metrics"))[1]

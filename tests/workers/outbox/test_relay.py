@@ -355,7 +355,7 @@ def test_a_dropped_row_does_not_run_after_a_later_one(kit, db, url, monkeypatch,
 def test_a_refused_row_is_kept_and_holds_up_only_its_own_key(kit, db, url, monkeypatch):
     for order, key in enumerate("abab"):
         pending = commit(db, ship.options(order=key).call(order))
-    with pytest.raises(Misuse, match="left to the relay"):
+    with pytest.raises(Misuse, match="only the relay can"):
         pending.enqueue()
     enqueue_many = JobStore.enqueue_many
 
@@ -449,13 +449,13 @@ def test_a_url_may_be_an_object_of_sqlalchemy(url):
 
 
 def test_mistakes_are_named_before_anything_is_written(tmp_path):
-    with pytest.raises(Misuse, match="str is no connection"):
+    with pytest.raises(Misuse, match="str is not a PostgreSQL"):
         outbox.add("default", ship.call(1))
     with pytest.raises(Misuse, match="table 'a; DROP"):
         Outbox(app, "a; DROP TABLE b")
     with pytest.raises(Misuse, match="there is no database"):
         Relay(outbox, f"sqlite:///{tmp_path}/misspelt.db")
-    with pytest.raises(Misuse, match="a database is a URL"):
+    with pytest.raises(Misuse, match="database must be a URL"):
         Relay(outbox, "shop.db")
 
 

@@ -168,11 +168,11 @@ def test_mistakes_are_refused_where_they_are_written(night: PipelineBuilder) -> 
         add(found.each(), factor="two")
     with pytest.raises(BadArguments, match="number is a stage; pass its"):
         add(found)
-    with pytest.raises(BadArguments, match="parts"):
+    with pytest.raises(BadArguments, match="nested"):
         night.stage(total, "times")([found.each()])
     with pytest.raises(Misuse, match="one of each"):
         add(found.each(), found.each())
-    with pytest.raises(Misuse, match="is no stage of pipeline 'other'"):
+    with pytest.raises(Misuse, match="is not a stage of pipeline 'other'"):
         PipelineBuilder("other").stage(total)(found.result())
     with pytest.raises(Misuse, match="has no value yet"):
         bool(found.result())

@@ -147,7 +147,7 @@ def is_made_up(job: JobId) -> bool:
 
 
 def check_refused(kit: Kit, job: JobId) -> None:
-    with pytest.raises(NotReplayable, match=r"unless you force it: .* has started anew"):
+    with pytest.raises(NotReplayable, match=r"unless you force it: .* has restarted"):
         app.jobs.replay(job)
     assert is_made_up(job)
     kit.run()
@@ -217,7 +217,7 @@ def test_the_refusal_outlasts_the_pipeline_and_yields_to_force(kit: Kit) -> None
 
 def test_a_replaced_function_is_not_revived_through_its_journal(kit: Kit) -> None:
     kit.pipelines.retry(bad_night(kit, "durable"), "bill", again=True)
-    with pytest.raises(NotMendable, match="has started anew"):
+    with pytest.raises(NotMendable, match="has restarted"):
         app.flows.redo(dead(kit, "send_durably"), "deliver")
 
 

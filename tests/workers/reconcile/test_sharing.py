@@ -89,8 +89,8 @@ def test_a_conflict_keeps_the_edit_and_is_reported_until_both_agree(shop, caplog
     for _ in range(2):
         shop.start("0 9 * * *", "hi")
     assert shop.stored("cron", "text") == ("0 10 * * *", "hi")
-    assert "have changed cron" in caplog.text
-    assert "have changed cron" in shop.findings()[0]
+    assert "cron changed both" in caplog.text
+    assert "cron changed both" in shop.findings()[0]
     actions = [record.action for _, record in shop.app.schedules.activity.newest()]
     assert actions.count("conflict") == 1
     if ending == "take back":

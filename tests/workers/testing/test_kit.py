@@ -43,7 +43,7 @@ def test_asking_for_a_result_runs_what_can_run(shop: Shop) -> None:
 def test_a_result_that_needs_time_says_so(shop: Shop) -> None:
     with Kit(shop.app) as kit:
         handle = shop.app.job_type("send").options(delay_ms=60_000).enqueue("ann")
-        with pytest.raises(Stuck, match="time has to pass"):
+        with pytest.raises(Stuck, match="until time passes"):
             handle.result()
         kit.advance(seconds=59, ms=999)
         assert handle.status().state is State.LATER
@@ -231,7 +231,7 @@ def test_a_store_from_before_the_kit_does_not_reach_the_real_cluster() -> None:
         schedules, jobs = app.schedules, app.jobs
         with Kit(app):
             for use in (lambda: schedules.remove("a"), jobs.queues):
-                with pytest.raises(Misuse, match="from before the test kit"):
+                with pytest.raises(Misuse, match="created before the test kit"):
                     use()
             assert not app.schedules.list()
         assert not schedules.list()

@@ -157,7 +157,7 @@ async def test_waits_outlast_failed_reads_and_end_only_for_purged_jobs(count, mo
         for _ in range(40):
             await asyncio.wait_for(failures.acquire(), 30)
     assert not any(each.done() for each in purged)
-    assert "still exists; waiting on: no leader" in caplog.text
+    assert "still exists; continuing to wait: no leader" in caplog.text
     cluster.has_alarm = True
     assert await store.purge("default", State.READY, until_revision=revision) == count
     told = await asyncio.wait_for(asyncio.gather(*purged, return_exceptions=True), 30)

@@ -64,8 +64,8 @@ def _ignore_or_raise(error: Refused, needed: bytes) -> None:
             )
         case "" | "refuse":
             error.args = (
-                f"{error}; whoever adds jobs must keep to the quotas: {grant}. "
-                f"To run without them, set {UNREADABLE_VARIABLE}=ignore",
+                f"{error}; enqueuing requires read access to the quotas: {grant}. To run "
+                f"without them, set {UNREADABLE_VARIABLE}=ignore",
             )
             raise error
         case other:

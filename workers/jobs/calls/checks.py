@@ -50,7 +50,7 @@ def check_whole(name: str, number: object, least: int, most: int) -> None:
         Misuse: it is not an integer from `least` to `most`.
     """
     if type(number) is not int or not least <= number <= most:
-        detail = f"{name} {number!r:.100}: a whole number from {least} to {most}"
+        detail = f"{name} {number!r:.100}: must be a whole number from {least} to {most}"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
@@ -82,7 +82,7 @@ def check_backoff(backoff: object) -> None:
     for name, most in (("factor", 1e6), ("jitter", 1.0)):
         number = getattr(backoff, name)
         if type(number) not in (int, float) or not 0 <= number <= most or not math.isfinite(number):
-            detail = f"backoff.{name} {number!r:.100}: a number from 0 to {most:g}"
+            detail = f"backoff.{name} {number!r:.100}: must be a number from 0 to {most:g}"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
@@ -137,4 +137,6 @@ def check_job(job: Job, own_limit: str = "") -> None:  # noqa: C901 - one test f
     if not job.name:
         raise error_from(ErrorCode.INVALID_OPTION, "a job needs the name of its function")
     if set(map(type, (job.name, *job.args))) != {str}:
-        raise error_from(ErrorCode.INVALID_OPTION, "a job's name and its arguments' names are str")
+        raise error_from(
+            ErrorCode.INVALID_OPTION, "a job's name and its argument names must be strings"
+        )

@@ -75,5 +75,5 @@ def check_debounce(policy: WhenTaken, wait_max_ms: int, *, has_window: bool) -> 
     if wait_max_ms and policy is not WhenTaken.DEBOUNCE:
         raise error_from(ErrorCode.INVALID_OPTION, "a maximum wait needs the policy debounce")
     if has_window and policy is WhenTaken.DEBOUNCE:
-        detail = "the policy debounce has no window; the delay of the job is its quiet time"
+        detail = "the policy debounce cannot have a window; set the job's delay instead"
         raise error_from(ErrorCode.INVALID_OPTION, detail)

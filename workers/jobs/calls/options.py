@@ -98,10 +98,12 @@ class Unique(_UniqueAliases):
             allowed = ", ".join(get_args(Scope))
             raise Misuse(f"scope {self.scope!r:.100}; {allowed}", ErrorCode.INVALID_OPTION)
         if self.per_queue and self.scope == "space":
-            detail = "per_queue and the scope space exclude each other; use the scope queue"
+            detail = "per_queue cannot be combined with scope='space'; use scope='queue'"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         if not isinstance(self.key, str) and not callable(self.key):
-            raise Misuse(f"key {self.key!r:.100}; a str or a function", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                f"key {self.key!r:.100} must be a str or a function", ErrorCode.INVALID_OPTION
+            )
 
 
 def _names(value: tuple[str, ...] | list[str] | str) -> tuple[str, ...]:
@@ -143,7 +145,7 @@ def _check_at(at: object) -> None:
     if at.tzinfo is None:
         raise Misuse(f"at {at}: the time zone is missing", ErrorCode.INVALID_OPTION)
     if at.timestamp() * 1000 > UNIX_MS_MAX:
-        raise Misuse(f"at {at}: at most the year 9999, in UTC", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"at {at}: must not be after the year 9999, in UTC", ErrorCode.INVALID_OPTION)
 
 
 def _check_unique(unique: object) -> None:

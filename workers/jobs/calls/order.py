@@ -59,7 +59,10 @@ class Order(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
 
     def __post_init__(self) -> None:
         if type(self.key) is not str or not self.key:
-            detail = f"order key {self.key!r:.100}: a text, or a template such as 'account.{{id}}'"
+            detail = (
+                f"order key {self.key!r:.100} must be a string, or a template such as "
+                f"'account.{{id}}'"
+            )
             raise error_from(ErrorCode.INVALID_OPTION, detail)
         if str(self.on_dead) not in ("block", "skip"):
             detail = f"on_dead {self.on_dead!r:.100}: 'block' or 'skip'"
@@ -108,9 +111,11 @@ def check_order(limits: Iterable[str], *, is_debounced: bool) -> None:
     """
     count = sum(name.startswith(ORDER_LIMITS) for name in limits)
     if count > 1:
-        raise error_from(ErrorCode.INVALID_OPTION, f"a job has one order key, not {count}")
+        raise error_from(
+            ErrorCode.INVALID_OPTION, f"a job can have only one order key, not {count}"
+        )
     if count and is_debounced:
-        detail = "an order key and the policy debounce exclude each other: a later call would take"
+        detail = "an order key cannot be combined with the policy debounce: a later call would take"
         raise error_from(ErrorCode.INVALID_OPTION, f"{detail} the place of an earlier one")
 
 

@@ -26,7 +26,9 @@ def check_headers(headers: object) -> None:
         Misuse: they are not texts by name, or take more than HEADERS_BYTES_MAX.
     """
     if not isinstance(headers, dict) or {*map(type, (*headers, *headers.values()))} - {str}:
-        raise error_from(ErrorCode.INVALID_OPTION, f"headers {headers!r:.100}: a dict of str")
+        raise error_from(
+            ErrorCode.INVALID_OPTION, f"headers {headers!r:.100}: must be a dict of strings"
+        )
     size_bytes = sum(len(each.encode(errors="replace")) for each in (*headers, *headers.values()))
     if size_bytes > HEADERS_BYTES_MAX:
         detail = f"headers take {size_bytes} bytes; {HEADERS_BYTES_MAX} are allowed"

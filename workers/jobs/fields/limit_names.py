@@ -57,7 +57,7 @@ def limit_name(typed: object) -> str:
         Misuse: it is not a str, or empty.
     """
     if not isinstance(typed, str) or not typed:
-        detail = f"limit {typed!r:.200}: a text of at least one character"
+        detail = f"limit {typed!r:.200}: must be a non-empty string"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     if "\\" not in typed:
         return name_of_text(typed)

@@ -34,7 +34,9 @@ def check_name(what: str, name: object) -> str:
         Misuse: it is invalid; the message says what is allowed.
     """
     if not isinstance(name, str) or not is_name(name):
-        detail = f"{what} {name!r:.200}: 1 to {NAME_CHARS_MAX} letters, digits or any of _ . @ -"
+        detail = (
+            f"{what} {name!r:.200}: must be 1 to {NAME_CHARS_MAX} letters, digits or any of _ . @ -"
+        )
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     return name
 

@@ -40,7 +40,9 @@ def limit_of(job: str, template: str, args: Mapping[str, object]) -> str:
     if "{" in template:
         return name_of_text(filled(job, template, args))
     if template.endswith(".*") or template != template.strip(" "):
-        detail = f"{job}: limit {template!r:.200}: neither a pattern, nor a blank at either end"
+        detail = (
+            f"{job}: limit {template!r:.200} must not be a pattern, or begin or end with a space"
+        )
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     return limit_name(template)
 

@@ -73,7 +73,9 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
                     return f"it was started by version {needed} of a durable function"
             elif name.startswith(MARK):
                 if name != SEAL and (codec := name.removeprefix(MARK)) not in self.codecs:
-                    return f"one is {codecs_text(codec)}, which this application cannot undo"
+                    return (
+                        f"an argument is {codecs_text(codec)}, which this application cannot decode"
+                    )
             elif not (self.extra or name in self.required or name in self.optional):
                 return f"got an unexpected argument {name!r}"
         return ""

@@ -89,7 +89,7 @@ async def undo_dead(site: Site, job_id: JobId, by: str) -> None:
             hint = "" if found.state in ENDED else "; cancel it to run its undos"
             raise NotReplayable(f"job {job_id} is {found.state.label}, not dead{hint}")
         if found.job is None or not found.job.is_durable:
-            raise NotReplayable(f"job {job_id} is no durable function, so it has no undos")
+            raise NotReplayable(f"job {job_id} is not a durable function, so it has no undos")
         move = await undoing(site, found, UNDONE, by)
         if (await send(site.client, site.places, move.compare, move.ops)).succeeded:
             return

@@ -127,15 +127,17 @@ class CallMarks:
             while not await self._mark(self._gated):
                 if (now_unix_ms := timer.now_unix_ms()) >= until_unix_ms:
                     raise Contended(
-                        f"a batch gate of {', '.join(self._gated)} still waits for the end of "
-                        "other calls of enqueue_many, and lets no further one begin"
+                        f"a batch gate of {', '.join(self._gated)} is still waiting for "
+                        "other enqueue_many calls to finish, and blocks new ones; try "
+                        "again later"
                     )
                 await timer.until(now_unix_ms + _ASK_MS)
         except Refused as error:
             if error.code is ErrorCode.PERMISSION_DENIED:
                 error.add_note(
-                    "so that no gate splits it, a large enqueue_many reads shut/ and left/ of its "
-                    "queues, and writes left/ of those with a gate"
+                    "a large enqueue_many needs to read shut/ and left/ of its queues, "
+                    "and to write left/ of queues with a gate, so that no gate splits "
+                    "the batch"
                 )
             raise
 
@@ -172,8 +174,8 @@ class CallMarks:
             return False
         if any(isinstance(each, DeleteReply) and not each.deleted for each in reply.replies):
             log.warning(
-                "enqueue_many has stood still for more than %d s, so a batch gate of %s may have "
-                "released only some of its jobs",
+                "enqueue_many was stalled for more than %d s, so a batch gate of %s may "
+                "have released only some of its jobs",
                 *(MARK_MS // 1000, ", ".join(self._marks)),
             )
         self._keys = [each.key for each in reply.replies if isinstance(each, PutReply)]

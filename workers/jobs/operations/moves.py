@@ -71,11 +71,11 @@ async def _movable(site: Site, found: JobStatus) -> Job:
     """Return a job that waits, and whose id nothing else in the store refers to."""
     job, places = found.job, site.places
     if job is None or found.state not in WAITING:
-        why = f"it is {found.state.label}, and only a waiting job can be"
+        why = f"it is {found.state.label}, and only a waiting job can be moved"
     elif job.group or run_of(job):
         why = "it belongs to a group, a pipeline, a schedule or a durable function"
     elif order.order_limit(job) or is_debounced(job):
-        why = "its order key or debounced key decides its turn"
+        why = "it has an order key or a debounced key"
     elif job.is_durable or (await site.client.get(_signals(places, found.id), prefix=True)).kvs:
         why = "it is a durable function that has started, or has signals"
     elif (
@@ -94,7 +94,7 @@ async def _check_queue(site: Site, job_id: JobId, job: Job, queue: str) -> None:
     except Refused as error:
         if error.code is not ErrorCode.PERMISSION_DENIED:
             raise
-        why = "this user may not read from which queues its function runs"
+        why = "this user may not read which queues its function is allowed to run from"
         raise Refused(f"job {job_id} was not moved: {why}") from None
     releases = filter(None, (decode_functions(kv.value) for kv in records.values()))
     declared = [each.functions[job.name] for each in releases if job.name in each.functions]

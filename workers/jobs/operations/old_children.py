@@ -27,7 +27,7 @@ from coord.workers.jobs.states import State
 
 PAGE_CHILDREN = 256
 NAMED_MAX = 5
-REPLACED = "the work that it stems from has started anew"
+REPLACED = "its parent job or stage has restarted"
 
 
 async def unfinished_children(site: Site, parent: JobId) -> list[JobId]:

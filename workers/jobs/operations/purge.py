@@ -212,7 +212,10 @@ async def delete(site: Site, job_id: JobId, *, only_dead: bool = False, warn: Wa
         raise Refused("the job is running; cancel it first")
     if await leads_to_job(site, found):
         now = (await find_moved(site, job_id)).id
-        raise Refused(f"job {job_id} was moved, and this id must lead to it; delete {now} instead")
+        raise Refused(
+            f"job {job_id} was moved, and its old id is still needed to find it; delete "
+            f"{now} instead"
+        )
     if not await drop(site, [found], warn):
         raise Refused("the job has changed in the meantime; try again")
 

@@ -36,7 +36,7 @@ class IdempotencyKeyReused(Misuse):
 def check_key(key: object) -> str:
     """Return an idempotency key; raise Misuse if it is no text, or empty."""
     if not isinstance(key, str) or not key:
-        detail = f"idempotency key {key!r:.100}: a text of at least one character"
+        detail = f"idempotency key {key!r:.100}: must be a non-empty string"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return key
 

@@ -136,8 +136,8 @@ async def signal_or_start(
     """Signal the job with the unique key of `new`, or enqueue that; see `JobStore`."""
     if not new.job.unique or new.when_taken is WhenTaken.DEBOUNCE:
         detail = (
-            f"job {new.job.name}: a signal finds it by its unique key; declare one such as "
-            "Unique(key='{order}'), without the policy debounce"
+            f"job {new.job.name} needs a unique key so that a signal can find it; "
+            "declare one such as Unique(key='{order}'), without the policy debounce"
         )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     enqueuing(site, new)  # an invalid job is refused even if it is not needed this time
@@ -263,7 +263,9 @@ async def _receptive(site: Site, found: JobStatus) -> tuple[Compare, ...]:
         raise SignalRefused(f"job {found.id} has ended: it is {found.state.value}")
     signals = FlowKeys(site.places, found.id).signals
     if (await site.client.get(signals, prefix=True, count_only=True)).count >= SIGNALS_MAX:
-        raise SignalRefused(f"job {found.id} has not taken its last {SIGNALS_MAX} signals")
+        raise SignalRefused(
+            f"job {found.id} already has the maximum of {SIGNALS_MAX} unread signals"
+        )
     if found.state is not State.DEAD and found.job and found.job.result_ttl_ms >= REQUEST_MS_MAX:
         # Unlike the condition below, this one holds while a busy job moves from place to place.
         return (ops.missing(site.places.queue(found.id.queue).done + found.id.item.encode()),)

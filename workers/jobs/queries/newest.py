@@ -100,7 +100,10 @@ async def search_newest(
         Misuse: `after` is not from a call, or the name of a queue is invalid.
     """
     if not re.fullmatch(f"([0-9a-f]{{{_DIGITS}}})?", after):
-        raise error_from(ErrorCode.INVALID_OPTION, f"after {after!r:.200}: not from a page")
+        raise error_from(
+            ErrorCode.INVALID_OPTION,
+            f"after {after!r:.200}: must be the `after` value of the previous page",
+        )
     queues = list(queues)
     while True:
         with UntilCompacted():

@@ -33,7 +33,10 @@ def check_queue_or_pattern(queue: object) -> str:
     if not isinstance(queue, str) or "*" not in queue:
         return check_name("queue", queue)
     if queue != "*" and not (is_pattern(queue) and is_name(queue[:-1])):
-        detail = f"queue {queue!r:.200}: a pattern is the start of a name and one *, as in 'mail.*'"
+        detail = (
+            f"queue {queue!r:.200}: a pattern must be a name prefix followed by one *, as in "
+            "'mail.*'"
+        )
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     return queue
 

@@ -62,7 +62,7 @@ async def why_replaced(site: Site, job_id: JobId, job: Job) -> str:
             entry = site.places.unique(job.unique) + job_id.encode()
             if job.unique and (await site.client.get(entry)).kvs:
                 return ""
-        return f"{why}, which it stems from, has started anew with new children"
+        return f"its ancestor, {why}, has restarted with new child jobs"
     if job.origins and 0 < job.created_unix_ms < site.timer.now_unix_ms() - PERIOD_MS:
         return "it is too old to tell whether its parent has done its work again"
     return ""

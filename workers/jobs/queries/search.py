@@ -134,5 +134,8 @@ def _parse_cursor(after: str) -> tuple[str, int, str]:
     queue, _, rest = after.partition("/")
     number, _, place = rest.partition("/")
     if not number.isdecimal() or not place:
-        raise error_from(ErrorCode.INVALID_OPTION, f"after {after!r:.200}: not from a page")
+        raise error_from(
+            ErrorCode.INVALID_OPTION,
+            f"after {after!r:.200}: must be the `after` value of the previous page",
+        )
     return queue, int(number), place

@@ -138,14 +138,16 @@ async def _missing(site: Site, job_ids: Sequence[JobId]) -> list[JobId]:
         if error.code is ErrorCode.REPLY_TOO_LARGE and (half := len(job_ids) // 2):
             return await _missing(site, job_ids[:half]) + await _missing(site, job_ids[half:])
         # A wait outlasts an outage, and its watch reports what must end it.
-        log.warning("cannot check that job %s still exists; waiting on: %s", job_ids[0], error)
+        log.warning(
+            "cannot check that job %s still exists; continuing to wait: %s", job_ids[0], error
+        )
         return []
     return [job_id for job_id, job in zip(job_ids, found, strict=True) if job is None]
 
 
 def unreadable(job_id: JobId) -> Refused:
     """Return the error for an unreadable ending."""
-    return Refused(f"the ending of job {job_id} is unreadable", ErrorCode.MALFORMED)
+    return Refused(f"the stored outcome of job {job_id} is unreadable", ErrorCode.MALFORMED)
 
 
 # Waiting for many jobs of one queue at once, with a few large reads.

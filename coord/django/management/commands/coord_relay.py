@@ -16,7 +16,7 @@ class Command(ProcessCommand):
         """See BaseCommand."""
         super().add_arguments(parser)
         parser.add_argument("--database", default="default", help="An alias in DATABASES.")
-        parser.add_argument("--once", action="store_true", help="End when the table is empty.")
+        parser.add_argument("--once", action="store_true", help="Exit when the table is empty.")
 
     def prepare(self, backend: Backend, options: dict[str, Any]) -> list[str]:
         """See ProcessCommand."""

@@ -9,7 +9,7 @@ from coord.django.management.base import BackendCommand
 class Command(BackendCommand):
     """Does what `coord_worker` does first, but also while a newer release runs."""
 
-    help = "Store the schedules of periodic tasks, and remove those that have left the code."
+    help = "Store the schedules of periodic tasks, and remove those deleted from the code."
 
     def run(self, backend: Backend, options: dict[str, Any]) -> None:
         """See BackendCommand."""

@@ -21,7 +21,7 @@ class Command(ProcessCommand):
             "-Q", "--queues", help="Queues to serve: a,b,c, or 'mail.*'. Default: all QUEUES."
         )
         parser.add_argument(
-            "--until-empty", action="store_true", help="Run the tasks that are there, and end."
+            "--until-empty", action="store_true", help="Run the waiting tasks, and then exit."
         )
         parser.add_argument(
             "--reload",

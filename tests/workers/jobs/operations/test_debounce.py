@@ -176,7 +176,7 @@ async def test_of_many_calls_enqueued_together_the_last_of_each_key_runs() -> No
 @in_loop
 async def test_options_that_do_not_fit_the_policy_are_refused() -> None:
     world = _World()
-    with pytest.raises(Misuse, match="no window"):
+    with pytest.raises(Misuse, match="cannot have a window"):
         await world.call(0, unique_until_unix_ms=world.in_ms(5))
     with pytest.raises(Misuse, match="needs the policy"):
         await world.store.enqueue("q", Job("f", unique="k"), wait_max_ms=5)
