@@ -63,11 +63,11 @@ from coord.workers.schedules.starting.unfinished_runs import StoppedRuns
 from coord.workers.timetable.intervals import Fired
 
 class ActivityLog:
-    """The log of one space."""
+    """The log of manual changes in one space."""
     def acting(self, source: Source) -> Iterator[None]:
-        """Record the changes made inside, when it ends; also those before an error."""
+        """Record the changes made in a block when it exits, even if it exits with an error."""
     def record(self, action: str, kind: str, name: str, detail: str = ..., by: str = ...) -> None:
-        """Record a change that has been made; if that fails, it is only logged."""
+        """Record a completed change. A failure to record it is logged, not raised."""
     def record_many(
         self,
         action: str,
@@ -193,13 +193,13 @@ class JobStore:
         quota_wait: Duration | None = ...,
         quota_wait_ms: int = ...,
     ) -> JobId:
-        """Enqueue one job in one transaction; the first after its queue has got a limit takes two."""
+        """Enqueue one job in one transaction."""
     def enqueue_many(self, news: Iterable[NewJob]) -> builtins.list[JobId]:
         """Enqueue jobs in order, about a thousand per transaction."""
     def find(self, job_id: JobId | str) -> JobStatus | None:
-        """Return a job as it is now; None if it is unknown, or no longer known."""
+        """Return a job's current status; None if it does not exist, or its result has expired."""
     def wait(self, job_id: JobId | str) -> JobOutcome:
-        """Wait until a job has ended, with a watch, and return its ending."""
+        """Wait for a job to end, without polling, and return its outcome."""
     def endings(
         self,
         job_ids: Iterable[JobId | str],
@@ -207,11 +207,11 @@ class JobStore:
         *,
         timeout: Duration | None = ...,
     ) -> Iterator[builtins.list[Told]]:
-        """Wait for many jobs; yield their endings in batches, as they become known."""
+        """Wait for many jobs, and yield their outcomes in batches as they become available."""
     def cancel(
         self, job_id: JobId | str, reason: str = ..., *, now: bool = ..., by: str = ...
     ) -> State:
-        """Cancel a job: at once if it waits, by a stored request to its worker if it runs."""
+        """Cancel a waiting job immediately, or store a request for a running job to stop."""
     def move(
         self,
         job_id: JobId | str,
@@ -220,9 +220,9 @@ class JobStore:
         priority: int | None = ...,
         by: str = ...,
     ) -> JobId:
-        """Give a waiting job another queue or priority, and return the id that contains those."""
+        """Change the queue or priority of a waiting job, and return its new ID."""
     def wake(self, job_id: JobId | str, *, by: str = ...) -> State:
-        """Let a job that waits for a time go on now. If it runs, its next snooze ends at once."""
+        """Make a delayed job ready now. If it is running, its next snooze ends immediately."""
     def signal(
         self,
         job_id: JobId | str,
@@ -242,15 +242,15 @@ class JobStore:
         by: str = ...,
         idempotency_key: str | None = ...,
     ) -> JobId:
-        """Signal the durable function with the unique key of `new`; without one, enqueue that too."""
+        """Signal the durable job that holds the unique key of `new`, or start it if none does."""
     def replay(
         self, job_id: JobId | str, *, by: str = ..., undo: bool = ..., force: bool = ...
     ) -> None:
-        """Return a dead job to its old place in the queue, with its attempts counted from 0."""
+        """Retry a dead job, at its original position in the queue and with its attempts reset."""
     def list(self, queue: str, state: State | str, limit: int = ..., after: str = ...) -> Page:
         """Return a page of a queue's jobs of one state, by priority and time of arrival."""
     def every(self, queue: str, state: State | str) -> Iterator[JobStatus]:
-        """Iterate over a queue's jobs of one state; each page is as of the time when it is read."""
+        """Iterate over a queue's jobs in one state. Pages are read at different times."""
     def counts(self, queue: str) -> dict[State, int]:
         """Return the number of jobs of a queue in each state, all at one revision."""
     def view(self, queue: str) -> QueueView:
@@ -295,7 +295,7 @@ class LimitStore:
     @property
     def activity(self) -> ActivityLog: ...
     def set(self, name: str, rule: Limit) -> None:
-        """Set the rule of a limit; it takes effect at once."""
+        """Set the rule of a limit. It takes effect immediately."""
     def remove(self, name: str) -> bool:
         """Remove the rule of a limit; its waiting jobs are admitted if their other limits allow it."""
     def list(self) -> Sequence[LimitView]:
@@ -425,11 +425,11 @@ class QuotaStore:
     @property
     def activity(self) -> ActivityLog: ...
     def set(self, name: str, quota: Quota) -> None:
-        """Set or replace a quota. Producers follow it within a second, and no job is removed."""
+        """Set or replace a quota. It takes effect within a second, and removes no jobs."""
     def remove(self, name: str) -> bool:
         """Remove a quota, and return whether it existed; raise Misuse for an invalid name."""
     def list(self) -> Sequence[QuotaView]:
-        """Return the quotas with their usage, by name; not those of queues the user cannot read."""
+        """Return the quotas and their usage by name, except for queues the user cannot read."""
 
 class ScheduleStore:
     """The schedules of one space, accessed through one client."""

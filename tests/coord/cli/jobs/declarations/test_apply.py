@@ -174,7 +174,7 @@ def test_a_file_means_the_same_however_it_is_saved(coord, saved):
         ("zone:", "zoen:", "unknown field `zoen`"),
         ("audience", "audiance", "unexpected argument 'audiance'"),
         ("customers", "10115", "Expected `str`, got `int`"),
-        ("15m", "15 months", "write a duration"),
+        ("15m", "15 months", "use repeat"),
         ("max_attempts: 2", "max_attempts: 0", "max_attempts"),
         ("max_attempts: 2", "backoff: {bsae: 60}", "unknown field `bsae`"),
         ("max_attempts: 2", "backoff: {base: 60000}", "base 60000 is in seconds"),

@@ -258,7 +258,7 @@ def test_a_watched_list_is_printed_again_when_it_changes(schedule: Schedules) ->
         (("--job", "f"), "is required"),
         (("--every", "5", "--job", "f", "x"), "'x' is not NAME=VALUE"),
         (("--every", "5", "--job", "f", "--json", "[1]"), "needs an object"),
-        (("--every", "5", "--job", "f", "--jitter", "-1"), "'-1' seconds"),
+        (("--every", "5", "--job", "f", "--jitter", "-1"), "'-1' is out of range"),
         (("--every", "5", "--job", "f", "--priority", "12"), "priority 12: must be 0 to 9"),
         (("--every", "5", "--job", "f", "--overlap", "never"), "'never' is not one of"),
         (("--every", "5", "--job", "a/b"), "job 'a/b'"),
