@@ -492,7 +492,7 @@ class Context(HidesPlumbing):
         """
         self._running.checkpoint(position)
 
-    def _report_wait(self, job_id: JobId) -> None:
+    def _report_wait(self, job_id: str) -> None:
         done, total, _ = self._told
         self._running.progress(done, total, f"{WAITS_FOR}{job_id}", cause_codes.WAITING_FOR_JOB)
 
