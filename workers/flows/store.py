@@ -300,7 +300,7 @@ class FlowStore:
             if old:
                 old.intersection_update(await unfinished_children(self._jobs.site, view.found.id))
             if await self._change(view, changes, what, by):
-                await cancel_replaced(self._jobs.site, old)
+                await cancel_replaced(self._jobs.site, old, is_redo=True)
                 forgotten += len(some)
                 if is_last:
                     return forgotten

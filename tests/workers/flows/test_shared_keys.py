@@ -5,6 +5,7 @@ from structlog.testing import capture_logs
 
 from coord.workers import App, Context, Flow, Kit, NoRetry, State, Unique
 from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.jobs.operations.ownership import last_call
 
 app = App()
 
@@ -84,6 +85,20 @@ def test_cancelling_a_parent_spares_a_child_that_another_caller_has_joined(join)
         parent.cancel()
         kit.advance(minutes=2)
         assert (parent.status().state, child.result()) == (State.CANCELLED, 7)
+
+
+@pytest.mark.parametrize("join", [fetch.enqueue, chat.enqueue])
+def test_a_change_of_owners_does_not_supersede_a_pending_spawn(join):
+    with Kit(app) as kit:
+        parent = chat.enqueue()
+        kit.run()
+        (before,) = kit.client.get("coord/unique/", prefix=True).kvs
+        for change in (join, parent.cancel):
+            change()
+            kit.run()
+            (after,) = kit.client.get("coord/unique/", prefix=True).kvs
+            assert after.mod_revision > before.mod_revision
+            assert last_call(after) == last_call(before)
 
 
 def test_the_last_owner_cancels_a_shared_child():

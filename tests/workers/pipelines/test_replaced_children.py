@@ -256,10 +256,7 @@ def test_a_dead_child_does_not_hold_back_its_successor_by_an_order_key(kit: Kit)
 @pytest.mark.parametrize("how", ["left", "left below", "left by a dead child", "left with a key"])
 @pytest.mark.parametrize("way", ["again", "retry", "nothing", "last step"])
 def test_unfinished_children_do_not_run_beside_new_ones(kit: Kit, how: str, way: str) -> None:
-    if (way, how) == ("again", "left with a key"):  # a new child may have another key
-        with pytest.raises(Refused, match="unfinished child jobs"):
-            kit.pipelines.retry(bad_night(kit, how, leave), "bill", again=True)
-    elif way in ("again", "retry"):
+    if way in ("again", "retry"):
         kit.pipelines.retry(bad_night(kit, how, leave), "bill", again=way == "again")
     else:
         job = leave.enqueue(how)

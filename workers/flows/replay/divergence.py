@@ -368,7 +368,7 @@ class Rule:
                 patch = f'`flow.patch("{first.label.removeprefix(PATCH_LABEL)}")`'
                 what = f"comes to {call.label}" if call else ending
                 problem = f"it {what} at {line}, but has not come to the recorded {first.label}"
-                fix = f"This job has taken the new branch of {patch}. {_RESTORE}"
+                fix = f"This job has taken the new branch of {patch}. Deploy that patch again"
                 return Divergence(line, problem, first.name, fix, resolution, ("new",))
             self._excuse([first.name])
         return None

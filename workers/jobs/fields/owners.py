@@ -3,6 +3,9 @@
 The entry ends with " owners=A,B". Each owner is a durable function that has enqueued or joined the
 job, named by the hash in the groups of its children. Other jobs have no owners, and neither do the
 children that version 0.7.0 has enqueued. That version ignores the list.
+
+The list is an optional field of the entry instead of a separate key, so that whichever version ends
+the job also deletes it, and a caller reads it without another request.
 """
 
 from collections.abc import Sequence

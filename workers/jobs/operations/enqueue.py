@@ -57,6 +57,7 @@ from coord.workers.jobs.operations.debounce import (
     may_cost_more,
 )
 from coord.workers.jobs.operations.filling import CallMarks
+from coord.workers.jobs.operations.ownership import last_call
 from coord.workers.jobs.queries.lookup import JobStatus, find, range_replies
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
@@ -203,12 +204,6 @@ def _from_origin(places: Places, new: NewJob, move: Move) -> Move:
     return Move((*move.compare, *origin.compare), tuple(steps))
 
 
-def _last_call(taken: KeyValue) -> int:
-    """Return the revision of the last call that the job with a unique key stands for."""
-    spawned = taken.value.partition(b" ")[0]
-    return int(spawned) if spawned.isdigit() else taken.mod_revision
-
-
 def obstacles(site: Site, new: NewJob) -> list[TxnOp]:
     """Return reads that tell why a move to enqueue failed: the limit first, then the unique key."""
     reads: list[TxnOp] = [_limit_read(site.places.queue(new.queue))]
@@ -260,7 +255,7 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
     if (origin := new.origin) is not None:
         is_debounce = new.when_taken is WhenTaken.DEBOUNCE
         is_apart = is_debounce and found and found.job and not can_stand_for(found.job, new.job)
-        if _last_call(taken) > origin.revision and not is_apart:
+        if last_call(taken) > origin.revision and not is_apart:
             return has_it
         no_call_since = ops.modified(taken.key, "==", taken.mod_revision)
         origin = replace(origin, compare=(*origin.compare, no_call_since))

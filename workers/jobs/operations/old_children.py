@@ -1,9 +1,11 @@
-"""Cancels the unfinished children of a durable function that will enqueue them anew.
+"""Keeps the child jobs of an earlier run from overwriting the results of a new run.
 
-Like their parent, they undo nothing: an undo could take back the work of their successors.
+The waiting children of a failed function are cancelled. They run no undos, because an undo could
+revert the work of their successors. A child with a unique key continues if its work may be shared:
+the key then keeps the new run from enqueuing the same work.
 
-Children that would continue alongside the new run block it instead: those that are running, and
-those whose work may still be needed, such as the children of a parent that has succeeded.
+All other unfinished children block the new run: those that are running, and those whose work may
+still be needed, such as the children of a parent that has succeeded.
 """
 
 from collections.abc import Iterable, Sequence
@@ -18,6 +20,7 @@ from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import DEAD, DEAD_ENDING, FlowKeys, job_under
 from coord.workers.jobs.operations.cancellation import WAITING, cancel
+from coord.workers.jobs.operations.ownership import cancel_unless_shared
 from coord.workers.jobs.operations.purge import newest_first
 from coord.workers.jobs.queries.lookup import JobStatus, find_moved
 from coord.workers.jobs.queries.queues import queues
@@ -48,12 +51,8 @@ async def all_unfinished_children(site: Site) -> list[JobStatus]:
     return await find_all(site, await queues(site), states, lambda found: bool(_parents(found)))
 
 
-async def check_none_continues(site: Site, children: Sequence[JobStatus], what: str) -> None:
-    """Check that no child of an earlier run of `what` would run concurrently with a new run.
-
-    Raises:
-        Refused: some would; the message names them.
-    """
+async def blocking_children(site: Site, children: Sequence[JobStatus]) -> list[JobId]:
+    """Return those unfinished children of an earlier run that must end before a new run starts."""
     parents = sorted({parent for child in children for parent in _parents(child)})
     keys = [FlowKeys(site.places, parent) for parent in parents]
     deaths = await read_keys(site.client, [flow.prefix + DEAD.encode() for flow in keys])
@@ -62,10 +61,26 @@ async def check_none_continues(site: Site, children: Sequence[JobStatus], what: 
     for flow, death in zip(keys, deaths, strict=True):
         if death and not await is_undoing(site.client, flow):
             reachable.add(flow.id)
-    continuing = [
-        child.id for child in children if not reachable.issuperset([child.id, *_parents(child)])
-    ]
-    if continuing:
+    keyed = {child.id for child in children if child.job and child.job.unique}
+
+    def blocks(child: JobStatus) -> bool:
+        for job in (*_parents(child), child.id):
+            if job in keyed:  # a new run that joins it also takes over its descendants
+                return False
+            if job not in reachable:
+                return True
+        return False
+
+    return [child.id for child in children if blocks(child)]
+
+
+async def check_none_continues(site: Site, children: Sequence[JobStatus], what: str) -> None:
+    """Check that no child of an earlier run of `what` blocks a new run.
+
+    Raises:
+        Refused: some do; the message lists them.
+    """
+    if continuing := await blocking_children(site, children):
         more = f" and {len(continuing) - NAMED_MAX} more" if continuing[NAMED_MAX:] else ""
         raise Refused(
             f"an earlier run of {what} has unfinished child jobs, which could overwrite the new "
@@ -86,19 +101,30 @@ def _parents(found: JobStatus) -> list[JobId]:
     return [parent for origin in origins if (parent := job_under(b"", origin.encode()))]
 
 
-async def cancel_replaced(site: Site, children: Iterable[JobId]) -> None:
-    """Cancel some children and theirs; running ones are only asked to stop."""
+async def cancel_replaced(site: Site, children: Iterable[JobId], *, is_redo: bool = False) -> None:
+    """Cancel some children and their descendants; running jobs are only asked to stop.
+
+    In a redo, the parent keeps its ID, so the owners of a child do not show whether the new run has
+    joined it. All children with a unique key continue then.
+    """
+    cancel_one = partial(_cancel, site, is_redo=is_redo)
     # The newest go first, or each end would let the next child of a fan-out start.
     while jobs := newest_first(children):
-        children = [it for below in await with_each(jobs, partial(_cancel, site)) for it in below]
+        children = [child for below in await with_each(jobs, cancel_one) for child in below]
 
 
-async def _cancel(site: Site, child: JobId) -> list[JobId]:
+async def _cancel(site: Site, child: JobId, *, is_redo: bool) -> list[JobId]:
     """Cancel one, and return its own children, which are no longer listed after its end."""
     below: list[JobId] = []
     with suppress(UnknownJob):  # it has ended, and kept no record
         found = await find_moved(site, child)
-        if found.job is None or found.job.unique:  # it may stand for other calls, and the new one
+        if found.job is None:
+            return []
+        if found.job.unique:
+            # A successor would repeat recorded steps, or be dropped within the window of the key.
+            has_progress = found.job.is_durable or found.state not in WAITING
+            if not (is_redo or has_progress or found.job.unique_until_unix_ms):
+                await cancel_unless_shared(site, found, REPLACED)
             return []
         if found.job.is_durable:
             if await is_undoing(site.client, FlowKeys(site.places, found.id)):

@@ -6,16 +6,35 @@ both compare the entry of the key, so a caller never joins a job that its parent
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
+from coord.protocol.requests import Put
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.fields.owners import joined, owner_of, owners_in, with_owners
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.operations.cancellation import try_cancel
-from coord.workers.jobs.queries.lookup import find, find_moved
+from coord.workers.jobs.queries.lookup import JobStatus, find, find_moved
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
+
+LEVEL = 4  # below this format level, some workers join a job without recording that
+
+
+def last_call(entry: KeyValue) -> int:
+    """Return the revision of the last call that set the arguments of the holder of a unique key."""
+    stored = entry.value.partition(b" ")[0]
+    return int(stored) if stored.isdigit() else entry.mod_revision
+
+
+def _rewriting(entry: KeyValue, value: bytes) -> Put:
+    """Return the write that changes the owners in an entry, and preserves its `last_call`.
+
+    Otherwise a pending spawn would mistake this write for a later call, and would be dropped.
+    """
+    if not value.partition(b" ")[0].isdigit():
+        value = b"%d %b" % (last_call(entry), value)
+    return ops.put(entry.key, value)
 
 
 async def add_owner(site: Site, call: Job, entry: KeyValue, holder: JobId) -> bool:
@@ -29,7 +48,7 @@ async def add_owner(site: Site, call: Job, entry: KeyValue, holder: JobId) -> bo
         while value != entry.value:
             unchanged = ops.modified(entry.key, "==", entry.mod_revision)
             reply = await site.client.txn(
-                [unchanged, *guards], [ops.put(entry.key, value)], [ops.get(entry.key)]
+                [unchanged, *guards], [_rewriting(entry, value)], [ops.get(entry.key)]
             )
             if reply.succeeded:
                 break
@@ -71,10 +90,21 @@ async def give_up_child(site: Site, parent: FlowKeys, child: JobId, reason: str)
         owners = owners_in(value) or [owner_of(job.group)]
         if owner not in owners:
             return None
-        if others := [other for other in owners if other != owner]:
-            leaving = ops.put(key, with_owners(value, others))
+        others = [other for other in owners if other != owner]
+        if entry and others:
+            leaving = _rewriting(entry, with_owners(value, others))
             if (await site.client.txn(guards, [leaving])).succeeded:
                 return None
         elif state := await try_cancel(site, found, reason, guards=guards):
             return state
     raise Contended
+
+
+async def cancel_unless_shared(site: Site, child: JobStatus, reason: str) -> None:
+    """Cancel a child if its parent is its only recorded owner, and it has not changed meanwhile."""
+    if child.job is None or not await site.levels.is_reached(LEVEL):
+        return
+    entry = only(await site.client.get(site.places.unique(child.job.unique) + child.id.encode()))
+    if entry and owners_in(entry.value) == [owner_of(child.job.group)]:
+        not_joined = ops.modified(entry.key, "==", entry.mod_revision)
+        await try_cancel(site, child, reason, guards=[not_joined])

@@ -62,6 +62,7 @@ from coord.workers.schedules.starting.incomplete_actions import (
 )
 from coord.workers.schedules.starting.plan import Plan, plan, wake_unix_ms
 from coord.workers.schedules.starting.repairs import (
+    blocking_backfill,
     cancel_left,
     check_alone,
     continuing,
@@ -73,6 +74,7 @@ from coord.workers.steward.chore import Tenure, make_moves
 from coord.workers.timetable.intervals import Cause, Interval
 
 AGAIN_MS = 100  # after a refused step, usually because of a concurrent edit
+CHILDREN_CHECK_MS = 60_000  # while a backfill waits for old child jobs; each check reads all queues
 EXPIRY_CHECK_MS_MIN = 1_000
 PART = 64  # schedules decided at once, in a few milliseconds
 AT_ONCE = 16  # such parts being sent at the same time
@@ -237,6 +239,9 @@ class _Scheduler:
         state = known.state or ScheduleState(settled_unix_ms=now)
         standing = None if known.schedule.overlap is Overlap.ALLOW else known.standing
         made = plan(known.schedule, state, standing, known.backfill, now, running=known.running)
+        if made and known.backfill and await self._waits_for_children(known.schedule.name, made):
+            regular = plan(known.schedule, state, standing, None, now)
+            made = evolve(regular, backfill=known.backfill) if regular else None
         if made is None:
             if known.state is not None:
                 return None
@@ -265,6 +270,20 @@ class _Scheduler:
             )
         await self._cancel_left(known.schedule, made, move)
         return evolve(known, state=state), move
+
+    async def _waits_for_children(self, name: str, made: Plan) -> bool:
+        """Return whether old child jobs block a step of a backfill; if so, check again later."""
+        site = Site(self._tenure.client, self._tenure.places, self._timer, self._leases)
+        children = await blocking_backfill(site, name, made.fires)
+        if children:
+            log.warning(
+                "the backfill is waiting for child jobs of an earlier run",
+                schedule=name,
+                count=len(children),
+                first=str(children[0]),
+            )
+            self._check_at(name, self._timer.now_unix_ms() + CHILDREN_CHECK_MS)
+        return bool(children)
 
     async def _cancel_left(self, schedule: Schedule, made: Plan, move: Move) -> None:
         """Cancel the old children of the due times that a backfill is about to start anew."""

@@ -28,6 +28,7 @@ from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.jobs.lifecycle.transitions import purge_dead
 from coord.workers.jobs.operations.old_children import (
     all_unfinished_children,
+    blocking_children,
     cancel_replaced,
     check_none_continues,
     unfinished_children,
@@ -191,11 +192,7 @@ class Repairs:
         if not await self._may_be_durable():
             return
         if self._children is None:
-            self._children = {}
-            for child in await all_unfinished_children(self._site):
-                run = run_of(child.job) if child.job else None
-                if run is not None and run.schedule == self._schedule.name:
-                    self._children.setdefault(run.due_unix_ms, []).append(child)
+            self._children = await _children_by_due(self._site, self._schedule.name)
         if children := self._children.get(due_unix_ms):
             due = iso(due_unix_ms, self._schedule.rule.zone)
             await check_none_continues(self._site, children, due)
@@ -471,6 +468,35 @@ async def _has_succeeded(site: Site, schedule: str, fire: Interval) -> bool:
     number = next((it.number for it in fired if it.job_id == fire.replaces), 0)
     (outcome,) = await read_outcomes(site, [(schedule, number, fire.replaces)])
     return outcome.state == "done"
+
+
+async def _children_by_due(site: Site, schedule: str) -> dict[int, list[JobStatus]]:
+    """Return the unfinished child jobs of a schedule's runs, by scheduled time."""
+    children: dict[int, list[JobStatus]] = {}
+    for child in await all_unfinished_children(site):
+        run = run_of(child.job) if child.job else None
+        if run is not None and run.schedule == schedule:
+            children.setdefault(run.due_unix_ms, []).append(child)
+    return children
+
+
+async def blocking_backfill(site: Site, schedule: str, fires: Sequence[Interval]) -> list[JobId]:
+    """Return the children of earlier runs that must end before a backfill starts these runs.
+
+    The request was checked too, but an earlier run may have enqueued children since then.
+    """
+    repeated: list[int] = []
+    for fire in fires:
+        if fire.cause is Cause.BACKFILL and not (fire.continues or fire.stage):
+            earlier = await read_fired_for(site.client, site.places, schedule, fire.due_unix_ms)
+            if any((await noted_steps(site, schedule, earlier)).values()):
+                repeated.append(fire.due_unix_ms)
+    if repeated:
+        with if_permitted():
+            by_due = await _children_by_due(site, schedule)
+            children = [child for due in repeated for child in by_due.get(due, ())]
+            return await blocking_children(site, children)
+    return []
 
 
 async def left_children(site: Site, schedule: str, fire: Interval) -> list[JobId]:

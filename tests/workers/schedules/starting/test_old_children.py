@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from coord.errors import ErrorCode, Refused
-from coord.workers import App, Flow, Kit, NoRetry, Pipeline, Stage, listed
+from coord.workers import App, Flow, Kit, NoRetry, Pipeline, Stage, Unique, listed
 from coord.workers.errors import NotEnded
 from coord.workers.schedules.changes import manual_runs
 
@@ -121,3 +121,70 @@ def test_again_is_refused_until_the_children_of_a_successful_run_have_ended(kit,
     assert delivered(kit) == [1, 2]
     again()
     assert delivered(kit) == [1, 1, 2]
+
+
+def total() -> int:
+    return -1 if broken else 100
+
+
+@app.job
+def upload_late(flow: Flow) -> None:
+    amount = flow.step(total)
+    flow.sleep(minutes=40)
+    send.options(delay=2 * 3_600 if amount < 0 else 0).enqueue(amount)
+
+
+@pytest.mark.parametrize("is_pipeline", [False, True])
+def test_a_backfill_waits_for_children_that_were_enqueued_after_its_request(kit, is_pipeline):
+    pipeline = Pipeline("night", (Stage("upload", listed(upload_late.call())),))
+    app.jobs.resume("mail")
+    broken.add(1)
+    app.schedule("s", "0 1,2 * * *", pipeline if is_pipeline else upload_late.call())
+    kit.advance(minutes=90)
+    broken.clear()
+    app.schedules.start_backfill("s", DAY, DAY, again=True)
+    kit.advance(hours=4)
+    assert sent == [100, -1, 100]  # the next regular run, the old child, and its correction
+
+
+@app.job(unique=Unique(policy="keep"))
+def send_in_parts(flow: Flow) -> None:
+    flow.step(record_first_part)
+    send.enqueue(2).result()
+
+
+def record_first_part() -> None:
+    sent.append(1)
+
+
+@app.job
+def bill_with_key(flow: Flow, how: str) -> None:
+    if how == "started":
+        send_in_parts.enqueue()
+    elif how == "window":
+        send.options(unique=Unique(policy="keep", window_ms=7_200_000)).enqueue(7)
+    else:
+        send.options(unique=Unique(policy="keep")).enqueue(flow.step(total))
+    flow.step(check, 1)
+
+
+@pytest.mark.parametrize("way", ["run", "stage"])
+@pytest.mark.parametrize(
+    ("how", "expected"),
+    [("unshared", [100]), ("joined", [-1, 100]), ("window", [7]), ("started", [1, 2])],
+)
+def test_again_replaces_a_child_with_a_unique_key_unless_it_is_shared(
+    kit, way, how, expected
+):
+    broken.add(1)
+    stage = Stage("bill", listed(bill_with_key.call(how)))
+    app.schedule("s", "0 1 * * *", Pipeline("night", (stage,)))
+    kit.advance(minutes=90)
+    broken.clear()
+    if how == "joined":
+        send.options(unique=Unique(policy="keep")).enqueue(-1)
+    if way == "run":
+        app.schedules.run("s", due=DAY, again=True)
+    else:
+        app.pipelines.retry(app.schedules.runs("s")[0].id, stage="bill", again=True)
+    assert delivered(kit) == expected
