@@ -94,21 +94,21 @@ class FlowStore:
     @property
     def activity(self) -> ActivityLog: ...
     def view(self, job_id: JobId | str) -> FlowView:
-        """Return the journal of a job, which is kept as long as its ending; empty if it has none."""
+        """Return a job's journal, which may be empty. It is kept as long as the job's outcome."""
     def history(self, job_id: JobId | str) -> list[HistoryEntry]:
-        """Return the calls of a job, in the order of their last change; a loop forgets old rounds."""
+        """Return a job's calls, ordered by last change. Finished loop rounds are not included."""
     def saved(self, job_id: JobId | str, kind: Any = ...) -> Any:
         """Return the position that a job has last saved; None if it has none, or has ended."""
     def ids(self, limit: int) -> Iterator[JobId]:
         """Iterate over up to `limit` jobs that have a journal, and have not finished."""
     def redo(self, job_id: JobId | str, step: str, *, by: str = ...) -> int:
-        """Forget the records from a step on, and let the job continue there."""
+        """Delete the records from a step onwards, and continue the job at that step."""
     def answer(self, job_id: JobId | str, step: str, value: object, *, by: str = ...) -> str:
         """Set the result of a step or a wait, and let the job continue."""
     def resolve(self, job_id: JobId | str, choice: Choice, *, by: str = ...) -> None:
-        """Decide about the call at which a job is suspended, and let the job continue."""
+        """Resolve a job's suspension with a decision, so that the job can continue."""
     def resolve_all(self, job_id: JobId | str, choice: Choice, *, by: str = ...) -> int:
-        """Decide like `resolve`, also for all jobs of the function that have the same cause."""
+        """Like `resolve`, but for all jobs of the function that have the same suspension cause."""
     def find(
         self,
         name: str = ...,

@@ -1,24 +1,24 @@
 """Durable functions: jobs that record their steps, and continue by replay on any worker.
 
-    flow, async_flow   the API, and the shells that carry out the effects of a run
+    flow, async_flow   the API, and the code that performs the I/O of a run
     replay/            what each call of the API does, as generators of effects        (no I/O)
     journal, records   the records of one job: in memory, and as stored                (no I/O)
     steps              options, names and values of steps
     values, classes    values with their classes and codecs
     identity, digests  hashes of arguments
     repeat, loop       the rounds of `flow.repeat`, and the iterators of the older `flow.loop`
-    reachable          the code that a function leads to, and the imports within it
+    reachable          finds the code that a function can call, and its imports
     scheduler, tasks   the tasks of an async function: their order, and their cancellation
-    asyncio_hooks      makes the tasks and timers of asyncio those of the function
-    messages           what the child process asks of its worker
+    asyncio_hooks      makes asyncio's tasks and timers durable
+    messages           requests from the child process to its worker
     recorder           the worker's side: reads and writes under the claim of the job
-    waker              wakes functions whose signals, jobs or fixes have come
+    waker              wakes functions whose signals, jobs or fixes have arrived
     suspensions        the index of suspended jobs
     check              replays waiting jobs against a release, without any effect
-    foreseen_waits     the signals that the code of a function waits for, by its source
+    foreseen_waits     finds the waits for signals in a function's source code
     search             finds functions by their state, and by the signal that they wait for
     retention          forwards the signals of finished functions, and deletes expired histories
-    store              reading and mending a journal from outside
+    store              inspects and repairs journals for clients and commands
     plaintext          refuses unencrypted signals and answers for an encrypted job
 
 What the rest of the framework must know about them is in `coord.workers.jobs.lifecycle.durable`.

@@ -64,10 +64,10 @@ _WORK = _READS | {Flush, Invoke, Linger}  # during which the function is not sus
 
 
 class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
-    """Flow for an `async def`: the calls that can wait, such as `step` and `sleep`, are awaited.
+    """The Flow of an `async def` function. Await calls such as `step`, `sleep` and `wait`.
 
-    They can be used in any task of the function, as with `gather` or a TaskGroup. The function is
-    suspended when all its tasks wait. A step that is not a coroutine function runs in a thread.
+    Any task of the function can make calls, so you can use `gather` or a TaskGroup. The function
+    releases its worker slot when all its tasks are waiting. A synchronous step runs in a thread.
     """
 
     is_async = True

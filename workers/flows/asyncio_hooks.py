@@ -1,4 +1,4 @@
-"""Makes the tasks and timers that a body starts through asyncio those of its function.
+"""Intercepts the asyncio tasks and timers of a durable function, so that they can be replayed.
 
 Every timeout and sleep of asyncio ends in `call_later` or `call_at` of the event loop. If the
 application has asked for it, it becomes a recorded call. The timers that libraries use for their

@@ -104,9 +104,10 @@ class FlowBase(DurableContext, Generic[Done, Won]):
 
     @property
     def key(self) -> str:
-        """In a step: 32 hexadecimal digits, the same in each of its attempts and repetitions.
+        """The running step's idempotency key, as 32 hexadecimal digits.
 
-        No other step has them. Give them as idempotency key to services, such as for payments.
+        It is unique to this step, and the same in every attempt. Pass it to services such as
+        payment providers.
 
         Raises:
             Misuse: no step is running.
@@ -118,7 +119,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
 
     @property
     def attempt(self) -> int:
-        """The number of this attempt, from 1: in a step that of the step, else that of the job."""
+        """The attempt number of the running step, or of the job outside a step. Starts at 1."""
         step = _step_here.get()
         return step.attempt if step else self._attempt
 
@@ -128,7 +129,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
 
     @property
     def max_attempts(self) -> int:
-        """The number of attempts: in a step that of the step, else that of the job."""
+        """The attempt limit of the running step, or of the job outside a step."""
         step = _step_here.get()
         return step.attempts_max if step else self.job.attempts_max
 
@@ -154,12 +155,12 @@ class FlowBase(DurableContext, Generic[Done, Won]):
 
     @property
     def position(self) -> Any:
-        """The last checkpoint, or None: in a step that of the step, else that of the job."""
+        """The last checkpoint of the running step, or of the job outside a step; or None."""
         step = _step_here.get()
         return msgspec.json.decode(step.checkpoint or "null") if step else super().position
 
     def checkpoint(self, position: object) -> None:
-        """See Context. In a step, the position is for the later attempts of that step alone."""
+        """See Context. Inside a step, only later attempts of that step get the position."""
         if (step := _step_here.get()) is None:
             super().checkpoint(position)
         else:
@@ -168,9 +169,10 @@ class FlowBase(DurableContext, Generic[Done, Won]):
 
     @property
     def cancelled(self) -> CancelSignal:
-        """True once a running step is asked to end, as by a cancellation of the job.
+        """Whether the running step should stop, for example because the job was cancelled.
 
-        The body learns of that by Cancelled, and steps that clean up or undo are not asked to end.
+        Code outside steps gets the Cancelled exception instead. Cleanup steps and undos are not
+        asked to stop.
         """
         step = _step_here.get()
         is_exempt = step.is_cleanup if step else body_here.get() is self
@@ -186,7 +188,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
 
     @property
     def random(self) -> random.Random:
-        """Random numbers that are the same at each replay. They are not fit for secrets."""
+        """A random generator that repeats its values in every replay. Do not use it for secrets."""
         run, strand = self._replay.run, self._strand()
         if strand.chance is None:
             seed = run.key(strand.prefix)
@@ -195,13 +197,13 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         return strand.chance
 
     def uuid(self) -> uuid.UUID:
-        """Return a new UUID, the same at each replay. It is not fit for secrets."""
+        """Return a new UUID that is the same in every replay. Do not use it for secrets."""
         run, strand = self._replay.run, self._strand()
         drawn = run.key(strand.name("@uuid"))
         return uuid.UUID(run.old_draws.uuid(strand.prefix, drawn), version=4)
 
     def now(self) -> datetime:
-        """Return the time at which the function first came here, in UTC."""
+        """Return the current time in UTC. A replay returns the recorded time."""
         return _EPOCH + timedelta(milliseconds=self._now_unix_ms())
 
     def sleep(
@@ -215,10 +217,10 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         ms: float = 0,
         key: str = "",
     ) -> Done:
-        """Continue after a time of up to ten years, counted from when the function first came here.
+        """Sleep for up to ten years, counted from when the job first reached this call.
 
-        The arguments are added up. If the sum is negative, the time has already come. A `key`
-        tells the sleep from one that directly follows it.
+        The durations are added together. If their sum is negative, the call does not wait. Use
+        `key` to distinguish consecutive sleeps.
 
         Raises:
             Misuse: the duration is invalid.
@@ -227,7 +229,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         return self._sleep(self._timer.now_unix_ms() + length_ms, length_ms, key)
 
     def sleep_until(self, when: datetime, *, key: str = "") -> Done:
-        """Continue at the time that was given when the function first came here.
+        """Sleep until a given time. A replay uses the time that was first recorded.
 
         Raises:
             Misuse: the time zone is missing.
@@ -249,18 +251,18 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         seconds: float | None = None,
         ms: float | None = None,
     ) -> Any:
-        """Return the value of the next signal with a name; it may have been sent earlier.
+        """Wait for the next signal with this name, and return its value. Early signals count.
 
         Args:
             name: the name of the signal.
             kind: the type of its value. A signal of another type suspends the job.
             default: returned at the time limit, instead of raising.
-            timeout: the time limit, which may be negative. Without any, it waits for ever.
-            until: the time limit as a time, which may have passed.
+            timeout: the time limit, which may be negative. By default, there is no limit.
+            until: the deadline, which may be in the past.
             days, hours, minutes, seconds, ms: are added to `timeout`.
 
         Raises:
-            TimeoutError: no signal was sent in time. A later one is for the next `wait`.
+            TimeoutError: no signal was sent in time. A late signal is kept for the next `wait`.
             Misuse: the name or the time limit is invalid.
         """
         parts = days, hours, minutes, seconds, ms
@@ -275,9 +277,9 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         return self._call(self._replay.first.signal(call, strand, signal, due_unix_ms, default))
 
     def first(self, /, **choices: Choice) -> Won:
-        """Wait for the first of several events, and return its keyword and its value.
+        """Wait for the first of several events, and return its keyword and value.
 
-        The other signals stay for later waits, and the other jobs go on.
+        The other signals are kept for later waits, and the other jobs continue.
 
         Args:
             choices: 1 to 100, each `flow.on_signal(...)`, the handle of a job, a timedelta or a
@@ -308,7 +310,9 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         return won
 
     def undo(self, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
-        """Plan a step that runs if the job fails for good or is cancelled; the latest runs first.
+        """Register a step that runs if the job is cancelled or fails permanently.
+
+        Undos run in reverse order. The job's `undo_for` option selects the errors that run them.
 
         Raises:
             Misuse: the function has no name.
@@ -360,7 +364,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
             is_added_here.set(before)
 
     def removed(self, name: str) -> None:
-        """Stand in the place of a call that was deleted, for the jobs that have its record.
+        """Mark where a call was deleted, so that jobs which have recorded it can continue.
 
         This is an older form; use `patch` instead. It can be deleted once those jobs have ended.
 
@@ -396,10 +400,10 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         return OnSignal(check_signal_name(name), kind)
 
     def set_state(self, name: str, value: object) -> None:
-        """In the body: publish a value that clients read with `handle.get_state(name)`.
+        """Publish a value that clients can read with `handle.get_state(name)`.
 
-        It is stored before the next step starts or the function waits, and kept as long as the
-        result. Replays do not set it again.
+        Call this outside steps. The value is stored before the next step or wait, and is kept as
+        long as the job's result. Replays do not publish it again.
 
         Raises:
             Misuse: the name is invalid; or the value cannot be kept in 256 KiB, which suspends.
@@ -407,10 +411,10 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         self._replay.publisher.set_state(self._strand(), name, value)
 
     def emit(self, value: object, *, stream: str = DEFAULT_STREAM) -> None:
-        """In a step: add an item to a stream that clients follow with `handle.stream()`.
+        """Append an item to a stream that clients can follow with `handle.stream()`.
 
-        It does not wait. All items of a step are stored before its result is. A step that is
-        repeated emits again; see `StreamItem.index`.
+        Call this inside a step. It does not block. A step's items are stored before its result. A
+        retried step emits its items again; see `StreamItem.index`.
 
         Raises:
             Misuse: no step is running, the result of the job is not kept, the name is invalid, or

@@ -1,4 +1,4 @@
-"""Replays unfinished jobs against the code at hand. No step runs, and nothing is written."""
+"""Replays unfinished jobs against the local code, without running steps or writing anything."""
 
 import asyncio
 import contextvars

@@ -1,4 +1,4 @@
-"""Takes a value apart, and restores it with its classes and without validation.
+"""Serializes values, and restores them with their original types without running validators.
 
 The value is stored in plain form beside a *shape*, a tree with the names of its classes. A name is
 only looked up within packages that are loaded, and only data classes are made from fields.

@@ -7,10 +7,11 @@ from coord.workers.errors import Cancelled as Cancelled
 
 
 class StepFailed(Exception):
-    """A step has failed for good. The message is the same at each replay.
+    """A step has failed on its last attempt. The message is the same in every replay.
 
-    It also has the class and the fields of the step's last exception, so `except CardDeclined`
-    catches it. Fields without a plain form, and those beyond 64 KiB, are left out.
+    This exception also has the class and attributes of the step's last exception, so `except
+    CardDeclined` catches it. Attributes that cannot be serialized, or exceed 64 KiB in total, are
+    omitted.
 
     Attributes:
         details: those fields by name, including any that the following attributes hide.
@@ -37,7 +38,7 @@ class StepFailed(Exception):
 
 
 class Suspended(BaseException):
-    """Leaves a durable function that will continue later; nothing it does afterwards counts."""
+    """Exits a durable function that will continue later. Its further calls are ignored."""
 
 
 class Unkeepable(Misuse):

@@ -48,21 +48,21 @@ S = TypeVar("S")
 
 
 class Flow(FlowBase[None, Winner]):
-    """The context of a durable function: a first parameter of this type makes a job durable.
+    """The context of a durable function. A first parameter of this type makes a job durable.
 
-    The function runs again from the top after each wait, retry or crash, and calls that are
-    recorded return at once. So everything that has an effect, or may differ the next time, belongs
-    in a step. `enqueue`, `enqueue_many`, `result` and `results` are recorded, too.
+    After each wait, retry or crash, the function runs again from the top, and recorded calls return
+    their results immediately. Put code into a step if it has side effects or may give a different
+    result next time. `enqueue`, `enqueue_many`, `result` and `results` are also recorded.
 
-    Any call may raise Cancelled. A call that waits leaves the function with an exception that is no
-    `Exception`; whatever the function does after it is ignored.
+    Any call may raise Cancelled. To wait, a call exits the function by raising a `BaseException`.
+    If the function catches that exception, its later calls and its result are ignored.
     """
 
     def step(self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Call a function, unless its result is recorded; then record that and return it.
+        """Run a function and record its result. In a replay, return the recorded result.
 
-        The result is restored without validation; one that cannot be kept suspends the job.
-        A step that fails is tried again with the attempts and the backoff of the job.
+        The result is restored without validation. A result that cannot be stored suspends the job.
+        A failed step is retried with the job's `max_attempts` and `backoff`.
 
         Raises:
             StepFailed: its last attempt has failed.
@@ -72,7 +72,7 @@ class Flow(FlowBase[None, Winner]):
         return result
 
     def options(self, **changes: Unpack[StepChanges]) -> "Steps":
-        """Return `step` and `undo` with other options; see StepOptions.
+        """Return an object whose `step` and `undo` use these options; see StepOptions.
 
         Raises:
             Misuse: an option does not exist, or its value is invalid.
@@ -93,14 +93,14 @@ class Flow(FlowBase[None, Winner]):
         ) -> Any: ...
 
     def fan_out(self, calls: Iterable[Call[R]], *, concurrency: int) -> list[JobResult[R]]:
-        """Run calls as children, a few at a time, and return their results in the order given.
+        """Run child jobs with limited concurrency, and return their results in order.
 
-        The function is replayed once, when all have ended. One that fails does not stop the others:
-        only its own `result()` raises.
+        The function is replayed once, after all children have ended. A failed child does not stop
+        the others; only its own `result()` raises an exception.
 
         Args:
             calls: the calls, without an order key or the policy "debounce".
-            concurrency: how many are under way at once, including their retries and waits.
+            concurrency: the maximum number of active children, including those that wait or retry.
 
         Raises:
             Misuse: a call or the concurrency is invalid; nothing was enqueued.
@@ -128,10 +128,11 @@ class Flow(FlowBase[None, Winner]):
         **kwargs: P.kwargs,
     ) -> None: ...
     def repeat(self, round_: Callable[..., Any], state: Any, /, *args: Any, **kwargs: Any) -> Any:
-        """Call `round_(flow, state, *args)` with the state that it has last returned, until Done.
+        """Call `round_(flow, state, *args)` repeatedly, until it returns `Done`.
 
-        After each round, the state replaces the records of that round, so a replay starts at the
-        current one. Everything that later rounds need must be in the state. Loops nest.
+        Each round returns the state for the next round. That state is stored and the round's
+        records are deleted, so a replay starts at the current round. The state must contain
+        everything that later rounds need. Loops can be nested.
 
         Args:
             round_: makes calls like the body, and returns the next state, or `Done(result)`.
@@ -159,11 +160,11 @@ class Flow(FlowBase[None, Winner]):
     def loop(
         self, items: Iterable[Any] | None = None, *, state: Any = None, kind: Any = None
     ) -> Loop[Any]:
-        """Return items for a `for` that deletes the records of each finished round. Loops nest.
+        """Return an iterable for a `for` loop that deletes the records of finished rounds.
 
-        New code is safer with `repeat`.
-        A replay starts at the current round, so what a round leaves for later must be in the
-        `state` of the returned object.
+        This is an older form; use `repeat` instead. A replay starts at the current round, so keep
+        everything that later rounds need in the `state` attribute of the returned object. Loops can
+        be nested.
 
         Args:
             items: the same at each replay; by default 0, 1, 2 and so on.

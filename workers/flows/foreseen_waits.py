@@ -1,4 +1,4 @@
-"""Finds the waits of a function in its source, because a check cannot run on to later ones."""
+"""Finds waits in a function's source code, including those that a replay cannot reach yet."""
 
 import ast
 import builtins

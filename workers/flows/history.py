@@ -1,4 +1,4 @@
-"""The records of a durable function in plain form, for people and their programs."""
+"""Converts journal records to the HistoryEntry objects that clients read."""
 
 from datetime import UTC, datetime, timedelta
 from typing import Any

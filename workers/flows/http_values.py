@@ -1,4 +1,4 @@
-"""Keeps the responses and requests of httpx and Requests, as errors of steps carry them.
+"""Serializes the httpx and Requests objects that are attached to a step's exception.
 
 The headers and the body of a request are left out, and so are cookies: they hold credentials.
 """

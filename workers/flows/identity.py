@@ -1,4 +1,4 @@
-"""Hashes what a step or a child is given, by meaning: how the call is spelt does not count.
+"""Hashes the arguments of a step or child job, so that equivalent calls get the same hash.
 
 Each argument has a hash of its own, so that a difference can be named. An argument or a field that
 has its default is the same as one that is left out.

@@ -1,4 +1,4 @@
-"""Reads the loops and calls of an application. Without its source, none is found."""
+"""Finds loops and calls in the application's source code, if the source is available."""
 
 import ast
 import functools

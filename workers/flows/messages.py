@@ -1,4 +1,4 @@
-"""What a durable function asks of its worker, which alone is connected to the cluster.
+"""Requests from a durable function to its worker, which holds the cluster connection.
 
 The messages travel inside those of `child_protocol`, and likewise have no version. Names are
 relative to the keys of the job.

@@ -1,4 +1,4 @@
-"""The code of an application that a function leads to, although a replay may never run it."""
+"""Finds the application code that a function can call, even if a replay does not run it."""
 
 import dis
 import functools

@@ -1,4 +1,4 @@
-"""The chore that cleans up after finished durable functions. It runs beside the waker.
+"""Cleans up after finished durable functions. This task runs alongside the waker.
 
 The journal, state, streams and unconsumed signals of a finished function stay where they are. One
 entry under the lease of its ending stands for all of them; when that is gone, they are deleted.

@@ -1,4 +1,4 @@
-"""Decides which call of an async durable function goes on next, and when all its tasks wait.
+"""Chooses which call of an async durable function resumes next, and detects when all tasks wait.
 
 Calls return one at a time, in the order of their records, and each only when the tasks have reacted
 to the one before. A replay thus sees the same winner of every race. New work begins after the

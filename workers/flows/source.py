@@ -1,4 +1,4 @@
-"""Where in the code of an application a call is made."""
+"""Finds the application's source line that made a call."""
 
 import ast
 import functools

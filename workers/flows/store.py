@@ -1,4 +1,4 @@
-"""FlowStore: reading and mending the journals of durable functions, from outside."""
+"""FlowStore, with which clients inspect and repair the journals of durable functions."""
 
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -180,7 +180,7 @@ class FlowStore:
         self.activity: ActivityLog = self._jobs.activity
 
     async def view(self, job_id: JobId | str) -> FlowView:
-        """Return the journal of a job, which is kept as long as its ending; empty if it has none.
+        """Return a job's journal, which may be empty. It is kept as long as the job's outcome.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.
@@ -211,7 +211,7 @@ class FlowStore:
         )
 
     async def history(self, job_id: JobId | str) -> list[HistoryEntry]:
-        """Return the calls of a job, in the order of their last change; a loop forgets old rounds.
+        """Return a job's calls, ordered by last change. Finished loop rounds are not included.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.
@@ -262,10 +262,10 @@ class FlowStore:
 
     @recorded("job", is_rare=True)
     async def redo(self, job_id: JobId | str, step: str, *, by: str = "") -> int:
-        """Forget the records from a step on, and let the job continue there.
+        """Delete the records from a step onwards, and continue the job at that step.
 
-        The steps keep their `flow.key`, and nothing is undone. A finished job runs again under its
-        id, and loses its ending.
+        The steps keep their `flow.key`, and no undos run. A finished job loses its outcome, and
+        runs again with the same ID.
 
         Args:
             job_id: a job that waits, is dead, or has finished.
@@ -273,19 +273,19 @@ class FlowStore:
             by: who does it; by default, the user of the cluster or of this process.
 
         Returns:
-            How many records were forgotten.
+            The number of deleted records.
 
         Raises:
             NotMendable: the job runs or is undone, or it has no such step; or it has finished, and
                 belongs to a pipeline or another job has its unique key.
             UnknownJob: the job is unknown, or no longer known.
-            MaybeDone: the last records may have been forgotten; it can be repeated.
+            MaybeDone: the last records may have been deleted; it is safe to repeat the call.
         """
         forgotten = 0
         for _ in range(TRIES_MAX + RECORDS_PAGES):
             view = await self._mendable(job_id)
             if UNDOING in view.records:
-                raise NotMendable(f"the work of job {job_id} is undone; it can only start anew")
+                raise NotMendable(f"job {job_id} is undone; it can only restart from the beginning")
             names = view.following(step)
             # The latest go first, so that what is left is always a journal that once existed.
             some, prefix = names[-FORGOTTEN_AT_ONCE:], self._records(view)
@@ -339,7 +339,7 @@ class FlowStore:
             if record.kind not in _ANSWERABLE or is_unneeded:
                 raise NotMendable(f"{short} takes no answer; only steps and waits do")
             if UNDOING in view.records and record.kind is not Kind.UNDO:
-                raise NotMendable(f"the work of job {job_id} is undone; a retry starts it anew")
+                raise NotMendable(f"job {job_id} is undone; a retry starts from the beginning")
             stored = seal(self._codecs, packed)
             answered = msgspec.structs.replace(
                 record, status=Status.DONE, value=stored, types=b"", error="", note="",
@@ -354,7 +354,7 @@ class FlowStore:
 
     @recorded("job", is_rare=True)
     async def resolve(self, job_id: JobId | str, choice: Choice, *, by: str = "") -> None:
-        """Decide about the call at which a job is suspended, and let the job continue.
+        """Resolve a job's suspension with a decision, so that the job can continue.
 
         Args:
             job_id: a job that is suspended until a person decides.
@@ -371,7 +371,7 @@ class FlowStore:
 
     @recorded("job", is_rare=True)
     async def resolve_all(self, job_id: JobId | str, choice: Choice, *, by: str = "") -> int:
-        """Decide like `resolve`, also for all jobs of the function that have the same cause.
+        """Like `resolve`, but for all jobs of the function that have the same suspension cause.
 
         Returns:
             How many jobs continue.
@@ -432,7 +432,7 @@ class FlowStore:
             waits_for: the name of a signal that it waits for now.
             state: values that it has published with `flow.set_state`, by their names.
             queue: its queue.
-            limit: the most that are returned.
+            limit: the maximum number of results.
 
         Raises:
             Misuse: a name, a value or the limit is invalid.
@@ -498,7 +498,7 @@ class FlowStore:
         # Also without `what`: a job that cannot continue must be refused before any change.
         dead = found.job if found.state is State.DEAD else None
         if dead and (why := await why_replaced(site, found.id, dead)):
-            raise NotMendable(f"job {found.id} goes on only by `coord job retry --force`: {why}")
+            raise NotMendable(f"job {found.id} needs `coord job retry --force` to continue: {why}")
         try:
             resumed = await (reopen if found.job is None else resuming)(site, found)
         except NotReplayable as error:

@@ -1,4 +1,4 @@
-"""The values and exceptions in a journal: sealed by codecs, and restored with their types."""
+"""Encodes and decodes the values and exceptions in a journal, with the application's codecs."""
 
 import functools
 import inspect

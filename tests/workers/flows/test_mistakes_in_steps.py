@@ -158,4 +158,4 @@ def test_other_arguments_leave_the_mistake_behind(releases: Releases) -> None:
 def test_an_outage_that_suspends_asks_for_no_release(releases: Releases) -> None:
     releases.deploy("flow.step(ship)", fails("raise ConnectionError"), undo_for=[], max_attempts=2)
     releases.kit.advance(seconds=5)
-    assert f"at once by `coord job wake {releases.handle.id}`" in releases.suspension
+    assert f"now, run `coord job wake {releases.handle.id}`" in releases.suspension

@@ -6,16 +6,16 @@ Each call is a generator that yields effects and is sent their results. It does 
     lifecycle      Replay: loads the journal, owns the parts, and decides the outcome
     steps, timers, first, children, loops, compensation      one part for each kind of call
     patches        `flow.patch`, which records the branch that a job takes after a code change
-    step_attempts  runs a step until it has a result, has failed for good, or needs a person
+    step_attempts  runs a step until it has a result, fails permanently, or needs a decision
     signals        reads and consumes signals
     run            the state that the parts share, and the path that each call takes
     calls          the identity of a call
     matching       which record a call gets
     divergence     the rule that a replay follows its journal, and the exceptions to it
     added_calls    the safety checks for the older form `flow.added`
-    legacy         what only the records of earlier versions need
+    legacy         support for records written by earlier versions
     failures       what an exception of the body means
-    effects        what the parts ask of a shell
+    effects        the I/O requests that these modules yield to Flow or AsyncFlow
 
 A run passes through these states, in this order, and may skip any but the first and the last:
 
@@ -23,8 +23,8 @@ A run passes through these states, in this order, and may skip any but the first
     running        A call with a final record ends as recorded, in the order of the records. Any
                    other call is new work, which begins only when all earlier records are durable.
                    Only here is a request to cancel delivered, once to each task, and only when
-                   the replay has come to all recorded work.
-    unwinding      The function has returned, failed for good, or was cancelled. Its other tasks are
+                   the replay has reached all recorded work.
+    unwinding      The function has returned, failed, or was cancelled. Its other tasks are
                    cancelled, and the calls with which they clean up are new work as before.
     frozen         Running steps finish and records are replayed, but only undos begin. A run whose
                    journal has the record UNDOING goes here from loading.

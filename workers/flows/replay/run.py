@@ -599,7 +599,7 @@ class Run:
         is_mistake = self.mistake_in(error) is not None
         advice = "Deploy a fix, and it continues"
         if not is_mistake:  # such as an outage of a service
-            advice = f"It is tried again from time to time, or at once by `coord job wake {job}`"
+            advice = f"It is retried periodically. To retry it now, run `coord job wake {job}`"
         if self.records_of(error):
             advice = f"After a fix, `coord job retry {job}` makes that call again"
             if dead := _dead_job(error):  # a retry only reads its ending again

@@ -173,9 +173,7 @@ def bill_with_key(flow: Flow, how: str) -> None:
     ("how", "expected"),
     [("unshared", [100]), ("joined", [-1, 100]), ("window", [7]), ("started", [1, 2])],
 )
-def test_again_replaces_a_child_with_a_unique_key_unless_it_is_shared(
-    kit, way, how, expected
-):
+def test_again_replaces_a_child_with_a_unique_key_unless_it_is_shared(kit, way, how, expected):
     broken.add(1)
     stage = Stage("bill", listed(bill_with_key.call(how)))
     app.schedule("s", "0 1 * * *", Pipeline("night", (stage,)))
