@@ -264,7 +264,10 @@ async def _pipelines(console: Console, runs: RunHealth) -> list[Need]:
         signals = dict.fromkeys(name for stage in found.stages for name in stage.signals)
         path, texts = f"/api/v1/pipelines/{pipeline_id}/signals", (f"waits: {found.waits_for}",)
         effect = "The waiting stages start when their other conditions are also met."
-        offers = tuple(approval(path, each, run.title, {"name": each}, effect) for each in signals)
+        offers = tuple(
+            approval(path, name, run.title, {"name": name, "if_retries": found.run.retries}, effect)
+            for name in signals
+        )
         need = Need("waits", "pipeline", pipeline_id, texts, (), offers, run.title)
         pattern = f"waits pipeline {_VARYING.sub('#', texts[0])}"
         return msgspec.structs.replace(need, pattern=pattern) if offers else None

@@ -34,11 +34,11 @@ async def condition_warnings(
     places: Places,
     condition: Condition,
     known: Collection[str] = (),
-    schedule: str = "",
+    schedules: Collection[str] = (),
 ) -> list[str]:
     """Return warnings about a condition, as far as the user may read.
 
-    The queues in `known`, and `schedule`, count as existing.
+    The queues in `known` and the `schedules` count as existing.
     """
     found: list[str] = []
     with if_permitted():
@@ -47,7 +47,7 @@ async def condition_warnings(
         found += await _beyond_quotas(client, places, condition)
     with if_permitted():
         awaited = (each for each in leaves(condition) if isinstance(each, RunDone))
-        for leaf in (each for each in awaited if each.schedule != schedule):
+        for leaf in (each for each in awaited if each.schedule not in schedules):
             if not (await client.get(places.schedules + b"spec/" + leaf.schedule.encode())).kvs:
                 found.append(f"there is no schedule {leaf.schedule!r} to wait for")
     return found

@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 from typing import Any
 
+from attrs import evolve
+
 from coord.workers.app.catalog import Catalog
 from coord.workers.gates.kind import GateKind
 from coord.workers.gates.store import GateStore
@@ -52,9 +54,18 @@ class ManifestStore:
             Unavailable, MaybeDone: some changes may have been made; applying again makes the rest.
         """
         source = source_name(source)
-        every = await self.reconciler.with_removals(source, definitions, self.kinds, **settings)
+        every = await self.with_removals(source, definitions, **settings)
         await self.reconciler.diff(source, every)
         return await self.reconciler.apply(source, every)
+
+    async def with_removals(
+        self, source: str, definitions: Sequence[Definition[Any]], **settings: Any
+    ) -> list[Definition[Any]]:
+        """Return a source's definitions in the order of applying, followed by its removals."""
+        names = {entry.name for entry in definitions if entry.kind.name == ScheduleKind.name}
+        schedules = evolve(self.schedules, declared_names=frozenset(names))
+        kinds = [schedules if kind is self.schedules else kind for kind in self.kinds]
+        return await self.reconciler.with_removals(source, definitions, kinds, **settings)
 
     async def conflicts(self) -> tuple[Change, ...]:
         """Return the definitions in which a change of the source has met an edit."""

@@ -6,7 +6,7 @@ from the lease and makes the pipeline live.
 """
 
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from datetime import UTC, date, datetime, time
 from functools import partial
 from zoneinfo import ZoneInfo
@@ -115,11 +115,11 @@ async def _existing(site: Site, places: PipelinePlaces, answer: object) -> str:
 
 
 async def check_gates(
-    client: KeyStore, places: Places, pipeline: Pipeline, schedule: str = ""
+    client: KeyStore, places: Places, pipeline: Pipeline, schedules: Collection[str] = ()
 ) -> None:
     """Refuse a valid pipeline that would not work in this space, and warn of doubtful gates.
 
-    `schedule` is the one that is about to be stored with it.
+    `schedules` names the schedules that are about to be stored with it.
 
     Raises:
         Refused: the pipeline is above the format level of the space.
@@ -134,7 +134,7 @@ async def check_gates(
     own = {call.queue for stage in pipeline.stages for call in stage.calls}
     for stage in pipeline.stages:
         for warning in (
-            await condition_warnings(client, places, stage.gate, own, schedule)
+            await condition_warnings(client, places, stage.gate, own, schedules)
             if stage.gate
             else ()
         ):

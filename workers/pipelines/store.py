@@ -262,6 +262,7 @@ class PipelineStore:
         by: str = "",
         *,
         allow_unknown: bool = False,
+        if_retries: int | None = None,
     ) -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends.
 
@@ -273,12 +274,15 @@ class PipelineStore:
             message: a message for people.
             by: who gives it.
             allow_unknown: store it even if no gate waits for it.
+            if_retries: the value of `Run.retries` from before you read the results. If a repair
+                has changed that number since, the signal is rejected. None skips this check.
 
         Raises:
             PipelineEnded: it has already ended.
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: the name is invalid, or no gate of the pipeline has it.
-            Refused: it is an approval, and the earlier stages have not ended; nothing was stored.
+            Refused: it is an approval and the earlier stages have not ended, or `if_retries` does
+                not match. Nothing was stored.
         """
         check_name("signal", name)
         spec = await self.spec(pipeline)
@@ -289,8 +293,8 @@ class PipelineStore:
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         user = await user_of(self.site.client)
         given = SignalRecord(self.site.timer.now_unix_ms(), by, message, user)
-        if name in spec.approvals:
-            await approve(self.site, pipeline, name, given)
+        if name in spec.approvals or if_retries is not None:
+            await approve(self.site, pipeline, name, given, if_retries)
             return
         key = self.places.signal(pipeline, name)
         await self._write_if_running(pipeline, ops.put(key, encode_given(given)))

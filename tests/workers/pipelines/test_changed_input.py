@@ -137,6 +137,46 @@ def test_repaired_items_need_a_new_approval_even_after_a_cancel(has_own_stage):
     assert [word for word in shop.ran if word.isupper()] == ["A", "B"]
 
 
+@pytest.mark.parametrize("condition", [Approval, Signal])
+def test_results_that_were_recomputed_after_the_review_are_not_approved(sales, condition):
+    pipelines = sales.app.pipelines
+    sales.release(approval=condition("release"))
+    sales.send(1, north=10, south=20)
+    sales.kit.advance(hours=4)
+    run_id = sales.last_run.id
+    seen = pipelines.status(run_id).retries
+    sales.send(1, south=120)
+    sales.rerun()
+    with pytest.raises(Refused, match="retried since you looked"):
+        pipelines.signal(run_id, "release", if_retries=seen)
+    sales.kit.run()
+    assert sales.published == []
+    pipelines.signal(run_id, "release", if_retries=pipelines.status(run_id).retries)
+    sales.kit.run()
+    assert sales.published == [(1, 130)]
+
+
+@pytest.mark.parametrize("is_corrected", [False, True])
+def test_approving_an_outdated_day_warns(sales, caplog, is_corrected):
+    sales.release(approval=Approval("release"))
+    sales.send(1, north=10, south=20)
+    sales.kit.advance(hours=4)
+    if is_corrected:
+        sales.send(1, south=120)
+    sales.app.schedules.signal("nightly", "release", due=march(1))
+    assert ("is outdated: partition 2026-03-01/south" in caplog.text) == is_corrected
+
+
+def test_schedules_that_are_declared_together_may_wait_for_each_other(caplog):
+    shop = Shop()
+    for name, upstream in (("report", "load"), ("load", "misspelt")):
+        stage = shop.stage("only", gate=RunDone(upstream))
+        shop.app.periodic("0 3 * * *", Pipeline(name, (stage,)))
+    with Kit(shop.app):
+        assert "no schedule 'misspelt'" in caplog.text
+        assert "no schedule 'load'" not in caplog.text
+
+
 def test_an_approval_needs_its_own_name(sales):
     with pytest.raises(Misuse, match="its own name"):
         sales.release(Signal("go"), Approval("go"))

@@ -32,6 +32,7 @@ from coord.workers.pipelines.job_repair import plan_give_up
 from coord.workers.pipelines.repair import warnings_of
 from coord.workers.pipelines.run import RUN_ENDED, RunState, StageState
 from coord.workers.pipelines.store import PipelineStore, plan_mark_done, plan_open_gate
+from coord.workers.schedules.starting.outdated import why_outdated
 from coord.workers.timetable.times import find_zone, parse_time
 from coord.workers.views.pipeline_text import explanation_json, run_json
 from coord.workers.views.redaction import redacted_pipeline
@@ -85,10 +86,15 @@ class StageResults(msgspec.Struct):
 
 
 class PipelineSignal(Body, frozen=True):
-    """A signal for the gates of a pipeline, with a human-readable message."""
+    """A signal for the gates of a pipeline, with a human-readable message.
+
+    `if_retries` is the `retries` of the pipeline's details from before you read its results. If a
+    repair has changed that number since, the signal is rejected.
+    """
 
     name: str
     message: str = ""
+    if_retries: int | None = None
 
 
 class CancelPipeline(Body, frozen=True):
@@ -139,6 +145,7 @@ class RetriedPipeline(ChangedPipeline, omit_defaults=True):
 
 CancelBody, RetryBody = CancelPipeline, RetryPipeline
 _RUN = {"id": str, "name": str, "state": str}
+_STAGE = {"name": str, "state": str, "needs": list[str]}
 
 
 @operation("GET /pipelines", released=True, answer={"pipelines": [_RUN], "after": str})
@@ -171,12 +178,19 @@ async def list_pipelines(
 @operation(
     "GET /pipelines/{id}/details",
     released="/pipelines/{id}",
-    answer=_RUN | {"stages": [{"name": str, "state": str, "needs": list[str]}]},
+    answer=_RUN | {"retries": int, "outdated_by?": str, "stages": [_STAGE]},
 )
-async def show_pipeline(request: Request, id: Id, brief: bool = False) -> dict[str, Any]:
-    """Return one pipeline: its stages, their dependencies, and what they wait for."""
+async def show_pipeline(
+    request: Request, id: Id, brief: bool = False, outdated: bool = False
+) -> dict[str, Any]:
+    """Return one pipeline: its stages, their dependencies, and what they wait for.
+
+    With `outdated`, the field `outdated_by` says why an unfinished run is outdated, or is empty.
+    """
     pipelines = console_of(request).pipelines
     shown = explanation_json(await pipelines.explain(id, brief=brief))
+    if outdated:
+        shown["outdated_by"] = await why_outdated(pipelines.site, id)
     spec = await pipelines.spec(id)
     needs = {stage.name: list(stage.needs) for stage in spec.stages}
     for stage in shown["stages"]:
@@ -245,7 +259,7 @@ async def signal_pipeline(
     console = console_of(request)
 
     async def send(store: PipelineStore) -> None:
-        await store.signal(id, body.name, body.message, console.user)
+        await store.signal(id, body.name, body.message, console.user, if_retries=body.if_retries)
 
     effect = console.pipelines.places.signal(id, body.name)
     await _change(request, body, idempotency_key, effect, send)

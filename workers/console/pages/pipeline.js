@@ -50,6 +50,12 @@ export async function load({ name, query }) {
   return { ...data, selected, after, page, job };
 }
 
+/** Requested only before an approval, because the check reads the history of all upstream runs. */
+async function outdatedWarning(path) {
+  const { outdated_by: reason } = await get(`${path}/details?brief=true&outdated=true`);
+  return reason ? h("p", { class: "bad" }, `These results are outdated: ${reason}.`) : null;
+}
+
 export function view(data, _route, { refresh, draw }) {
   const at = `/api/v1/pipelines/${data.id}`;
   const reloads = { onDone: refresh, subject: data.title };
@@ -64,13 +70,16 @@ export function view(data, _route, { refresh, draw }) {
           actionButton(
             `Approve ${signal}`,
             `${at}/signals`,
-            { name: signal },
+            { name: signal, if_retries: data.retries },
             {
               question: `Approve ${signal} for ${data.title}?`,
-              details: beforeAndAfter(
-                [[signal, "missing", "approved"]],
-                `Stage ${stage.name} starts when its other conditions are also met.`,
-              ),
+              details: async () => [
+                beforeAndAfter(
+                  [[signal, "missing", "approved"]],
+                  `Stage ${stage.name} starts when its other conditions are also met.`,
+                ),
+                await outdatedWarning(at),
+              ],
               style: "strong",
               ...reloads,
             },

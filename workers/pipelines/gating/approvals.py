@@ -2,6 +2,8 @@
 
 An approval is stored like a signal to one pipeline, so a new run never inherits it. It can be given
 only once all earlier stages have ended, and the transaction that reruns one of them deletes it.
+That transaction also increments `Run.retries`, so this number identifies the results that a person
+has seen.
 """
 
 from collections.abc import Collection
@@ -33,11 +35,13 @@ def unfinished_stages(spec: Pipeline, run: Run, stage: str) -> list[str]:
     return sorted(name for name in covered if run.stages[name].state not in STAGE_ENDED)
 
 
-async def approve(site: Site, pipeline: str, name: str, given: SignalRecord) -> None:
-    """Store an approval for the current results of a pipeline.
+async def approve(
+    site: Site, pipeline: str, name: str, given: SignalRecord, if_retries: int | None = None
+) -> None:
+    """Store an approval, or a signal that serves as one, for the current results of a pipeline.
 
     Raises:
-        Refused: the results are not ready; nothing was stored.
+        Refused: the results are not ready, or `Run.retries` is not `if_retries`; nothing was stored.
         PipelineEnded: the pipeline is not running; nothing was stored.
     """
     places = PipelinePlaces(site.places)
@@ -47,6 +51,11 @@ async def approve(site: Site, pipeline: str, name: str, given: SignalRecord) -> 
         run = decode_run(live.value) if live else None
         if live is None or stored is None or run is None:
             raise PipelineEnded
+        if if_retries not in (None, run.retries):
+            raise Refused(
+                f"{name} was not approved, because {run.title} has been retried since you looked "
+                "at it. Check its current results, and approve again"
+            )
         spec = decode_pipeline(stored.value)
         stage = spec.approvals.get(name)
         unfinished = unfinished_stages(spec, run, stage) if stage else []

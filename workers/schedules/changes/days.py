@@ -29,6 +29,7 @@ from coord.workers.schedules.schedule import encode
 from coord.workers.schedules.starting.firing import ScheduleSnapshot, unchanged
 from coord.workers.schedules.starting.intervals import IntervalRecord
 from coord.workers.schedules.starting.misses import making_up
+from coord.workers.schedules.starting.outdated import warn_if_outdated
 from coord.workers.schedules.starting.stored_form import encode_state
 from coord.workers.timetable.intervals import KEPT_MS, NO_PIPELINE, Cause, Interval, read_fired
 from coord.workers.timetable.times import dues, iso, next_due, unpaused
@@ -60,6 +61,7 @@ async def signal(
     record = SignalRecord(now_unix_ms, by, message, await user_of(context.client))
     if schedule.pipeline and given in schedule.pipeline.approvals:
         pipeline = await _run_to_approve(context, name, due, range(first, last + 1))
+        await warn_if_outdated(site_of(context), pipeline)
         await approve(site_of(context), pipeline, given, record)
         return
     oldest = local_time(max(min(now_unix_ms, first) - KEPT_MS, 0), "UTC").date()

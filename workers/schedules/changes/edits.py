@@ -4,7 +4,7 @@ An edit writes the schedule, its state and an entry in the history in one transa
 """
 
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from typing import cast
 
@@ -189,9 +189,15 @@ class EditContext:
         return msgspec.structs.replace(schedule, job=retry_time.with_time(job, 0))
 
     async def check_storable(
-        self, old: Schedule | None, new: Schedule, warn: Callable[[str], object] | None = None
+        self,
+        old: Schedule | None,
+        new: Schedule,
+        warn: Callable[[str], object] | None = None,
+        declared_names: Collection[str] = (),
     ) -> None:
         """Check a valid schedule against the clock and the cluster; `warn` replaces the log.
+
+        The schedules in `declared_names` count as existing, because they are stored with it.
 
         Raises:
             Misuse: its rule is new, and never due.
@@ -201,7 +207,8 @@ class EditContext:
             self.check_ever_due(_without_gaps(new, keeps_pause=old is not None))
         await FormatLevel(self.client, self.places.space).check(new)
         if new.pipeline is not None:
-            await check_gates(self.client, self.places.space, new.pipeline, new.name)
+            names = {new.name, *declared_names}
+            await check_gates(self.client, self.places.space, new.pipeline, names)
         tell(new.name, await self.warnings(old, new), warn)
 
     async def warnings(self, old: Schedule | None, new: Schedule) -> list[str]:

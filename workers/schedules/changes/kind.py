@@ -44,6 +44,7 @@ class ScheduleKind(Kind[Schedule]):
     untold: ClassVar[frozenset[str]] = frozenset({"gaps"})
     context: EditContext
     catalog: Catalog = Factory(Catalog)
+    declared_names: frozenset[str] = frozenset()  # the schedules that are being stored together
 
     def definition(
         self, schedule: Schedule, stated: Collection[str], **settings: Any
@@ -159,7 +160,7 @@ class ScheduleKind(Kind[Schedule]):
     ) -> Move:
         """See Kind."""
         if new is not None:
-            await self.context.check_storable(old, new)
+            await self.context.check_storable(old, new, declared_names=self.declared_names)
             tell(name, (await self.context.reschedule(old, new)).warnings, None)
         return await self.context.prepare(
             name, EditAuthor("set" if new else "remove", by, why, is_declared=True), old, new

@@ -5,6 +5,7 @@ opened, or is itself outdated. Nothing is stored for this; it follows from the r
 openings and of the inputs.
 """
 
+import logging
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias
 
@@ -22,6 +23,7 @@ from coord.workers.gates.run_states import due_of
 from coord.workers.gates.windows import Opening, decode_opening, opening_key
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.gating.legacy_counts import has_further_success
@@ -36,6 +38,8 @@ from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.starting.intervals import IntervalRecord
 from coord.workers.timetable.intervals import NO_PIPELINE, Fired, last_runs, read_fired
 from coord.workers.timetable.times import interval_start
+
+log = logging.getLogger("coord.workers")
 
 WHOLE_RUN = ""  # in place of a stage's name
 
@@ -113,9 +117,35 @@ async def with_outdated(
         stale = await search.stale_stages(
             schedule.name, record.due_unix_ms, record.state, record.id
         )
-        reason = next((staleness.reason for staleness in stale.values()), "")
-        found.append(evolve(record, outdated_by=reason))
+        found.append(evolve(record, outdated_by=_first_reason(stale)))
     return found
+
+
+async def why_outdated(site: Site, pipeline: str) -> str:
+    """Return why an unfinished run is outdated; "" if it is not, or the user's role cannot tell."""
+    with if_permitted():
+        kv = only(await site.client.get(PipelinePlaces(site.places).run(pipeline)))
+        run = decode_run(kv.value) if kv else None
+        if run and run.info and run.schedule:
+            search = OutdatedSearch(site)
+            due_unix_ms = run.info.due_unix_ms
+            stale = await search.stale_stages(run.schedule, due_unix_ms, "running", pipeline)
+            return _first_reason(stale)
+    return ""
+
+
+async def warn_if_outdated(site: Site, pipeline: str) -> None:
+    """Tell somebody who inspects or approves an unfinished run that its input has changed."""
+    if reason := await why_outdated(site, pipeline):
+        log.warning(
+            "pipeline %s is outdated: %s. `coord doctor` shows how to recompute it",
+            pipeline,
+            reason,
+        )
+
+
+def _first_reason(stale: Mapping[str, Staleness]) -> str:
+    return next((staleness.reason for staleness in stale.values()), "")
 
 
 class OutdatedSearch:

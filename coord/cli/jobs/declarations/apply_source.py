@@ -109,7 +109,7 @@ async def _compared(
     **settings: Any,
 ) -> Source:
     name = source_name(name)
-    every = await store.reconciler.with_removals(name, declared, store.kinds, **settings)
+    every = await store.with_removals(name, declared, **settings)
     every = [each for each in every if prune or each.value is not None]
     changes = []
     for each in every:

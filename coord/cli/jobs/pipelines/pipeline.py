@@ -29,6 +29,7 @@ from coord.workers.pipelines.store import (
     plan_mark_done,
     plan_open_gate,
 )
+from coord.workers.schedules.starting.outdated import warn_if_outdated
 from coord.workers.timetable.times import find_zone, parse_time
 from coord.workers.views.pipeline_text import (
     COLUMNS,
@@ -179,17 +180,35 @@ async def explain(store: JobStore, form: Format, job: JobId) -> None:
     default=True,
     help="Refuse a signal that no gate of the pipeline has; this is the default.",
 )
+@click.option(
+    "--if-retries",
+    type=click.IntRange(0),
+    metavar="N",
+    help="Reject the signal unless `retries` in `coord pipeline show -w json` is still N.",
+)
 @with_job_store
 async def signal(
-    store: JobStore, id_: str, name: str, message: str, by: str, only_known: bool
+    store: JobStore,
+    id_: str,
+    name: str,
+    message: str,
+    by: str,
+    only_known: bool,
+    if_retries: int | None,
 ) -> None:
-    """Send the signal NAME to the gates of a pipeline. It remains set.
+    """Send a signal or an approval to a pipeline.
+
+    A signal remains set until the pipeline ends. An approval is accepted only when the earlier
+    stages have ended, and must be given again if a repair recomputes their results.
 
     \b
     Example:
         coord pipeline signal ID release --message "tested by ann"
     """
-    await _pipelines(store).signal(id_, name, message, by, allow_unknown=not only_known)
+    await warn_if_outdated(store.site, id_)
+    await _pipelines(store).signal(
+        id_, name, message, by, allow_unknown=not only_known, if_retries=if_retries
+    )
     click.echo(f"signal {name} is set")
 
 

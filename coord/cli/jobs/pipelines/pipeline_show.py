@@ -19,6 +19,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.progress import PipelineProgress
 from coord.workers.pipelines.run import RUN_ENDED, Run, RunState
 from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.starting.outdated import warn_if_outdated
 from coord.workers.views.pipeline_text import explanation_json, run_json
 
 LINES_APART_S = 1.0
@@ -53,6 +54,7 @@ async def show(store: JobStore, form: Format, id_: str, watch: bool) -> None:
         return found.run
 
     run = await show_now()
+    await warn_if_outdated(store.site, id_)
     if not watch:
         return
     async with PipelineProgress(store.client, store.places, id_) as progress:
