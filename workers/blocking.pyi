@@ -359,6 +359,7 @@ class PipelineStore:
         by: str = ...,
         *,
         allow_unknown: bool = ...,
+        if_retries: int | None = ...,
     ) -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends."""
     def plan_retry(
