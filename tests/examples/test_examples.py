@@ -140,7 +140,7 @@ again Cron(line='0 7 * * MON-FRI', zone='Europe/Berlin') {'who': 'ann'}
 """,
     "22_batch_pipeline.py": """\
 5 of 5+ done, 100 %
-yes stage add has ended well
+yes stage add has succeeded
 no  signal go was given
 done ['published 30']
 """,

@@ -1,4 +1,4 @@
-"""Gates: named conditions that keep queues closed; this module has the public names.
+"""Gates: named conditions that keep a queue closed until they are true.
 
     from coord.workers.gates import AllOf, Gate, GateStore, QueueSize, Signal
 

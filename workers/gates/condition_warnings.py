@@ -1,4 +1,4 @@
-"""Finds what may keep a valid condition false for ever, or make it true by mistake.
+"""Warns about valid conditions that may never become true, or may be true by mistake.
 
 These are warnings and no refusals, because a queue, a worker or a schedule may still be to come.
 """

@@ -1,4 +1,4 @@
-"""Tells those who wait for conditions when to read them again, with watches that they share.
+"""Uses shared watches to tell gates and stages when to reevaluate their conditions.
 
 There is one watch for each set of prefixes, however many wait for it. It counts their keys, so a
 waiter is woken only when the count crosses the number that it waits for. A busy queue thus costs

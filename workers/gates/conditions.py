@@ -45,7 +45,7 @@ class Ended(msgspec.Struct, frozen=True, tag="ended", forbid_unknown_fields=True
 
 
 class Size(msgspec.Struct, frozen=True, tag="size", forbid_unknown_fields=True):
-    """At least so many jobs of a stage of this pipeline have ended; with `well`, succeeded."""
+    """At least `at_least` jobs of a stage have ended. With `well`, only successes count."""
 
     stage: str
     at_least: int
@@ -53,11 +53,11 @@ class Size(msgspec.Struct, frozen=True, tag="size", forbid_unknown_fields=True):
 
 
 class QueueSize(msgspec.Struct, frozen=True, tag="queue", forbid_unknown_fields=True):
-    """At least so many jobs of a queue are in a place.
+    """A queue has at least `at_least` jobs in the state `place`.
 
-    "ready" counts every job that waits for its turn, including parked ones; "claimable" leaves the
-    parked ones out, except for a gate of that queue, which itself keeps them parked.
-    The other places are the states of jobs. In a run, "done" and "dead" count the run's own
+    "ready" counts all jobs that are waiting to run, including parked jobs. "claimable" excludes
+    parked jobs, except in the queue's own gate, because that gate keeps them parked. The other
+    values are ordinary job states. In a run, "done" and "dead" count the run's own
     partitions if the queue has partitions. Otherwise a scheduled run, like a gate that rearms,
     counts the jobs that have succeeded or died since the last opening.
     """
@@ -93,7 +93,11 @@ class Drained(msgspec.Struct, frozen=True, tag="drained", forbid_unknown_fields=
 
 
 class NoneDead(msgspec.Struct, frozen=True, tag="none_dead", forbid_unknown_fields=True):
-    """A queue has no dead job; in a run or a gate that rearms, none since the last opening."""
+    """A queue has no dead jobs.
+
+    In a run, only the run's own partitions count if the queue has partitions. Otherwise a scheduled
+    run, like a gate that rearms, counts only the jobs that have died since the last opening.
+    """
 
     queue: str
 
@@ -106,7 +110,7 @@ class Arrived(
     Attributes:
         queue: the queue.
         function: the name of its function.
-        unique: its unique key as stored, which then decides alone; see `arrival_of`.
+        unique: the job's stored unique key. If set, `function` is ignored; see `arrival_of`.
     """
 
     queue: str
@@ -117,17 +121,17 @@ class Arrived(
 class RunDone(
     msgspec.Struct, frozen=True, tag="run", omit_defaults=True, forbid_unknown_fields=True
 ):
-    """The runs of a schedule that the waiting run covers have succeeded.
+    """The matching runs of an upstream schedule have succeeded.
 
-    These are its due times within the interval of the waiting run, or without any, the last one
-    before. Between two schedules with one run a day, it is that of the same day.
+    An upstream run matches if it is scheduled within this run's interval. If there is none, the
+    most recent earlier run matches. If both schedules run once a day, the same day's run matches.
 
     Attributes:
-        schedule: its name. For the own schedule, it means the previous due time.
-        stage: the only stage of its pipeline that must have succeeded or been skipped; "" for all.
-        if_failed: whether the stage waits for a repair of a run that has failed, or fails too.
-        same_day: False waits for no run that is due after the own one, as a report in the morning
-            does for last night's load.
+        schedule: the upstream schedule. Use this schedule's own name to wait for its previous run.
+        stage: wait only until this stage has succeeded or been skipped; "" for the whole run.
+        if_failed: whether to wait for the repair of a failed upstream run, or to fail too.
+        same_day: False ignores upstream runs scheduled after this run, so that a morning report
+            waits for last night's load.
     """
 
     schedule: str
@@ -146,9 +150,9 @@ class PipelineDone(
             once none of that name is running. With `well`, an earlier one that failed must first
             be repaired, acknowledged or removed, unless it ended longer ago than `within`.
         well: whether it must have succeeded.
-        within: it counts only for so long after its end; 0 for as long as it is stored. If both
-            pipelines have schedules, it counts back from the due time of the waiting one, and
-            means one run, for which no other stands in. `RunDone` awaits all that a run covers.
+        within: how long a pipeline counts after it has ended; 0 for as long as it is stored. If
+            both pipelines are scheduled, this period is measured back from the waiting run's due
+            time, and selects one specific run. To wait for all runs in an interval, use `RunDone`.
     """
 
     pipeline: str
@@ -173,7 +177,7 @@ JobThere = JobExists  # its former name
 
 
 class Signal(msgspec.Struct, frozen=True, tag="signal", forbid_unknown_fields=True):
-    """The signal of this name was given."""
+    """The signal with this name has been sent."""
 
     name: str
 
@@ -209,7 +213,7 @@ class Time(msgspec.Struct, frozen=True, tag="time", forbid_unknown_fields=True):
 
 
 class RunTime(msgspec.Struct, frozen=True, tag="run_time", forbid_unknown_fields=True):
-    """A time has come that counts from the due time of the pipeline's run.
+    """A time relative to the run's due time has been reached.
 
     It is replaced by a `Time` when the pipeline starts.
 
@@ -248,7 +252,7 @@ def condition_text(condition: Condition) -> str:  # noqa: C901 - one case for ea
     """Return a condition as text."""
     match condition:
         case Ended(stage):
-            return f"stage {stage} has ended well"
+            return f"stage {stage} has succeeded"
         case Size(stage, at_least, well):
             return f"at least {at_least} jobs of stage {stage} ended{' well' if well else ''}"
         case QueueSize(queue, at_least, place):

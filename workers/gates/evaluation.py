@@ -321,7 +321,7 @@ class GateExplanation(msgspec.Struct, frozen=True):
     def _next_change(self) -> str:
         """Return what the condition, which follows, means for the present state."""
         if self.state.has_failed:
-            return "`coord gate open` opens it, and `coord gate shut` lets it wait anew until"
+            return "`coord gate open` opens it, and `coord gate shut` lets it wait again until"
         if self.state.first:
             return f"it opens when {', '.join(self.state.first)} has succeeded; it has waited until"
         if not self.state.is_open:

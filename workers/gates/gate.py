@@ -57,7 +57,7 @@ class Gate(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             closed, such as retries, wait for the next batch. Otherwise they pass.
         admit_late: with "empty", jobs that arrive while the gate is open join the batch, and its
             signals last until it closes. Otherwise they wait for the next batch.
-        timeout: with "never", the gate fails if it has been shut for so long; 0 for no limit.
+        timeout: with "never", the gate fails if it stays closed for this long; 0 for no limit.
     """
 
     name: str
@@ -90,8 +90,8 @@ class GateState(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         batch_revision: the jobs that were in line at this revision are released, and no others,
             whether the gate is open or not. 0 if an open gate lets every job pass.
         first: the jobs that it has waited for, which pass alone; it opens once they have succeeded.
-        has_failed: whether its timeout is over, or an awaited job has vanished. It then stays shut
-            until a user opens it, or lets it wait anew by closing or redefining it.
+        has_failed: whether it has timed out, or an awaited job was deleted. It then stays closed
+            until a user opens it, or restarts the wait by closing or redefining it.
         is_split: whether it has opened for a part of a call of `enqueue_many` that waits for room.
             The rest belongs to the same batch, and is released without the condition.
         is_prepared: whether the jobs that come `first` have succeeded, and the batch is to come.

@@ -1,4 +1,4 @@
-"""Says whether the runs that a `RunDone` waits for make it hold, and names them. No I/O."""
+"""Evaluates a `RunDone` condition from the states of the upstream runs. No I/O."""
 
 from collections.abc import Sequence
 
@@ -52,7 +52,7 @@ def _text(leaf: RunDone, own: RunInfo, run: AwaitedRun) -> str:
     if run.run is None:
         way_out = "backfill it, or mark it as done"
         why = {
-            "missing": f", which was left out; {way_out}",
+            "missing": f", which was skipped; {way_out}",
             "early": f", when it did not exist; {way_out}",
             "unknown": f" in its history any more; {way_out}",
         }

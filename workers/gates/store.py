@@ -82,12 +82,12 @@ class GateStore:
     async def set(self, gate: Gate, by: str = "", *, keep: bool | None = None) -> None:
         """Define or redefine a gate. Programs can call this at every start.
 
-        A program changes only what it has changed since its last call, so approvals and the edits
-        of people stay. Another condition or queue closes the gate and deletes its signals.
+        Only the fields that differ from the program's last call are updated, so signals and manual
+        edits are preserved. A new condition or queue closes the gate and deletes its signals.
 
         Args:
             gate: the definition.
-            by: the person who defines it. That replaces the whole definition, as False does below.
+            by: the person who defines it. If set, the call behaves as with `keep=False`.
             keep: True keeps the signals that a new condition still names, and also the state if
                 the condition is unchanged. False replaces the definition, closes the gate and
                 deletes its signals, unless it is unchanged and in the middle of a batch.
@@ -196,7 +196,7 @@ class GateStore:
 
     @recorded("gate", is_rare=True)
     async def shut(self, name: str, by: str = "") -> None:
-        """Close a gate; if its condition holds, it may open again at once.
+        """Close a gate; if its condition holds, it may reopen immediately.
 
         Raises:
             UnknownGate: there is no such gate.
@@ -225,11 +225,11 @@ class GateStore:
 
         Args:
             name: the name of the gate.
-            timeout: how long to wait at most; None for any time.
+            timeout: how long to wait at most; None for no limit.
 
         Raises:
             TimeoutError: the gate is still closed.
-            GateFailed: the gate's own timeout is over.
+            GateFailed: the gate's own timeout has expired.
             UnknownGate: there is no such gate, or it was deleted.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)

@@ -1,8 +1,8 @@
-"""Pipelines: stages of jobs that wait for each other; this module has the public names.
+"""Pipelines: stages of jobs that run in dependency order.
 
     from coord.workers.pipelines import Collect, ForEach, Pipeline, PipelineStore, Stage
 
-Names are imported on first use, because a worker needs only few of them.
+Names are imported on first use, because a worker needs only a few of them.
 
 spec, checks             the definition of a pipeline, and its validation
 run, keys                its stored progress

@@ -227,7 +227,7 @@ def _check_when(stage: Stage, pipeline: Pipeline) -> None:
     if not stage.awaits:
         raise _wrong(f"{what} waits for no stage: name one in `after`")
     if stage.skip_if != "any":
-        raise _wrong(f"{what} runs whether other stages are skipped or not: leave out skip_if")
+        raise _wrong(f"{what} runs whether other stages are skipped or not: remove skip_if")
     if stage.feeds:
         raise _wrong(f"{what} cannot feed other stages")
     gate = () if stage.gate is None else tuple(leaves(stage.gate))

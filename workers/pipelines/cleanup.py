@@ -1,4 +1,4 @@
-"""Deletes pipelines some time after their end, and what a stage has left before it runs anew.
+"""Deletes expired pipelines, and the old results of a stage before it restarts.
 
 One transaction deletes the pipeline itself, which is then unknown. The data of its jobs can be
 large, and is deleted in slices, because a large delete blocks all other requests. The entry that

@@ -1,4 +1,4 @@
-"""Fits another definition of a pipeline to a run that has begun. No I/O.
+"""Applies a changed pipeline definition to a run that has already started. No I/O.
 
 Finished work stays finished, whichever stages are added, renamed or removed. A stage that has some
 keeps the jobs with which it has begun, unless the request asks to run it anew.

@@ -201,7 +201,7 @@ class PipelineExplanation(msgspec.Struct, frozen=True):
         ended = sum(stage.run.state in STAGE_ENDED_WELL for stage in self.stages)
         state = self.run.state.value
         yield f"pipeline {self.id} ({self.run.name}) is {state}: " + (
-            f"{ended} of {len(self.stages)} stages have ended well"
+            f"{ended} of {len(self.stages)} stages have succeeded"
         )
         if self.run.user:
             yield f"started by user {self.run.user}"
@@ -216,7 +216,7 @@ class PipelineExplanation(msgspec.Struct, frozen=True):
         for stage in self.stages:
             yield from stage.lines()
             for signal in stage.signals:
-                yield f"  give it by: coord pipeline signal {self.id} {signal}"
+                yield f"  to send it: coord pipeline signal {self.id} {signal}"
 
     @property
     def waits_for(self) -> str:

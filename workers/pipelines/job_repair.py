@@ -81,7 +81,7 @@ async def retry_job(site: Site, found: JobStatus, noted: tuple[TxnOp, ...]) -> b
                 f"job {found.id} stays dead, because its pipeline is stopping ({cause}); once that "
                 f"has ended, `coord pipeline retry {pipeline}` continues it"
             ) from None
-        log.warning("job %s runs again, but its pipeline does not go on: %s", found.id, error)
+        log.warning("job %s runs again, but its pipeline does not continue: %s", found.id, error)
         return None
     at, beside = retry.after.stages[stage], Move((), noted)
     if at.state is StageState.OPEN:  # otherwise the steward puts it back, once its input is there
@@ -235,7 +235,7 @@ async def _going_on(
         except PipelineRuns:
             raise
         except Refused as error:  # no retry could leave out this job, so it is still given up
-            remarks.append(f"the pipeline does not go on yet: {error}")
+            remarks.append(f"the pipeline cannot continue yet: {error}")
     (stored,) = await read_keys(site.client, [PipelinePlaces(site.places).spec(pipeline)])
     if spec := retry.spec if retry else stored and decode_pipeline(stored.value):
         remarks += await missing_inputs(site, pipeline, spec, run, stage)

@@ -1,4 +1,4 @@
-"""Checks what the later stages get if a pipeline does without the result of a stage."""
+"""Checks whether later stages can run without the result of a skipped job or stage."""
 
 from typing import Any
 
@@ -40,7 +40,7 @@ async def missing_inputs(
                 raise Refused(
                     f"stage {taker.name} needs the result of stage {stage}, because argument "
                     f"{arg!r} of {name} cannot be None. Release a {name} that accepts None, or "
-                    f"first do without that stage too: `coord pipeline mark-done {pipeline} "
+                    f"first skip that stage too: `coord pipeline mark-done {pipeline} "
                     f"{taker.name} --reason TEXT`. Nothing was done"
                 )
     return [f"stage {it.name}: its argument {arg!r} will be None" for it, arg in takers]

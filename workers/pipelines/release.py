@@ -242,7 +242,7 @@ def _size_bytes(plain: object) -> int:
 def _too_much_to_collect() -> Exception:
     detail = (
         f"it collects more than the {VALUE_BYTES_MAX} bytes or {COLLECTED_MAX} items that a job "
-        "can take; start it anew with id_arg instead of arg and failures_arg, and let the job read "
+        "can take; restart it with id_arg instead of arg and failures_arg, and let the job read "
         "app.pipelines.results(id, stage) or .failures(id, stage) page by page"
     )
     return error_from(ErrorCode.VALUE_TOO_LARGE, detail)

@@ -1,4 +1,4 @@
-"""Recognises the stages that another definition of a pipeline has under new names. No I/O.
+"""Detects stages that were renamed between two definitions of a pipeline. No I/O.
 
 The results of a stage are stored under its name, so a run keeps the names with which it has begun.
 """

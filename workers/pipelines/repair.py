@@ -1,4 +1,4 @@
-"""Carries out a prepared retry for a program, and keeps the runs of a schedule apart."""
+"""Commits a prepared retry, and enforces the schedule's overlap policy."""
 
 import logging
 from collections.abc import Iterable
@@ -135,7 +135,7 @@ async def _warn_of_unique_keys(site: Site, retry: PreparedRetry) -> None:
     for stage in sorted(holding):
         log.warning(
             "stage %s: spawned jobs of its last run hold unique keys; "
-            "they do not run anew before their windows end",
+            "they cannot run again before their windows end",
             stage,
         )
 

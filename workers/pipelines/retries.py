@@ -104,7 +104,7 @@ class PreparedRetry:
         count = self.done.get(step.stage, 0) if step.action == "redo" else 0
         if not count or self.spec.stage(step.stage).when in ("failure", "always"):
             return ""
-        return f"it runs anew, and repeats {count} finished job{'s' * (count > 1)}, because "
+        return f"it restarts, and repeats {count} finished job{'s' * (count > 1)}, because "
 
     @property
     def is_live(self) -> bool:

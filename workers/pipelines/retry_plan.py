@@ -38,7 +38,7 @@ _EFFECTS = {
     "continue": "runs its failed and stopped jobs",
     "extend": "gets jobs for the repaired items",
     "start": "starts",
-    "redo": "runs anew, with all its jobs",
+    "redo": "restarts, with all its jobs",
 }
 _REACTING = ("failure", "always")  # stages that are there for how others end
 
@@ -257,7 +257,7 @@ def _nothing_to_retry(run: Run, request: RetryRequest) -> Refused:
         return NothingToRetry()
     return NothingToRetry(
         f"nothing to retry: no job of stage {request.stage} has failed; --again "
-        "(again=True) runs it anew, with all stages that follow from it"
+        "(again=True) restarts it and all stages that depend on it"
     )
 
 
@@ -350,13 +350,13 @@ def _kept(stage: Stage, at: StageRun, changes: _Changes, left: Leftovers) -> Sta
         )
         return StageRetry(name, "keep", why)
     count = left.failures.get(name) if at.state is StageState.DONE else 0
-    why = f"{count} of its jobs have failed and stay so; --stage {name} retries them"
+    why = f"{count} of its jobs have failed and are not retried; --stage {name} retries them"
     return StageRetry(name, "keep", why if count else "")
 
 
 def _continued(name: str, left: Leftovers) -> StageRetry:
     count = len(left.lost.get(name, ()))
-    why = f"{count} of its jobs have lost their journals and begin anew, {WITH_NEW_KEYS}"
+    why = f"{count} of its jobs have lost their journals and restart, {WITH_NEW_KEYS}"
     return StageRetry(name, "continue", why if count else "")
 
 
@@ -373,7 +373,7 @@ def _repeats_steps(
         "(removed=[])."
     )
     return Refused(
-        f"stage {name} would have to run anew, because {anew[name]}{root}, and its durable "
+        f"stage {name} would have to restart, because {anew[name]}{root}, and its durable "
         f"functions would repeat their recorded steps, {WITH_NEW_KEYS}."
         f"{safe if is_avoidable else ''} If repeating them is safe, ask for it with "
         f"--stage {first} --again (again=True)"
@@ -550,5 +550,5 @@ def _check_feeds(spec: Pipeline, opened: Collection[str], anew: Collection[str])
         if each.name not in anew and (shared := cleared.intersection(each.feeds)):
             raise Refused(
                 f"stage {min(shared)} would lose the jobs that {each.name} added to it: run again "
-                "from a stage before all that feed it, or start the pipeline anew"
+                "from a stage before all that feed it, or start a new pipeline"
             )

@@ -40,7 +40,7 @@ class StageState(Enum):
     FAILED = "failed"  #: ended because a job failed
     CANCELLED = "cancelled"  #: the pipeline was stopped, or a failure has held it back
     SKIPPED = "skipped"  #: it was not needed: see `Skip`, `Stage.skip_if` and `Stage.when`
-    CLEARING = "clearing"  #: it is to run anew, and its earlier results are being deleted
+    CLEARING = "clearing"  #: it is restarting, and its earlier results are being deleted
 
     __hash__ = object.__hash__  # Enum's own is slow, and each step looks up every stage's state
 

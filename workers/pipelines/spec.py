@@ -201,7 +201,7 @@ class Collect(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
 
 
 class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True, dict=True):
-    """Some jobs that wait for the same conditions.
+    """A set of jobs that wait for the same conditions.
 
     Attributes:
         name: its name, unique in the pipeline.
@@ -218,14 +218,14 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         id_arg: the name of an argument that gives each listed or collecting job the pipeline's id.
         when: how the stages that it waits for must end. "success": all succeed. "failure": one of
             them fails or is stopped by a failure; otherwise this stage is skipped. "ended": in any
-            way. "always": likewise, and it is a clean-up, which only a hard cancel stops. Failures
+            way. "always": the same, for a cleanup stage, which only a hard cancel stops. Failures
             of other stages stop none of the last three.
         inputs: further arguments for each of its jobs. The name of a stage stands for the result of
             its only job, or None if it has none; a tuple of names for the list of all results.
         skip_if: how many of the stages that it waits for must be skipped for it to be skipped too.
-        gate_timeout: how long it may wait for its gate once those stages have ended; 0 for ever.
+        gate_timeout: how long it may wait for its gate once those stages end; 0 for no limit.
         on_timeout: whether it then fails or is skipped.
-        removes: the stages whose output its jobs delete, which a retry must then make again. A
+        removes: the stages whose output its jobs delete, so that a retry can recreate it. A
             retry does not guess this for a stage with when="always"; () says that there is none.
         partition_days_ago: its gate waits for the partitions of this many days before the run's
             own days. Use 1 for a morning run on yesterday's data.
@@ -316,12 +316,12 @@ class Pipeline(
     """A pipeline.
 
     Attributes:
-        name: a name for people; several runs may have the same.
+        name: a display name, which does not have to be unique.
         stages: its stages, in any order.
         keep: how long its data and results are stored after its end.
         fail_fast: whether the first failure stops all jobs. With False, a failure holds back only
             the stages that depend on it, and all other jobs run to their end.
-        timeout: the run fails if it has not ended so long after its start or retry; 0 for never.
+        timeout: how long the run may take from its start or last retry; 0 for no limit.
     """
 
     name: str

@@ -99,7 +99,7 @@ class StageJobs:
         if gone:
             raise JobsGone(
                 f"{len(gone)} jobs are no longer stored, {gone[0]} among them; "
-                "`coord pipeline give-up` goes on without such a job"
+                "`coord pipeline give-up` skips such a job"
             )
 
     async def _ending(self, name: str, found: JobStatus | None, cause: str) -> Move:
@@ -154,7 +154,7 @@ class StageJobs:
         if job.is_durable and job.unique and keys.setdefault(job.unique, job_id) != job_id:
             raise NotReplayable(
                 f"jobs {keys[job.unique]} and {job_id} have the same unique key; retry one with "
-                "`coord job retry`, or go on without it by `coord pipeline give-up`"
+                "`coord job retry`, or skip it with `coord pipeline give-up`"
             )
         move = await reviving(self.site, job_id, kv, job, self.changes)
         if job.is_durable and self.children is not None:

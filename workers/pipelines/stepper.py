@@ -244,7 +244,7 @@ class Stepper:
 
     async def _end_jobs(self, at: _At, facts: Facts) -> None:
         asked = self._asked.setdefault(at.id, set())
-        cause = at.run.cause or "a repair runs its stage anew"
+        cause = at.run.cause or "a repair is restarting its stage"
         for name in stopped_stages(at.run, facts):
             jobs = sorted(facts.tally(name).open - asked)
             if jobs:

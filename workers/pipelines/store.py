@@ -157,7 +157,7 @@ class PipelineStore:
         """Return the ids and progress of pipelines, oldest first.
 
         Args:
-            ended: return those that have ended, instead of the living ones.
+            ended: return those that have ended, instead of unfinished ones.
             limit: maximum number of pipelines.
             after: the id to continue after.
             newest_first: return them in the opposite order.
@@ -189,7 +189,7 @@ class PipelineStore:
 
         Args:
             pipeline: the id of the pipeline.
-            timeout: how long to wait at most; None for any time.
+            timeout: how long to wait at most; None for no limit.
 
         Raises:
             TimeoutError: the pipeline has not ended; it continues.
@@ -235,9 +235,9 @@ class PipelineStore:
     async def cancel(self, pipeline: str, reason: str = "", *, hard: bool = False) -> None:
         """Request the cancellation of a pipeline.
 
-        No job of it begins that a worker claims from now on. Workers drop those that they have
-        claimed ahead as soon as their watch reports the cancel, and ask running ones to end.
-        Stages with when="always" are spared, and run once the others have stopped.
+        Jobs that are claimed after this call never start. As soon as workers learn of the
+        cancellation, they drop prefetched jobs and ask running jobs to stop. Stages with
+        when="always" still run, after the other stages have stopped.
 
         Args:
             pipeline: the id of the pipeline.
@@ -333,33 +333,33 @@ class PipelineStore:
         removed: Collection[str] | None = None,
         definition: Pipeline | None = None,
     ) -> None:
-        """Run the failed jobs of a pipeline again, and whatever has taken their data.
+        """Retry a pipeline's failed jobs, and rerun the stages that used their data.
 
-        They get the current options of their functions. Other branches may still be running. The
-        run of a schedule takes its current definition, also if it only waits; finished work stays.
-        If that schedule is paused or removed, a warning and `plan_retry` say so.
+        Retried jobs get the current options of their functions. Other branches may still be
+        running. A scheduled run, even a waiting one, switches to the schedule's current definition
+        and keeps its completed work. coord warns if that schedule is paused or was removed.
 
         Args:
             pipeline: the id of the pipeline.
             stage: the first stage to retry, which may be a completed one whose failures were
                 ignored; "" for all stages that did not succeed.
-            again: delete the results of `stage` and of all stages that follow from it, and run them
-                anew with all their jobs. A warning is logged if unique keys would drop spawns.
-                Without `stage`, it only lets durable jobs begin anew whose journals 0.4.0 deleted.
-                Steps that are repeated get new values of `flow.key`.
-            overlap: continue even beside another run of its schedule.
-            removed: the stages whose output clean-ups have deleted, beside those in `removes`; they
-                run anew if they may be needed. An empty list says that nothing deleted is needed.
-                That overrides `removes` too, unless a stage with when="always" and without
-                `removes` has run.
-            definition: replaces the stored one. Stages whose functions or arguments differ run
-                anew, with all that follows them.
+            again: discard the results of `stage` and all stages that depend on it, and rerun all
+                their jobs. A warning is logged if unique keys would suppress spawned jobs.
+                Without `stage`, this only restarts durable jobs whose journals 0.4.0 deleted.
+                Repeated steps get new values of `flow.key`.
+            overlap: retry even if the schedule has another unfinished run.
+            removed: stages whose output was deleted by cleanup, in addition to those in `removes`.
+                They restart if their output may be needed. An empty list means that no deleted
+                output is needed. That also overrides `removes`, unless a stage with when="always"
+                and no `removes` has run.
+            definition: replaces the stored definition. Stages whose functions or arguments differ
+                restart, and so do all later stages.
 
         Raises:
             PipelineRuns: it is stopping, or is running without a failure or a new definition.
             NotEnded: another run of its schedule, which forbids overlap, has not ended.
             NothingToRetry: all jobs in question have succeeded.
-            Refused: the result could be wrong; the message names the stage and the way out.
+            Refused: the result could be wrong; the message names the stage and what to do.
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: there is no such stage, or the definition is invalid.
         """
@@ -376,17 +376,17 @@ class PipelineStore:
         by: str = "",
         removed: Collection[str] | None = None,
     ) -> None:
-        """Let a stage count as done although it has failed or not run; those after it go on.
+        """Mark a failed or waiting stage as done, so that later stages can run.
 
         Args:
             pipeline: the id of the pipeline.
-            stage: a stage that has failed, was held back, or is waiting. Its failed jobs stay so.
+            stage: a failed, blocked or waiting stage. Its failed jobs are not retried.
             reason: why, for people; it is stored with the stage.
             by: who decides it; by default, the user of the cluster.
             removed: as for `retry`.
 
         Raises:
-            Refused: the stage is running or has succeeded, a later one cannot do without its
+            Refused: the stage is running or has succeeded, a later stage needs its
                 result or would get an empty list, or as for `retry`; nothing was done.
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: there is no such stage, or no reason.
@@ -430,10 +430,10 @@ class PipelineStore:
 
     @recorded("job", "give up", is_rare=True)
     async def give_up(self, job: JobId | str, reason: str, *, by: str = "") -> None:
-        """Let a pipeline do without a failed job, which is deleted and has no result.
+        """Delete a failed job, and continue its pipeline without the job's result.
 
-        If it was the last failed job of a failed stage, the stages behind that run. `Run.lacks`
-        names the job. A warning says if the pipeline needs a `retry` to go on, as after a cancel.
+        If the stage has no other failed jobs, later stages start. `Run.lacks` lists the job.
+        A warning is logged if the pipeline still needs a `retry`, for example after a cancellation.
 
         Args:
             job: the id of the job, which may have been deleted before.
@@ -442,7 +442,7 @@ class PipelineStore:
 
         Raises:
             Refused: no pipeline has such a failed job, its run was replaced or is stopping, or a
-                later stage cannot do without its result; nothing was done.
+                later stage needs its result; nothing was done.
             Misuse: there is no reason.
         """
         said = await decision(self.site, "given up", reason, by)

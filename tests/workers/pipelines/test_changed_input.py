@@ -5,6 +5,7 @@ import pytest
 from coord.errors import Misuse, Refused
 from coord.workers import (
     AllOf,
+    App,
     Approval,
     Context,
     ForEach,
@@ -168,11 +169,15 @@ def test_approving_an_outdated_day_warns(sales, caplog, is_corrected):
 
 
 def test_schedules_that_are_declared_together_may_wait_for_each_other(caplog):
-    shop = Shop()
+    app = App()
+
+    @app.job(name="step")
+    def step() -> None: ...
+
     for name, upstream in (("report", "load"), ("load", "misspelt")):
-        stage = shop.stage("only", gate=RunDone(upstream))
-        shop.app.periodic("0 3 * * *", Pipeline(name, (stage,)))
-    with Kit(shop.app):
+        stage = Stage("only", listed(step.call()), gate=RunDone(upstream))
+        app.periodic("0 3 * * *", Pipeline(name, (stage,)))
+    with Kit(app):
         assert "no schedule 'misspelt'" in caplog.text
         assert "no schedule 'load'" not in caplog.text
 

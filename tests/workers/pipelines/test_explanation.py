@@ -51,7 +51,7 @@ async def test_each_stage_tells_its_jobs_or_what_it_waits_for() -> None:
         await world.store.signal(made, "go", "tested", by="ann")
         await settle()
         assert list((await world.store.explain(made)).lines()) == [
-            f"pipeline {made} (nightly) is running: 0 of 2 stages have ended well",
+            f"pipeline {made} (nightly) is running: 0 of 2 stages have succeeded",
             "stage load is running since 2023-11-14 22:13:20Z: 1 of 3 jobs done, 1 open, 1 failed",
             f"  job {dead.id} is dead",
             "    call  load {}",
@@ -60,7 +60,7 @@ async def test_each_stage_tells_its_jobs_or_what_it_waits_for() -> None:
             "stage send is waiting since 2023-11-14 22:13:20Z",
             "  it opens when",
             "    no  all of: 0 of 2",
-            "      no  stage load has ended well",
+            "      no  stage load has succeeded",
             "      no  all of: 1 of 2",
             "        yes signal go was given, since 2023-11-14 22:13:20Z (by ann: tested)",
             "        no  it is 2023-11-14 22:14:20Z (now 2023-11-14 22:13:20Z)",
@@ -84,7 +84,7 @@ async def test_a_job_tells_its_queue_its_gate_and_its_stage() -> None:
         "    no  signal go was given",
         "  no living worker runs queue default",
         "it is of stage load of",
-        f"  pipeline {made} (nightly) is running: 0 of 2 stages have ended well",
+        f"  pipeline {made} (nightly) is running: 0 of 2 stages have succeeded",
     ]
 
 

@@ -57,9 +57,9 @@ def pipeline() -> None:
 @pipeline.command(name="start")
 @click.argument("source")
 @click.option(
-    "--once", default="", help="Start only one pipeline with this name; if it exists, print its id."
+    "--once", default="", help="If a pipeline with this key exists, print its ID and start nothing."
 )
-@click.option("--due", metavar="TIME", help="The day or time that its jobs find in ctx.run.")
+@click.option("--due", metavar="TIME", help="The day or time that jobs see in ctx.run.")
 @click.option("--zone", help="The time zone of --due. Default: UTC.")
 @param_option
 @write_out()
@@ -80,8 +80,8 @@ async def start(
     Reads the pipeline from a file, from stdin (-) or from module:attribute.
 
     The file is JSON, YAML or TOML. The attribute is a Pipeline or a function that returns one.
-    Invalid pipelines, such as stages that wait for each other in a circle, are refused with the
-    reason. The jobs of a file get the options that their functions are declared with.
+    An invalid pipeline, such as one with a dependency cycle, is rejected. Options that a file
+    omits come from the declarations of the job functions.
 
     \b
     Example:
@@ -178,7 +178,7 @@ async def explain(store: JobStore, form: Format, job: JobId) -> None:
     "--known/--no-known",
     "only_known",
     default=True,
-    help="Refuse a signal that no gate of the pipeline has; this is the default.",
+    help="Reject a signal that no stage waits for (the default).",
 )
 @click.option(
     "--if-retries",
@@ -223,8 +223,8 @@ async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) 
 
     Waiting jobs are cancelled, and running jobs are asked to stop.
 
-    Stages with `when: always` still run, unless --hard is given, now or in a second call. Asks for
-    confirmation with the number of jobs.
+    Stages with `when: always` still run. To stop them too, pass --hard, now or in a second call.
+    The command shows the number of unfinished jobs and asks for confirmation.
 
     \b
     Example:
@@ -241,10 +241,10 @@ async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) 
 @pipeline.command(name="retry")
 @click.argument("id_", metavar="ID")
 @click.option("--stage", default="", help="Continue from this stage. Default: where it failed.")
+@click.option("--again", is_flag=True, help="Rerun all jobs of --stage and of the stages after it.")
 @click.option(
-    "--again", is_flag=True, help="Run --stage and the stages after it anew, with all their jobs."
+    "--overlap", is_flag=True, help="Retry even if the schedule has another unfinished run."
 )
-@click.option("--overlap", is_flag=True, help="Also beside another run of its schedule.")
 @removed_options
 @click.option(
     "--definition",
@@ -259,13 +259,13 @@ async def retry(
 ) -> None:
     """Run a pipeline's failed jobs again.
 
-    Work that has used their data also runs again.
+    Stages that used their data also run again. You can retry while other branches are running.
+    Retried jobs get their current options, and a scheduled run switches to the schedule's current
+    definition. The command first prints what it will run.
 
-    They get their current options, and other branches may still be running. The run of a schedule
-    takes its current definition. It first says what it will run. With --again, the
-    successful jobs of --stage and of all stages after it are repeated too. Without --stage, it lets
-    durable functions begin anew whose journals 0.4.0 has deleted. Either way, repeated steps get
-    new values of flow.key, so other systems do not recognise them.
+    --again also repeats the successful jobs of --stage and all later stages. Without --stage,
+    --again restarts durable functions whose journals were deleted by 0.4.0. In both cases, repeated
+    steps get new values of flow.key, so other systems cannot detect them as duplicates.
 
     \b
     Example:
@@ -302,9 +302,8 @@ async def retry(
 async def give_up(store: JobStore, form: Format, job: JobId, reason: str) -> None:
     """Skip a failed JOB and continue the pipeline.
 
-    The run records that the job was skipped.
-
-    The stages behind it run once its stage has no other failed job. It first says what it will run.
+    The run records that the job was skipped. Later stages start when the job's stage has no other
+    failed jobs. The command first prints what it will run.
 
     \b
     Example:
@@ -330,9 +329,7 @@ async def mark_done(
 ) -> None:
     """Mark a failed or waiting STAGE as done.
 
-    The stages that depend on it can then run.
-
-    It first says what it will run.
+    The stages that depend on it can then run. The command first prints what it will run.
 
     \b
     Example:

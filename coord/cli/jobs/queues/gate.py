@@ -28,7 +28,7 @@ from coord.workers.views.job_text import when
 def gate() -> None:
     """Manage gates, which close queues until a condition is true.
 
-    While its gate is shut, no worker takes jobs from a queue. Gates open by themselves when their
+    Workers take no jobs from a queue while its gate is closed. A gate opens automatically when its
     condition becomes true.
 
     \b
@@ -51,7 +51,7 @@ def gate() -> None:
     type=click.Choice(["never", "empty", "unmet"]),
     default="never",
     show_default=True,
-    help="Shut the gate again: after each batch (empty), or once the condition is false (unmet).",
+    help="Close the gate again after each batch (empty), or when the condition is false (unmet).",
 )
 @click.option(
     "--hold-returned",
@@ -65,7 +65,10 @@ def gate() -> None:
     help="With --rearm empty: jobs that arrive while the gate is open join the batch.",
 )
 @click.option(
-    "--fail-after", "fail_after_ms", type=SECONDS, help="Fail if it is shut for so long: 2h."
+    "--fail-after",
+    "fail_after_ms",
+    type=SECONDS,
+    help="Fail the gate if it stays closed this long, such as 2h.",
 )
 @click.option("--note", default="", help="A comment.")
 @click.option("--by", default="", help="Name to record.")
@@ -83,10 +86,10 @@ async def set_(
     by: str,
     **condition: Any,
 ) -> None:
-    """Create or replace the gate NAME. It is shut at first, and earlier signals are deleted.
+    """Create or replace the gate NAME. It starts closed, with no signals.
 
-    The options are its conditions. All of them must be true, or with --any one of them. --when
-    takes JSON as printed by `coord gate show -w json`.
+    Specify the conditions as options. All of them must be true, unless you pass --any. --when
+    takes a condition as JSON, in the format of `coord gate show -w json`.
 
     \b
     Example:
@@ -213,7 +216,7 @@ async def signal(
 )
 @with_job_store
 async def open_(store: JobStore, name: str, by: str, one_batch: bool) -> None:
-    """Open a gate by hand. It stays open until it is shut by hand or replaced.
+    """Open a gate manually. It stays open until you close or replace it.
 
     \b
     Example:
@@ -229,7 +232,7 @@ async def open_(store: JobStore, name: str, by: str, one_batch: bool) -> None:
 @click.option("--by", default="", help="Name to record.")
 @with_job_store
 async def shut(store: JobStore, name: str, by: str) -> None:
-    """Shut a gate. It opens again as soon as its condition is true.
+    """Close a gate. It opens again as soon as its condition is true.
 
     \b
     Example:

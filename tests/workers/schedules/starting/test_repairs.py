@@ -203,7 +203,7 @@ def test_a_journal_that_an_older_version_deleted_is_not_taken_for_an_empty_one(
     for attempt in (repair, lambda: app.pipelines.retry(failed)):
         with pytest.raises(Refused, match=why):
             attempt()
-    anew = "1 of its jobs have lost their journals and begin anew, with new values of flow.key"
+    anew = "1 of its jobs have lost their journals and restart, with new values of flow.key"
     assert app.pipelines.plan_retry(failed, again=True)[0].why == anew
     app.pipelines.retry(failed, again=True)
     assert anew in caplog.text
