@@ -41,7 +41,7 @@ async def approve(
     """Store an approval, or a signal that serves as one, for the current results of a pipeline.
 
     Raises:
-        Refused: the results are not ready, or `Run.retries` is not `if_retries`; nothing was stored.
+        Refused: the results are not ready, or `if_retries` does not match; nothing was stored.
         PipelineEnded: the pipeline is not running; nothing was stored.
     """
     places = PipelinePlaces(site.places)
