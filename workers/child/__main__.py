@@ -5,6 +5,7 @@ Jobs arrive on standard input. Answers are written to the original standard outp
 of jobs goes to standard error. The child has no connection to the cluster. An exception in a job is
 an answer, too, and when the pipe closes, the process ends. With `--fork-server`, it only
 imports the application, and its forks do the rest. With `--template`, they also import it.
+With `--no-hooks`, it skips `around_process`, because it only checks the import of a new release.
 """
 
 import gc
@@ -19,6 +20,7 @@ import os
 import resource
 import signal
 import sys
+from collections.abc import Iterable
 from contextlib import ExitStack, closing, nullcontext
 from types import FrameType
 from typing import NoReturn
@@ -30,7 +32,7 @@ import coord.workers.app.driven
 import coord.workers.app.publications
 import coord.workers.pipelines.results  # noqa: F401
 from coord.process.parent_death import die_with_parent
-from coord.workers.app.hooks import enter_process, process_index
+from coord.workers.app.hooks import Hooks, enter_process, process_index
 from coord.workers.child.attempt import loaded
 from coord.workers.child.breakpoints import explain_breakpoints
 from coord.workers.child.capture import JobLogs, StandardStreams
@@ -95,7 +97,8 @@ def main(arguments: list[str]) -> None:
         logging.basicConfig(level=logging.INFO, handlers=[handler])
     if inherited:
         _continue_in_forks(channel, streams, inherited)
-    with closing(ReusedLoop()) as loop, _started(functions, loop, channel):
+    hooks = () if "--no-hooks" in arguments else functions.hooks
+    with closing(ReusedLoop()) as loop, _started(hooks, loop, channel):
         if memory:
             _limit_memory(int(memory[0]), app, channel)
         found = loaded(functions)
@@ -170,17 +173,17 @@ def _load(app: str, include: str, channel: Channel) -> App:
         _give_up(channel, *import_failure(error))
 
 
-def _started(app: App, loop: ReusedLoop, channel: Channel) -> ExitStack:
+def _started(hooks: Iterable[Hooks], loop: ReusedLoop, channel: Channel) -> ExitStack:
     try:
-        return enter_process(app.hooks, loop.run)
+        return enter_process(hooks, loop.run)
     except Exception as error:  # noqa: BLE001 - hooks may raise anything
         why, trace = import_failure(error)
-        _give_up(channel, f"its hook around_process failed: {why}", trace)
+        _give_up(channel, f"its hook around_process failed: {why}", trace, in_hook=True)
 
 
-def _give_up(channel: Channel, why: str, trace: str = "") -> NoReturn:
+def _give_up(channel: Channel, why: str, trace: str = "", *, in_hook: bool = False) -> NoReturn:
     sys.stderr.write(trace or f"{why}\n")
-    channel.send(NotLoaded(sendable(why)))
+    channel.send(NotLoaded(sendable(why), in_hook))
     sys.exit(NOT_LOADED)
 
 

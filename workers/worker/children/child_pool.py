@@ -74,6 +74,10 @@ REPORT_S = 10.0  # how long a stopping worker waits for a child to tell its hook
 RETIRE_S_MAX = 600.0  # how long a job that is to be killed waits for its neighbours
 _STOPPED = "the worker stopped"
 _RELOADED = "the worker reloaded"
+_EXCLUSIVE_HINT = (
+    ". If the hook needs a port, lock or device that the old children hold, restart the worker "
+    "with --exclusive-hooks"
+)
 
 log = structlog.get_logger("workers")
 
@@ -208,6 +212,7 @@ class ChildPool:
         self.edits = EditGate()
         self._starting_indexes: set[int] = set()
         self._is_loaded = asyncio.Event()
+        self._start_has_ended = asyncio.Event()
         self._is_started = False
         self._not_loaded = ""
         self._memory_warning = ""
@@ -291,6 +296,7 @@ class ChildPool:
         """Start a child from the code on disk, and retire the others once it is ready.
 
         After any error, including one of `prepare`, the old children keep running.
+        With `exclusive_hooks`, only the import is tried; `confirm_reload` reports on the hooks.
 
         Args:
             prepare: is called with the new application, before that gets a job.
@@ -301,7 +307,9 @@ class ChildPool:
         # A hook may hold a device under its number, so the old children keep theirs until they end.
         has_hook = self.application.has_process_hook
         regular_count = self._processes * self._has_sequential_functions
-        index = self._free_index(regular_count + self._has_concurrent_functions) if has_hook else 0
+        index = 0
+        if has_hook and not self._settings.exclusive_hooks:
+            index = self._free_index(regular_count + self._has_concurrent_functions)
         candidate = Candidate()
         try:
             child = await self._launcher.start_candidate(candidate, index)
@@ -309,18 +317,22 @@ class ChildPool:
             if child.is_ready:
                 await prepare(child.application)
             if not child.is_ready or self._stopping:
-                raise AppNotLoaded(
-                    child.cause_of_death or "the new child or its worker has stopped"
-                )
+                cause = child.cause_of_death or "the new child or its worker has stopped"
+                raise AppNotLoaded(cause + (_EXCLUSIVE_HINT if child.has_failed_in_hook else ""))
         except BaseException:
             await candidate.discard()
             raise
+        if self._settings.exclusive_hooks:
+            await candidate.discard()
+            self._kill_starting_children()
+            self._failed_starts.clear()  # they say nothing about the new release
+            self.restart()
+            return
         self._restarts += 1
         self._launcher.accept(candidate)
+        self._kill_starting_children()
         for old in list(self._children):
-            if old.functions is None:  # it must not report the old release later
-                old.kill(_RELOADED)
-            elif has_hook:  # the candidate is spare once all of them have their successors
+            if has_hook:  # the candidate is spare once all of them have their successors
                 self._retire(old)
             else:
                 old.retire()
@@ -330,6 +342,24 @@ class ChildPool:
         child.is_candidate = False
         self._children.append(child)
         self.on_loaded(child)
+
+    def _kill_starting_children(self) -> None:
+        for child in list(self._children):
+            if child.functions is None:  # it must not report the old release later
+                child.kill(_RELOADED)
+
+    async def confirm_reload(self) -> None:
+        """After `reload`, wait until a child of the new release is ready.
+
+        Raises:
+            AppNotLoaded: the first such child has failed to start.
+        """
+        if self.is_ready:
+            return
+        self._start_has_ended.clear()
+        await self._start_has_ended.wait()
+        if not self.is_ready and self.fault:
+            raise AppNotLoaded(self.fault)
 
     def resize(self, slots: int) -> None:
         """Run so many jobs at a time from now on; running ones are not disturbed."""
@@ -870,6 +900,7 @@ class ChildPool:
             return
         first = not self._is_loaded.is_set()
         self._failed_starts.pop(child.concurrent, None)
+        self._start_has_ended.set()
         self.edits.on_loaded()
         self.functions = child.functions
         self.application = child.application
@@ -1020,6 +1051,7 @@ class ChildPool:
             if not self._failed_starts:
                 self._starts_failing_since_s = asyncio.get_running_loop().time()
             self._failed_starts[child.concurrent] = cause
+            self._start_has_ended.set()
             if child.not_loaded:
                 self.edits.on_failed()
             else:
@@ -1101,7 +1133,8 @@ class ChildPool:
         if not child.retiring:
             child.retire()
             # The hook may hold a device under its number. Long async jobs must not hold up others.
-            waits = child.application.has_process_hook and not (child.concurrent and child.assigned)
+            may_overlap = child.concurrent and child.assigned and not self._settings.exclusive_hooks
+            waits = child.application.has_process_hook and not may_overlap
             self._spawn_child(child.concurrent, after=child if waits else None)
 
     def _missing(self, *, concurrent: bool) -> int:

@@ -178,6 +178,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.application = Loaded({})
         self.killed_for = ""
         self.not_loaded = ""
+        self.has_failed_in_hook = False
         self.index = 0
         self.is_candidate = is_candidate
         """Whether it tries a new release; its owner is then not told of its start or its end."""
@@ -223,12 +224,14 @@ class ChildProcess(asyncio.SubprocessProtocol):
         logs_json: bool = False,
         index: int = 0,
         is_candidate: bool = False,
+        skips_hooks: bool = False,
     ) -> "ChildProcess":
         """Start a child; `owner.on_loaded` is called once it has imported the application."""
         loop = asyncio.get_running_loop()
         _, protocol = await loop.subprocess_exec(
             lambda: cls(owner, echo, concurrent=concurrent, is_candidate=is_candidate),
             *child_command(app, include, memory_bytes_max, logs_json),
+            *(["--no-hooks"] if skips_hooks else []),
             stdin=PIPE,
             stdout=PIPE,
             stderr=PIPE,
@@ -514,6 +517,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
                 self._owner.on_loaded(self)
         elif isinstance(message, NotLoaded):
             self.not_loaded = message.why
+            self.has_failed_in_hook = message.in_hook
 
     def _on_lingering(self, message: Lingering) -> None:
         held = self.assigned.get(message.outcome.run)

@@ -67,8 +67,11 @@ class Launcher:
         return await self._start_program(concurrent=concurrent, index=index)
 
     async def start_candidate(self, candidate: Candidate, index: int) -> ChildProcess:
-        """Start a child from the code on disk, without affecting how other children are started."""
-        if self._preloads:
+        """Start a child from the code on disk, without affecting how other children are started.
+
+        With `exclusive_hooks`, the child only imports the application, and must not get jobs.
+        """
+        if self._preloads and not self._settings.exclusive_hooks:
             candidate.server = await Preloader.start(self._settings, self._echo)
             child = ChildProcess(self._owner, self._echo, concurrent=False, is_candidate=True)
             if await candidate.server.fork(child, index):
@@ -97,6 +100,7 @@ class Launcher:
             logs_json=self._settings.logs_json,
             index=index,
             is_candidate=is_candidate,
+            skips_hooks=is_candidate and self._settings.exclusive_hooks,
         )
 
     async def fork_program(

@@ -1,7 +1,8 @@
 """`systemctl reload`: a running worker switches to the release that is on disk.
 
 Unlike a restart, this leaves no time without a worker. The worker starts one new child, and retires
-the old ones only when that child is ready. Running jobs finish in the old children.
+the old ones only when that child is ready. Running jobs finish in the old children. With
+`--exclusive-hooks`, the hooks of the new release can only be tried after that switch.
 
 The command sends its current folder to an abstract Unix socket of the worker (Linux), and receives
 the result. Each is a line of JSON. Only root and the worker's user may ask. HUP also starts a
@@ -28,6 +29,9 @@ from coord.workers.errors import AppNotLoaded
 
 _CREDENTIALS = struct.Struct("iII")  # process, user and group; see unix(7)
 _KEPT = "the worker keeps its release"
+_SWITCHED = "the worker has switched to a release that does not start; fix it and reload again"
+
+Step = Callable[[], Awaitable[None]]
 
 log = structlog.get_logger("workers")
 
@@ -37,6 +41,7 @@ class Result(NamedTuple):
 
     cause: str = ""
     is_temporary: bool = False
+    has_switched: bool = False
 
 
 def request_reload(pid: int) -> None:
@@ -44,7 +49,7 @@ def request_reload(pid: int) -> None:
 
     Raises:
         UsageError: the new release does not start, or the worker accepts no reloads. The worker
-            keeps its release.
+            keeps its release, unless the message says otherwise.
         NotDone: the worker keeps its release for another reason, such as an outage of the cluster.
         MaybeDone: the worker has not answered.
     """
@@ -66,21 +71,23 @@ def request_reload(pid: int) -> None:
     result = Result(*json.loads(answer))
     if result.cause:
         error_type = NotDone if result.is_temporary else click.UsageError
-        raise error_type(f"{_KEPT}: {result.cause}")
+        raise error_type(f"{_SWITCHED if result.has_switched else _KEPT}: {result.cause}")
 
 
 class Reloader:
     """The worker's side of reloads. A new reload cancels one that is still in progress."""
 
-    def __init__(self, folder: str | None, switch: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, folder: str | None, switch: Step, confirm: Step) -> None:
         """Prepare to reload.
 
         Args:
             folder: the path of the application, which may lead to another folder at each reload.
             switch: switches to the release in the current folder, or raises an error.
+            confirm: then waits until that release can run jobs, or raises AppNotLoaded.
         """
         self._folder = folder
         self._switch = switch
+        self._confirm = confirm
         self._lock = asyncio.Lock()
         self._tasks: set[asyncio.Task[Result]] = set()
 
@@ -142,6 +149,11 @@ class Reloader:
             except (AppNotLoaded, CoordError, OSError) as error:
                 log.error(_KEPT, cause=str(error))
                 return Result(str(error), is_temporary=isinstance(error, CoordError))
+            try:
+                await self._confirm()
+            except AppNotLoaded as error:
+                log.error(_SWITCHED, cause=str(error))
+                return Result(str(error), has_switched=True)
             log.info("the new release is running")
             return Result()
 

@@ -10,7 +10,7 @@ import secrets
 import signal
 import socket
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
@@ -177,6 +177,12 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "--preload",
     is_flag=True,
     help="Import the application once, and fork the child processes from it (Linux).",
+)
+@click.option(
+    "--exclusive-hooks",
+    is_flag=True,
+    help="Start a child process only after the one that it replaces has exited, even in a reload. "
+    "Use this if an around_process hook holds a port, lock or GPU.",
 )
 @click.option(
     "-n",
@@ -445,6 +451,7 @@ def _settings(
         job_log_bytes=options["job_log_size"],
         preload=options["preload"],
         processes=options["processes"] or 0,
+        exclusive_hooks=options["exclusive_hooks"],
     )
     return WorkerSettings(
         # Containers may share a host name, and each has a process 1.
@@ -555,7 +562,9 @@ async def _work(
         if takes_embedded_jobs and (shared := claim_space(places.space, file)):
             structlog.get_logger("workers").warning(shared)
         keeper = DeclarationKeeper(client, places, worker, pool, applying, settings.ttl_ms)
-        await _become_ready(stack, supervisor, partial(_switch_release, pool, keeper, relays))
+        switch = partial(_switch_release, pool, keeper, relays)
+        reloader = Reloader(supervisor.folder, switch, pool.confirm_reload)
+        await _become_ready(stack, supervisor, reloader)
         if applying:
             stack.push_async_callback(keeper.leave)
             await unless(shutdown.at_least(Urgency.DRAIN), keeper.start(), None)
@@ -633,11 +642,11 @@ async def _served(
 
 
 async def _become_ready(
-    stack: contextlib.AsyncExitStack, supervisor: Supervisor, switch: Callable[[], Awaitable[None]]
+    stack: contextlib.AsyncExitStack, supervisor: Supervisor, reloader: Reloader
 ) -> None:
     """Report the start before using the cluster, because an outage is no failed start."""
     if supervisor.is_present:  # elsewhere, HUP means that the terminal is gone
-        await stack.enter_async_context(Reloader(supervisor.folder, switch).listening())
+        await stack.enter_async_context(reloader.listening())
         supervisor.tell_ready()
 
 

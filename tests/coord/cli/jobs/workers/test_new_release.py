@@ -19,7 +19,9 @@ from coord.workers.testing.running_worker import ended, result, working
 from tests.waiting import until_async
 
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="this machine has no Linux")
+LOCK = "lock = open('../lock', 'w'); fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)"
 SOURCE = """
+import fcntl
 from contextlib import contextmanager
 from coord.workers import App, Hooks
 app = App()
@@ -40,6 +42,11 @@ def deploy(link, name, hook, kind):
     link.unlink(missing_ok=True)
     link.symlink_to(name)
     (link / "shop.py").write_text(SOURCE.format(name=name, hook=hook, kind=kind))
+
+
+def accepting_reloads(worker, link, prepare):
+    pool = worker._pool
+    return Reloader(str(link), lambda: pool.reload(prepare), pool.confirm_reload).listening()
 
 
 async def reload():
@@ -63,12 +70,12 @@ async def test_old_children_work_until_a_new_one_is_ready(
     prepare = AsyncMock(side_effect=[Unavailable("no leader"), None])
     async with (
         working(store.client, "shop:app", crew={"preload": preload}) as worker,
-        Reloader(str(link), lambda: worker._pool.reload(prepare)).listening(),
+        accepting_reloads(worker, link, prepare),
     ):
         assert result(await ended(store, Job("release"))) == "one"
         pids = worker.pids
         deploy(link, "broken", "open('model.bin')", kind)
-        with pytest.raises(click.UsageError, match=r"around_process failed.*model\.bin"):
+        with pytest.raises(click.UsageError, match=r"keeps.*model\.bin.*--exclusive-hooks"):
             await reload()
         deploy(link, "two", hook, kind)
         with pytest.raises(NotDone, match="no leader"):
@@ -82,13 +89,42 @@ async def test_old_children_work_until_a_new_one_is_ready(
         assert result(await ended(store, Job("release"))) == "two"
 
 
+@on_linux
+@pytest.mark.integration
+@pytest.mark.parametrize(("preload", "kind"), [(True, "def"), (False, "async def")])
+@in_loop
+async def test_exclusive_hooks_take_turns_in_a_reload(tmp_path, monkeypatch, preload, kind):
+    link = tmp_path / "app"
+    deploy(link, "one", LOCK, kind)
+    monkeypatch.chdir(link)
+    store = JobStore(LocalCluster().client())
+    crew = {"preload": preload, "exclusive_hooks": True}
+    async with (
+        working(store.client, "shop:app", crew=crew) as worker,
+        accepting_reloads(worker, link, AsyncMock()),
+    ):
+        assert result(await ended(store, Job("release"))) == "one"
+        deploy(link, "two", LOCK, kind)
+        await reload()
+        deploy(link, "typo", "(", kind)
+        with pytest.raises(click.UsageError, match=r"keeps its release.*SyntaxError"):
+            await reload()
+        assert result(await ended(store, Job("release"))) == "two"
+        deploy(link, "broken", "open('model.bin')", kind)
+        with pytest.raises(click.UsageError, match=r"has switched.*model\.bin"):
+            await reload()
+        deploy(link, "three", LOCK, kind)
+        await reload()
+        assert result(await ended(store, Job("release"))) == "three"
+
+
 @in_loop
 async def test_children_stay_until_a_deleted_folder_is_replaced(tmp_path, monkeypatch):
     folder = tmp_path / "app"
     folder.mkdir()
     monkeypatch.chdir(folder)
     switch = AsyncMock()
-    reloader = Reloader(str(folder), switch)
+    reloader = Reloader(str(folder), switch, AsyncMock())
     folder.rmdir()
     assert "No such file" in (await reloader.start()).cause
     folder.mkdir()
@@ -99,7 +135,7 @@ async def test_children_stay_until_a_deleted_folder_is_replaced(tmp_path, monkey
 @in_loop
 async def test_a_later_reload_cancels_one_that_hangs():
     switches = [AsyncMock(), asyncio.Event().wait]
-    reloader = Reloader(None, lambda: switches.pop()())
+    reloader = Reloader(None, lambda: switches.pop()(), AsyncMock())
     hanging = reloader.start()
     await until_async(lambda: len(switches) == 1)
     assert not (await reloader.start()).cause
@@ -117,7 +153,7 @@ def test_the_unit_tells_the_worker_the_path_of_its_folder():
 async def test_a_worker_that_would_stay_in_another_folder_is_not_reloaded(tmp_path, monkeypatch):
     with pytest.raises(click.UsageError, match="does not accept reloads"):
         await reload()
-    async with Reloader(None, AsyncMock()).listening():
+    async with Reloader(None, AsyncMock(), AsyncMock()).listening():
         await reload()
         monkeypatch.setattr(os, "getcwd", lambda: str(tmp_path))
         with pytest.raises(click.UsageError, match="runs in another folder"):
