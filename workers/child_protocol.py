@@ -210,6 +210,13 @@ class Started(msgspec.Struct, frozen=True, array_like=True, tag=40):
     run: int
 
 
+class Waiting(msgspec.Struct, frozen=True, array_like=True, tag=55):
+    """A job begins or ends a wait for other jobs. Such waits can overlap."""
+
+    run: int
+    has_ended: bool
+
+
 class ProgressReport(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """The progress of a job."""
 
@@ -409,7 +416,7 @@ ToChild = (
     | OutcomeStored
 )
 Outcome = Finished | Failed | Snoozed | Stopped
-JobEvent = Started | ProgressReport | Checkpoint | LogChunk | FromFlow | Stack
+JobEvent = Started | Waiting | ProgressReport | Checkpoint | LogChunk | FromFlow | Stack
 FromChild = (
     Loaded | NotLoaded | JobEvent | Outcome | Lingering | Recalled | Probed | Forked | Exited
     | ProgramMark | Spoiled

@@ -59,6 +59,24 @@ print(sys.platform, hasattr(select, "epoll"), hasattr(os, "fdatasync"), os.path.
     assert mac.run("-c", script) == "darwin False False False\n"
 
 
+def test_the_kernel_is_not_taken_for_a_program_of_the_caller(mac):
+    script = """
+import os, psutil, subprocess
+from coord.process.process_table import is_cleaning_up
+if 0 not in psutil.pids():  # unlike Linux, macOS lists its kernel as a running process 0
+    pids = psutil.pids
+    process = psutil.Process
+    psutil.pids = lambda: [0, *pids()]
+    psutil.Process = lambda pid: process(pid or os.getppid())
+if os.getpgid(0) != os.getpid():
+    os.setpgid(0, 0)
+print(is_cleaning_up(os.getpid()))
+with subprocess.Popen(["cat"], stdin=subprocess.PIPE):
+    print(is_cleaning_up(os.getpid()))
+"""
+    assert mac.run("-c", script) == "False\nTrue\n"
+
+
 def test_a_cluster_with_tls_runs_a_job_and_ends_with_its_killed_parent(mac):
     base = free_base_port(3)
     options = ("--data-dir", "data", "--base-port", str(base), "--auto-tls", "--peer-auto-tls")

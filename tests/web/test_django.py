@@ -67,6 +67,29 @@ def test_a_worker_runs_what_is_there_and_another_process_reads_the_results(manag
     assert "1001 done, 1 dead" in (tmp_path / "log").read_text()
 
 
+def test_a_hung_task_continues_from_its_checkpoint(manage, tmp_path):
+    source = """
+        import threading
+        from coord.django import job_options
+        from coord.django.framework import MAIN
+        from coord.workers import current_job
+        @MAIN.root.task
+        @job_options(max_attempts=5, progress_timeout=1)
+        def convert():
+            if current_job().position is None:
+                current_job().checkpoint(7)
+                threading.Event().wait()
+    """
+    (tmp_path / "hanging.py").write_text(textwrap.dedent(source))
+    manage(
+        "shell", "-c", "import sys; sys.path += ['.']; import hanging; hanging.convert.enqueue()"
+    )
+    manage("coord_worker", "--", "--slots", "1", "--max-jobs", "2", "--include", "hanging")
+    log = (tmp_path / "log").read_text()
+    assert "progress timeout of 1000 ms exceeded" in log
+    assert "1 done, 1 to be retried" in log
+
+
 @pytest.mark.foreign
 @pytest.mark.parametrize("pool", ["", "pool"])
 def test_jobs_of_all_kinds_go_on_after_the_server_has_ended_their_connections(

@@ -279,6 +279,10 @@ class Running(Protocol):
         """Report that the function itself starts now, if a rate counts that."""
         ...
 
+    def report_waiting(self, *, has_ended: bool) -> None:
+        """Report the beginning or the end of a wait for other jobs."""
+        ...
+
     def progress(
         self, done: int, total: int = 0, message: str = "", code: str = cause_codes.OTHER
     ) -> None:
@@ -635,6 +639,20 @@ class part_of:
 
     def __exit__(self, *_: object) -> None:
         job_here.set(self._before)
+
+
+@contextmanager
+def waiting_for_jobs() -> Iterator[None]:
+    """Suspend the `progress_timeout` of the calling job, if any, within this block."""
+    job = job_here.get()
+    if job is None:
+        yield
+        return
+    job._running.report_waiting(has_ended=False)
+    try:
+        yield
+    finally:
+        job._running.report_waiting(has_ended=True)
 
 
 @contextmanager

@@ -25,7 +25,7 @@ from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.workers.app.arguments import from_plain, to_plain
-from coord.workers.app.context import body_here, refuse_in_body, report_wait
+from coord.workers.app.context import body_here, refuse_in_body, report_wait, waiting_for_jobs
 from coord.workers.app.migration_hints import OF_HANDLE, missing_attribute
 from coord.workers.app.timeouts import explained
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
@@ -106,7 +106,7 @@ class AsyncJobHandle(Generic[R]):
         from coord.workers.jobs.queries.waits import time_limit
 
         store = await self._reached()
-        with report_wait(str(self.id), timeout_s):
+        with waiting_for_jobs(), report_wait(str(self.id), timeout_s):
             try:
                 async with time_limit(timeout_s, f"job {self.id} has not ended"):
                     return await store.wait(self.id)
@@ -509,7 +509,12 @@ async def collected(
     waiting: dict[int, JobResult[Any]] = {}
     following = 0
     with _bar(len(handles), shown=progress) as ended:
-        async for told in store.endings([handle.id for handle in handles], timeout_s):
+        endings = store.endings([handle.id for handle in handles], timeout_s)
+        while True:
+            with waiting_for_jobs():  # not around `yield`, where the caller itself may hang
+                told = await anext(endings, None)
+            if told is None:
+                return
             some = [(number, _result(handles[number], end)) for number, end in told]
             ended(some)
             if as_ended:

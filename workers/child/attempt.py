@@ -57,6 +57,7 @@ from coord.workers.child_protocol import (
     Started,
     Stopped,
     Tail,
+    Waiting,
     sendable,
 )
 from coord.workers.codecs.chain import OUTPUT, Codecs
@@ -93,7 +94,7 @@ _PLAIN = (type(None), bool, int, str)
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
 
-Send = Callable[[Started | ProgressReport | Checkpoint | FromFlow | Outcome], None]
+Send = Callable[[Started | Waiting | ProgressReport | Checkpoint | FromFlow | Outcome], None]
 
 
 class CancelFlag(threading.Event):
@@ -258,6 +259,11 @@ class JobContext:
         """Tell the worker that the job starts now, if a rate counts that."""
         if self.job.metered:
             self._send(Started(self._run))
+
+    def report_waiting(self, *, has_ended: bool) -> None:
+        """See Running."""
+        if not self._is_closed:
+            self._send(Waiting(self._run, has_ended))
 
     def checkpoint(self, position: object) -> None:
         """Give the worker the position from which the next run continues.

@@ -107,6 +107,7 @@ class HeldJob(msgspec.Struct, eq=False):
         progressed_unix_ms: see `CurrentJob`.
         last_report: the last report of its progress.
         progress_count: how often it has shown progress.
+        open_waits: how many of its calls are waiting for other jobs.
         cancel_code: the code of `cancel_reason`; see `cause_codes`.
     """
 
@@ -141,6 +142,7 @@ class HeldJob(msgspec.Struct, eq=False):
     progressed_unix_ms: int = 0
     last_report: ProgressReport | None = None
     progress_count: int = 0
+    open_waits: int = 0
     cancel_code: str = cause_codes.OTHER
 
     def note_cancel_request(self, request: str) -> str:

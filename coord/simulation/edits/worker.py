@@ -187,6 +187,9 @@ class MemoryWorker:
     def report_start(self) -> None:
         """Do nothing, as there are no rates."""
 
+    def report_waiting(self, *, has_ended: bool) -> None:
+        """Do nothing, as there are no progress timeouts."""
+
     def was_terminated_within(self, seconds: float) -> bool:
         """Return False, as there are no signals."""
         return False

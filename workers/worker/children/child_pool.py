@@ -1106,6 +1106,7 @@ class ChildPool:
             held.was_aborted |= held.started_unix_ms > 0
             held.is_interrupted = False
             held.last_report = None
+            held.open_waits = 0
             held.run = 0
             held.started_unix_ms = 0
         if jobs and self.owner is not None:

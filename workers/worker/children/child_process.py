@@ -50,6 +50,7 @@ from coord.workers.child_protocol import (
     Started,
     Tail,
     ToChild,
+    Waiting,
     from_child,
     pack,
 )
@@ -58,7 +59,7 @@ from coord.workers.jobs.fields import cause_codes
 from coord.workers.worker.children.failure_streaks import ChildRecord
 from coord.workers.worker.children.loop_watch import LoopAction, LoopWatch
 from coord.workers.worker.children.owned_programs import OwnedPrograms
-from coord.workers.worker.held_call import HeldCall
+from coord.workers.worker.held_call import HeldCall, jobs_of
 from coord.workers.worker.held_job import Answer, HeldJob
 
 PAUSE_S = 0.001
@@ -527,6 +528,11 @@ class ChildProcess(asyncio.SubprocessProtocol):
                 self._owner.on_lingering(held, message.kill_after_ms)
 
     def _on_job_event(self, held: HeldJob, event: JobEvent) -> None:
+        if isinstance(event, Waiting):
+            held.open_waits += -1 if event.has_ended else 1
+            for job in jobs_of(held):  # the wait may be shorter than a tick of `progress_watch`
+                job.progress_count += 1
+            return
         is_waiting = isinstance(event, ProgressReport) and event.code == cause_codes.WAITING_FOR_JOB
         is_repeated = event == held.last_report  # as by a loop that polls something that hangs
         if isinstance(event, FromFlow) and held.job.name in self.application.progress_timeouts_ms:

@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from coord.client.retrying import until_answered
-from coord.workers.jobs.fields import cause_codes
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.held_call import jobs_of
 from coord.workers.worker.held_job import HeldJob
@@ -37,4 +36,4 @@ async def watch_progress(pool: ChildPool, ask_cluster: Callable[[], Awaitable[ob
 
 
 def _waits_for_job(held: HeldJob) -> bool:
-    return held.progress_code == cause_codes.WAITING_FOR_JOB
+    return any(job.open_waits for job in (held, *jobs_of(held)))

@@ -3,7 +3,9 @@
 import asyncio
 import functools
 from contextlib import asynccontextmanager, closing
+from dataclasses import dataclass
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -11,6 +13,7 @@ from coord.errors import Misuse
 from coord.simulation.cluster.virtual_loop import VirtualLoop
 from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.workers import App, AsyncFlow, Context, Job, JobStore, State
+from coord.workers.child import attempt
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.worker.running.runner import Runner
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
@@ -56,6 +59,39 @@ async def order(flow: AsyncFlow, hangs: bool) -> None:
         await flow.step(take, 4)
 
 
+@dataclass
+class Page:
+    ctx: Context
+    how: str
+
+
+@app.batch(Page, size=1, wait=1, progress_timeout=5)
+async def index(ctx: Context, pages: list[Page]) -> None:
+    reporter = {"call": ctx, "item": pages[0].ctx}.get(pages[0].how)
+    for done in range(10):
+        if reporter is not None:
+            reporter.progress(done)
+        await take(4)
+
+
+@app.job
+async def part(seconds: float) -> None:
+    await take(seconds)
+
+
+@app.job(progress_timeout=5)
+async def bundle(how: str, times: list[float]) -> None:
+    handles = [await part.enqueue_async(seconds) for seconds in times]
+    if how == "gather":
+        await asyncio.gather(*(handle.result() for handle in handles))
+    elif how == "one by one":
+        for handle in handles:
+            await handle.result()
+    else:
+        async for _ in app.results_async(handles):
+            await take(0 if how == "results" else 10)
+
+
 @app.job(restartable=False)
 async def import_rows() -> None:
     await take(60)
@@ -82,14 +118,23 @@ async def working(cluster, **settings):
         ("convert", {"how": "silent"}, True),
         ("convert", {"how": "the same report"}, True),
         ("convert", {"how": "checkpoint"}, False),
-        ("convert", {"how": "waits for job mail:1"}, False),
+        ("convert", {"how": "waits for job mail:1"}, True),  # a user's text is only text
+        ("index", {"how": "silent"}, True),
+        ("index", {"how": "call"}, False),
+        ("index", {"how": "item"}, False),
+        ("bundle", {"how": "results", "times": [20, 40]}, False),
+        ("bundle", {"how": "gather", "times": [2, 40]}, False),
+        ("bundle", {"how": "one by one", "times": [0.3] * 30}, False),
+        ("bundle", {"how": "hang after a result", "times": [2, 40]}, True),
         ("order", {"hangs": True}, True),
         ("order", {"hangs": False}, False),
     ],
 )
 @on_virtual_clock
-async def test_only_an_attempt_without_progress_is_stopped(cluster, name, args, hangs):
+async def test_only_an_attempt_without_progress_is_stopped(cluster, monkeypatch, name, args, hangs):
+    monkeypatch.setattr(attempt, "REPORTS_APART_S", 0)  # which is real time
     async with working(cluster) as (_, store):
+        monkeypatch.setattr(app, "store", AsyncMock(return_value=store))
         ending = await store.wait(await store.enqueue("default", Job(name, args, attempts_max=1)))
     assert ending.cause == ("progress timeout of 5000 ms exceeded" if hangs else "")
 
