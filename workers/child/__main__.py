@@ -151,7 +151,7 @@ def _limit_memory(limit_bytes: int, app: str, channel: Channel) -> None:
     """Limit the address space; exit if the application alone exceeds the limit."""
     used_bytes = address_space_bytes()
     if used_bytes > limit_bytes:
-        why = f"{app} alone takes {used_bytes} bytes of memory, {limit_bytes} are allowed"
+        why = f"{app} alone takes {used_bytes} bytes of memory, but the limit is {limit_bytes}"
         _give_up(channel, why)
     resource.setrlimit(resource.RLIMIT_AS, (limit_bytes, limit_bytes))
 

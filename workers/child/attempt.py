@@ -808,7 +808,7 @@ class _TooLarge(BadResult):
     def __init__(self, plain: object, size_bytes: int) -> None:
         super().__init__(
             f"the result takes {size_bytes} bytes; {RESULT_BYTES_MAX} are allowed: "
-            "store it elsewhere, and return where"
+            "store it elsewhere, and return its location"
         )
         self.plain = plain
 
@@ -825,7 +825,7 @@ def _encode_or_paginate(result: object, job: Job) -> tuple[bytes, bytes, tuple[P
     try:
         return b"null", NOT_INLINE, paginate(items)
     except ValueError as error:
-        way_out = "let several jobs return a part each, or store the items elsewhere"
+        way_out = "split the list over several jobs, or store the items elsewhere"
         raise BadResult(f"the result cannot be kept: {error}: {way_out}") from None
 
 

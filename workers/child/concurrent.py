@@ -236,7 +236,7 @@ class ConcurrentRunner:
         """
         if attempt := next((each for each, own in self._running.values() if own is task), None):
             error = asyncio.CancelledError() if task.cancelled() else task.exception()
-            self._answer(attempt, attempt.raised(error or RuntimeError("its task gave no answer")))
+            self._answer(attempt, attempt.raised(error or RuntimeError("its task had no outcome")))
 
     def _answer(self, attempt: Execution, outcome: Outcome) -> None:
         attempt.tail.release_work()

@@ -71,9 +71,9 @@ class Inheritance:
         """Yield what the import has done that would make forks go wrong."""
         for thread in threading.enumerate():
             if thread is not threading.main_thread():
-                yield f"started the thread {thread.name}, which forks would lack"
+                yield f"started the thread {thread.name}, which forks do not inherit"
         for name in _threads_after_fork():
-            yield f"started a native thread ({name}), as OpenMP does, which forks would lack"
+            yield f"started a native thread ({name}), as OpenMP does, which forks do not inherit"
         for peer in filter(None, map(_peer_of, self._sockets)):
             yield f"connected to {peer}, and forks would share the connection"
         for fd in self._files:
@@ -86,7 +86,7 @@ class Inheritance:
                 yield f"opened {path}, which forks cannot open again: {error.strerror}"
         for folder in self._folders:
             if os.path.isdir(folder.name):
-                yield f"made the folder {folder.name}, which the first fork to end would delete"
+                yield f"created the folder {folder.name}, which the first fork to exit would delete"
 
     def delete_folders(self) -> None:
         """Delete the temporary folders, before an exit that skips the exit handlers."""

@@ -21,7 +21,7 @@ def report_loss(functions: object, lost: Lost) -> list[Awaitable[None]]:
         try:
             returned.append(each.after_loss(loss))
         except Exception:
-            log.exception("hook %s failed after a loss", type(each).__name__)
+            log.exception("hook %s failed while handling a lost attempt", type(each).__name__)
     return [each for each in returned if isinstance(each, Awaitable)]
 
 
@@ -37,7 +37,7 @@ def report_outcome(functions: object, stored: OutcomeStored) -> None:
         try:
             each.after_outcome(ended)
         except Exception:
-            log.exception("hook %s failed after an outcome", type(each).__name__)
+            log.exception("hook %s failed while handling an outcome", type(each).__name__)
 
 
 async def await_loss_hooks(returned: list[Awaitable[None]]) -> None:
@@ -46,4 +46,4 @@ async def await_loss_hooks(returned: list[Awaitable[None]]) -> None:
         try:
             await each
         except Exception:
-            log.exception("a hook failed after a loss")
+            log.exception("a hook failed while handling a lost attempt")

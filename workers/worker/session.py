@@ -276,7 +276,11 @@ class WorkerSession:
                 if context.statistics is not None:
                     await context.statistics.write(context.places)
         for job in sorted(str(held.id) for held in self._held.by_claim.values()):
-            log.warning("not returned; returns when the lease expires", worker=self._name, job=job)
+            log.warning(
+                "could not return a job to its queue; it returns when the lease expires",
+                worker=self._name,
+                job=job,
+            )
 
     # --- called by the child pool ---
 

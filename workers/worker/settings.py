@@ -149,7 +149,7 @@ def _names(instance: object, attribute: object, value: tuple[str, ...]) -> None:
         check_queue_or_pattern(queue)
     least = 0 if getattr(instance, "only_steward", False) else 1
     if not least <= len(set(value)) == len(value) <= QUEUES_MAX:
-        raise ValueError(f"1 to {QUEUES_MAX} queues or patterns, each named once")
+        raise ValueError(f"a worker needs 1 to {QUEUES_MAX} queues or patterns, each named once")
 
 
 def _excluded(instance: "WorkerSettings", attribute: object, value: tuple[str, ...]) -> None:
@@ -159,13 +159,15 @@ def _excluded(instance: "WorkerSettings", attribute: object, value: tuple[str, .
     starts = tuple(each[:-1] for each in instance.queues if is_pattern(each))
     for each in value:
         if not each.startswith(starts):
-            raise ValueError(f"{each!r} is excluded, but fits none of its patterns, such as '*'")
+            raise ValueError(f"{each!r} is excluded, but matches no queue pattern, such as '*'")
 
 
 def _queue_slots(instance: "WorkerSettings", attribute: object, value: Mapping[str, int]) -> None:
     for queue, slots in value.items():
         if not instance.serves(check_name("queue", queue)):
-            raise ValueError(f"slots for the queue {queue!r}, which this worker does not serve")
+            raise ValueError(
+                f"slots are set for the queue {queue!r}, which this worker does not serve"
+            )
         if type(slots) is not int or slots < 1:
             raise ValueError(f"the queue {queue!r} needs at least one slot, not {slots!r}")
 

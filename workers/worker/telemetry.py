@@ -209,7 +209,7 @@ def log_verdict(
         return
     about: dict[str, object] = {"job": job, "name": name, "attempt": attempt}
     if how is Settled.STALE:
-        log.warning("refused: the claim had ended", **about)
+        log.warning("outcome rejected: the claim had ended", **about)
     elif how is Settled.CANCELLED:
         log.warning("job cancelled", state=State.CANCELLED.value, **about)
     elif isinstance(verdict, End):

@@ -234,7 +234,7 @@ class Worker:
         if functions:
             log.info("application loaded", **about, functions=functions)
         elif not self._settings.only_steward:
-            why = "modules with jobs have to be included"
+            why = "list the modules with jobs in App(include=...) or --include"
             log.warning("the application has no job function", **about, hint=why)
 
     async def _log_unserved(self) -> None:
@@ -247,7 +247,7 @@ class Worker:
             if any(worker.runs(queue) for worker in living):
                 continue
             jobs = ", ".join(sorted(name for name, own in queues.items() if own == queue))
-            log.warning("no living worker runs this queue so far", queue=queue, jobs=jobs)
+            log.warning("no live worker serves this queue yet", queue=queue, jobs=jobs)
 
     async def _tell_of_outboxes(self) -> None:
         """Log once that it runs no relay, and let the doctor report it if nobody else does."""

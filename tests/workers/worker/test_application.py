@@ -63,7 +63,7 @@ async def test_a_worker_names_its_functions_and_queues_that_nobody_runs() -> Non
 
     logs = {each["event"]: each for each in await run_once(cluster, app)}
     assert logs["application loaded"]["functions"] == "one, send"
-    unserved = logs["no living worker runs this queue so far"]
+    unserved = logs["no live worker serves this queue yet"]
     assert (unserved["queue"], unserved["jobs"]) == ("mail", "send")
 
 

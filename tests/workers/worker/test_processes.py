@@ -334,7 +334,7 @@ def test_workers_are_listed_inspected_and_drained(shop: Shop, tmp_path: Path) ->
     assert shop.ending(item).state is State.DONE
     gone: Any = shop.run("stop", "w")
     assert gone.returncode == ExitCode.NOT_DONE
-    assert "no living worker named 'w'" in gone.stderr
+    assert "no live worker named 'w'" in gone.stderr
 
 
 def test_an_application_that_is_not_there_is_misuse(shop: Shop) -> None:

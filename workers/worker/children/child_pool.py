@@ -264,7 +264,7 @@ class ChildPool:
                 for child in started:
                     await child.over()
         except TimeoutError:
-            log.warning("a child has not exited in time, and is killed", cleanup_s=within_s)
+            log.warning("killing a child that did not exit in time", cleanup_s=within_s)
 
     async def stop(self) -> None:
         """Kill all children and wait until they have ended."""
@@ -840,7 +840,11 @@ class ChildPool:
             child.doomed[held] = cause
             self._later(RETIRE_S_MAX, held, self._kill_doomed)
         if not self._kill_if_due(child):
-            log.warning("a job is killed once its neighbours have ended", job=held.id, cause=cause)
+            log.warning(
+                "a job will be killed when the other jobs in its process end",
+                job=held.id,
+                cause=cause,
+            )
             child.send([Cancel(held.run, cause)])  # which most coroutines heed
             self._retire(child)
 
@@ -1127,7 +1131,7 @@ class ChildPool:
             most += child.application.rss_bytes
         if rss_bytes > most:
             about = {"mib": rss_bytes >> 20, "jobs": child.ended, "last": held.job.name}
-            log.warning("a child takes too much memory, and is replaced", **about)
+            log.warning("replacing a child that uses too much memory", **about)
             self._retire(child)
 
     def _retire(self, child: ChildProcess) -> None:

@@ -243,7 +243,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
             try:
                 guard = Guard(-protocol.pid)
             except OSError:
-                protocol.kill("it could not be guarded")
+                protocol.kill("its guard process could not be started")
                 raise
             protocol._over.add_done_callback(lambda _: guard.dismiss())
         return protocol

@@ -97,7 +97,7 @@ class Announcements:
             with session_ends(self._session):
                 await self._client.put(self._places.queue(queue).room, lease=self._session.lease)
         except (Unavailable, MaybeDone) as error:
-            log.warning("cannot ask for jobs", worker=self._settings.name, error=str(error))
+            log.warning("cannot request jobs", worker=self._settings.name, error=str(error))
             await pause_before_retry(error)
             self._stall(queue)
 

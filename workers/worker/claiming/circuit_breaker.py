@@ -244,5 +244,5 @@ def _trim(remembered: dict[Any, Any]) -> None:
 def _trouble(name: str) -> str:
     return (
         f"jobs of {name} keep failing here, and then succeed on other workers; "
-        "it leaves them to those, and tries one now and then"
+        "this worker leaves them to the others, and tries one occasionally"
     )

@@ -71,7 +71,7 @@ class KeptSlots:
                 if not admitted and (kv := next(filter(None, waiting), None)):
                     await until_gone(self._client, kv.key, kv.create_revision, reply.revision)
         except (TimeoutError, Unavailable, MaybeDone) as error:
-            log.debug("a slot was kept in vain", job=held.id, why=repr(error))
+            log.debug("a reserved slot was not used", job=held.id, why=repr(error))
         finally:
             self.count -= 1
         self._on_freed()

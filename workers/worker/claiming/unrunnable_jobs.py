@@ -401,7 +401,9 @@ class LeftJobs:
             with session_ends():
                 return await ask()
 
-        on_error = warn("cannot read left jobs", worker=self._worker)
+        on_error = warn(
+            "cannot read the jobs that other workers could not run", worker=self._worker
+        )
         return await until_answered(ask_in_session, on_error)
 
 

@@ -99,7 +99,9 @@ class ClockCheck:
         ahead_ms = sorted(found, key=abs)[(len(found) - 1) // 2]
         ahead_ms = int(ahead_ms / _STEP_MS) * _STEP_MS
         if ahead_ms and ahead_ms != self.ahead_ms:
-            log.warning("this clock differs from the members'; using theirs", ahead_ms=ahead_ms)
+            log.warning(
+                "this clock differs from the cluster's; using the cluster's time", ahead_ms=ahead_ms
+            )
         self.ahead_ms = ahead_ms
         if self._steady is not None:
             self._steady.put_right(ahead_ms)

@@ -48,5 +48,7 @@ class ExitRules:
             except TimeoutError:
                 if not self._held:
                     break
-        log.info("exits by itself", worker=self._settings.name, jobs=self._jobs)
+        log.info(
+            "reached --max-jobs or --max-idle; exiting", worker=self._settings.name, jobs=self._jobs
+        )
         shutdown.request(Urgency.DRAIN)

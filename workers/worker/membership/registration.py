@@ -102,7 +102,10 @@ class Registration:
             if error.code is not ErrorCode.NO_SPACE or not self._application:
                 raise
         # A cluster that is out of memory needs workers most, and still takes the keys of sessions.
-        log.warning("no space to keep its job functions beyond its end", worker=self._name)
+        log.warning(
+            "the store is full; the function list is kept only while this worker runs",
+            worker=self._name,
+        )
         self._application = ""
         return await self._enter()
 
@@ -151,7 +154,7 @@ class Registration:
             other = read_entry(found.kvs[0].value)
             at = {} if other is None else {"host": other.host, "pid": other.pid}
             log.warning(
-                "another worker has this name; waiting for its end", worker=self._name, **at
+                "another worker has this name; waiting for it to exit", worker=self._name, **at
             )
             gone = until_gone(self._client, self._key, found.kvs[0].create_revision, reply.revision)
             await while_kept(self._session, gone)
@@ -209,7 +212,9 @@ class Registration:
 
     async def follow_commands(self) -> None:
         """Carry out each order given since `enter`, until cancelled."""
-        await keep_running(self._obey_orders, warn("cannot follow orders", worker=self._name))
+        await keep_running(
+            self._obey_orders, warn("cannot watch for worker commands", worker=self._name)
+        )
 
     async def _obey_orders(self) -> None:
         """Carry out orders as they arrive; return if the watch was overtaken by compaction."""

@@ -136,7 +136,7 @@ class LogFeeds(Requests):
             key = self._places.log_piece(request.key)
             await self._client.put(key, encode_piece(piece), lease=request.lease)
         except CoordError as error:  # the follower has ended, or the cluster cannot be reached
-            log.debug("a log is not passed on", key=request.key, error=str(error))
+            log.debug("cannot forward a job's log", key=request.key, error=str(error))
             return False
         return True
 

@@ -81,7 +81,7 @@ class OutageGuard:
                 self._pool.kill_interrupted()
             while self.is_in_doubt:  # noqa: ASYNC110 - the client renews without telling
                 await asyncio.sleep(CHECK_S)
-            log.info("lease confirmed; all claims still stand", worker=self._settings.name)
+            log.info("lease confirmed; all claims are still valid", worker=self._settings.name)
             on_confirmed()
 
     async def follow_rules(self) -> None:

@@ -108,7 +108,7 @@ class PipelineStops(Requests):
         while True:
             await self._wakeup.wait()
             self._wakeup.clear()
-            await until_answered(self._check, warn("cannot read whether pipelines stop"))
+            await until_answered(self._check, warn("cannot check for stopped pipelines"))
 
     async def _check(self) -> None:
         waiting = self._unchecked

@@ -32,7 +32,7 @@ from coord.workers.worker_registry import (
 
 @click.group(name="worker")
 def worker() -> None:
-    """Run workers, and manage running ones.
+    """Start and manage workers.
 
     \b
     Example:
@@ -113,7 +113,7 @@ def _telling(order: WorkerCommand) -> Any:
         "--wait",
         "wait_ms",
         type=SECONDS,
-        help="Wait up to this many seconds until they have exited.",
+        help="Wait up to this many seconds for the workers to exit.",
     )
     @with_job_store
     async def tell(store: JobStore, names: Sequence[str], wait_ms: int | None) -> None:
@@ -141,7 +141,8 @@ stop = worker.command(
     name="stop",
     help="""Stop workers, as SIGTERM does.
 
-    Jobs that are unfinished after the grace period return to the queue.
+    Jobs that are unfinished after the grace period return to the queue. By default, the workers
+    wait for jobs that cannot run again.
 
     \b
     Example:
@@ -161,9 +162,10 @@ stop = worker.command(
 )
 @with_job_store
 async def resize(store: JobStore, names: Sequence[str], slots: int) -> None:
-    """Give running workers another number of slots, until they exit.
+    """Change the number of slots of running workers.
 
-    Running jobs go on. With fewer slots, no job starts until enough of them have ended.
+    The change lasts until the worker exits. Running jobs continue. If you reduce the slots, no new
+    job starts until enough jobs have finished.
 
     \b
     Example:
@@ -217,7 +219,7 @@ async def _stacks(client: KeyStore, places: Places, name: str) -> str:
 
 
 def _unknown(name: str) -> CoordError:
-    return NotDone(f"no living worker named {name!r}")
+    return NotDone(f"no live worker named {name!r}")
 
 
 def _json(found: WorkerFunctions) -> dict[str, Any]:

@@ -130,7 +130,7 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     envvar="COORD_APP",
     callback=_app,
     help="The application: package.module:attribute, or a module that has one App. "
-    "Required, to run jobs.",
+    "Required, except with --only-steward.",
 )
 @click.option(
     "--include",
@@ -151,27 +151,27 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "-X",
     "--exclude-queues",
     multiple=True,
-    help="Queues or patterns not to serve, although they fit a pattern of -Q. May be repeated.",
+    help="Queues or patterns to skip, even if they match a pattern of -Q. May be repeated.",
 )
 @click.option(
     "--fair",
     is_flag=True,
-    help="Serve all queues equally. Default: the first one that has jobs, and those of one pattern "
-    "equally.",
+    help="Serve all queues equally. By default, queues listed earlier have priority, and the "
+    "queues of one pattern are served equally.",
 )
 @click.option(
     "-c",
     "--slots",
     type=click.IntRange(1, SLOTS_MAX),
     default=usable_processors,
-    show_default="number of processors it may use",
+    show_default="number of available CPUs",
     help="Number of jobs to run at the same time.",
 )
 @click.option(
     "--processes",
     type=click.IntRange(1, PROCESSES_MAX),
-    help="Number of child processes for jobs that need their own; async and thread jobs share "
-    "another. Default: one per slot, or one per processor with more than 1024 slots.",
+    help="Number of child processes for plain def jobs. Async and thread jobs share one "
+    "additional process. Default: one per slot, or one per CPU above 1024 slots.",
 )
 @click.option(
     "--preload",
@@ -187,7 +187,7 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
 @click.option(
     "-n",
     "--name",
-    help="Name, unique among living workers. Default: host, process id and a random part.",
+    help="A name that no other live worker has. Default: host, process ID and a random suffix.",
 )
 @click.option("--tag", "tags", multiple=True, help="A label to show in lists. May be repeated.")
 @click.option(
@@ -197,7 +197,7 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     default=10.0,
     show_default=True,
     callback=_in_ms,
-    help="Lease time in seconds: if the worker dies, its jobs go to others after that.",
+    help="Lease time in seconds. If the worker dies, other workers get its jobs after this time.",
 )
 @click.option(
     "--grace",
@@ -243,31 +243,31 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     type=_Size(),
     default="16K",
     show_default=True,
-    help="How much of the end of each attempt's output is kept, from 1K to 256K.",
+    help="Maximum size of each attempt's log, from 1K to 256K. The latest output is kept.",
 )
 @click.option(
     "--child-memory-max",
     type=_Size(),
     default="0",
-    help="Replace a child process that uses more memory than this after a job: 300M.",
+    help="Replace a child process that uses more memory than this after a job, such as 300M.",
 )
 @click.option(
     "--child-memory-kill",
     type=_Size(),
     default="0",
-    help="Kill a child process whose resident memory exceeds this while a job runs: 2G.",
+    help="Kill a child process whose resident memory exceeds this while a job runs, such as 2G.",
 )
 @click.option(
     "--queue-slots",
     multiple=True,
     metavar="QUEUE=N",
-    help="Give a queue at most so many of the slots: video=1. May be repeated.",
+    help="Limit the slots that one queue can use, such as video=1. May be repeated.",
 )
 @click.option(
     "--child-memory-hard",
     type=_Size(),
     default="0",
-    help="Maximum address space of a child process: 2G.",
+    help="Maximum address space of a child process, such as 2G.",
 )
 @click.option(
     "--listen-http",
@@ -292,7 +292,7 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "--stop-at-lease-end",
     cls=OlderOption,
     is_flag=True,
-    help="Kill running jobs once the cluster has not answered for --ttl; else they go on.",
+    help="Kill running jobs once the cluster has not answered for --ttl seconds.",
 )
 @click.option(
     "--format-level",
@@ -301,11 +301,15 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     show_default=True,
     help="Keep the job space at this format level, so that you can return to an older release.",
 )
-@click.option("--no-steward", is_flag=True, help="Do not run cluster-wide background work.")
+@click.option(
+    "--no-steward",
+    is_flag=True,
+    help="Never become the steward, which starts schedules and delayed jobs for all workers.",
+)
 @click.option(
     "--only-steward",
     is_flag=True,
-    help="Run no jobs, only that work: delayed jobs and schedules then go on without workers.",
+    help="Run only the steward and no jobs, so that schedules start even without other workers.",
 )
 @click.option(
     "--reload",
@@ -313,7 +317,7 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     help="Replace child processes when a Python file in the current folder changes.",
 )
 @click.option(
-    "--until-empty", is_flag=True, help="End when no job of its queues is ready or running."
+    "--until-empty", is_flag=True, help="Exit when the queues have no ready or running jobs."
 )
 @click.option(
     "--max-jobs",
@@ -331,22 +335,22 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
 @click.option(
     "--no-apply",
     is_flag=True,
-    help="Leave the periodic jobs, gates and limits of the application to `coord apply`.",
+    help="Do not store the application's schedules, gates and limits. Use `coord apply` instead.",
 )
 @click.option(
     "--relay",
     multiple=True,
     metavar="DATABASE",
-    help="Also relay an outbox in this database, which the application does not name. May be "
+    help="Also relay an outbox in this database, which the application does not declare. May be "
     "repeated.",
 )
 @click.option(
     "--no-relay",
     is_flag=True,
-    help="Leave the outboxes that the application names to `coord outbox relay`.",
+    help="Do not relay the application's outboxes. Use `coord outbox relay` instead.",
 )
 @click.option(
-    "--relay-table", metavar="TABLE", help="The table of that outbox. Default: coord_outbox."
+    "--relay-table", metavar="TABLE", help="The outbox table for --relay. Default: coord_outbox."
 )
 @click.option("--space", help="Job space: the prefix of all job keys. Default: the application's.")
 @click.option(
@@ -367,7 +371,7 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     help="Node to read from: the leader is fastest; any spreads the load of many workers.",
 )
 def start(**options: Any) -> int:
-    """Run the jobs of some queues with the functions of an application.
+    """Start a worker that runs an application's jobs.
 
     After TERM or Ctrl-C, running jobs have the grace period to finish; the others are interrupted,
     clean up, and return to the queue. By default, the worker waits for jobs that cannot run again.
