@@ -65,9 +65,9 @@ import os, psutil, subprocess
 from coord.process.process_table import is_cleaning_up
 if 0 not in psutil.pids():  # unlike Linux, macOS lists its kernel as a running process 0
     pids = psutil.pids
-    process = psutil.Process
+    create = psutil.Process.__init__
     psutil.pids = lambda: [0, *pids()]
-    psutil.Process = lambda pid: process(pid or os.getppid())
+    psutil.Process.__init__ = lambda self, pid: create(self, pid or os.getppid())
 if os.getpgid(0) != os.getpid():
     os.setpgid(0, 0)
 print(is_cleaning_up(os.getpid()))
