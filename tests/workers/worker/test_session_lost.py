@@ -63,4 +63,6 @@ async def test_its_jobs_and_its_name_do_not_wait_for_the_old_lease() -> None:
             assert (started.empty(), worker.tally.sessions_lost) == (True, 1)
             worker.shutdown.request(Urgency.STOP)
             await running
-    assert "another worker has this name; waiting for it to exit" not in {at["event"] for at in logs}
+    assert "another worker has this name; waiting for it to exit" not in {
+        at["event"] for at in logs
+    }
