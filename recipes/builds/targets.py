@@ -33,7 +33,8 @@ def checked_target(into: str | PathLike[str]) -> Path:
     try:
         tempfile.TemporaryFile(dir=os.path.dirname(os.path.abspath(path))).close()
     except OSError as error:
-        raise OSError(error.errno, error.strerror, str(path)) from error
+        detail = f"{error.strerror} (the parent folder of into must exist and be writable)"
+        raise OSError(error.errno, detail, str(path)) from error
     return path
 
 

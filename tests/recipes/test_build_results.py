@@ -309,5 +309,5 @@ async def test_errors_name_the_argument_that_is_wrong(tmp_path) -> None:
     build = Build(cluster.client(), "b/")
     with pytest.raises(Misuse, match="compute returned NoneType"):
         await publish(cluster, build, None)
-    with pytest.raises(FileNotFoundError, match=r"missing/index\.db'"):
+    with pytest.raises(FileNotFoundError, match=r"parent folder of into .*missing/index\.db'"):
         await publish(cluster, build, "one", into=tmp_path / "missing" / "index.db")

@@ -17,6 +17,7 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 
 BUILDER = b"builder"
+REQUEST_AGAIN_MS = 300_000  # between the requests of one view to replace the same lost version
 
 log = logging.getLogger("coord.workers")
 
@@ -58,11 +59,28 @@ class JobVersions(Versions):
         self.timer = jobs.site.timer
         self.builder_key = self.prefix + BUILDER
         self._enqueue = enqueue
+        self._lost_revision = 0
+        self._requested_unix_ms = 0
 
     async def report_lost(self, revision: int) -> None:
-        """Enqueue the job, because the data of the version of `revision` are lost."""
-        if self._enqueue and (await self.client.txn(self.may_rebuild(revision))).succeeded:
+        """Enqueue the job, because the data of the version of `revision` is lost.
+
+        A view calls this after every failed download, so a repeated call must not repeat the build.
+        """
+        now_unix_ms = self.timer.now_unix_ms()
+        is_recent = now_unix_ms < self._requested_unix_ms + REQUEST_AGAIN_MS
+        if self._enqueue is None or (revision == self._lost_revision and is_recent):
+            return
+        if await self._running_builder() is not None:  # its result will replace the lost version
+            return
+        if (await self.client.txn(self.may_rebuild(revision))).succeeded:
             await self._enqueue()
+            self._lost_revision = revision
+            self._requested_unix_ms = now_unix_ms
+
+    async def _running_builder(self) -> ElectedAttempt | None:
+        builder = decoded(only(await self.client.get(self.builder_key)), ElectedAttempt)
+        return builder if builder and await builder.is_running(self.jobs) else None
 
     async def roll_back(
         self, version: int | None, to: int | None, *, verifies: bool = True
@@ -70,9 +88,8 @@ class JobVersions(Versions):
         """Roll back, and cancel the attempt that is running, to free its worker."""
         published = await super().roll_back(version, to, verifies=verifies)
         try:
-            builder = decoded(only(await self.client.get(self.builder_key)), ElectedAttempt)
-            is_earlier = builder is not None and builder.claim_token < published.revision
-            if builder and is_earlier and await builder.is_running(self.jobs):
+            builder = await self._running_builder()
+            if builder and builder.claim_token < published.revision:
                 await self.jobs.cancel(builder.job, "the build was rolled back")
         except CoordError as error:
             log.warning("the running rebuild was not stopped, but cannot publish: %s", error)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from coord.errors import Misuse, Refused
-from coord.workers import App, JobFailed, Kit, State
+from coord.workers import App, JobFailed, Kit, NoRetry, State
 from coord.workers.builds.scratch import scratch_folder
 from coord.workers.overview import build_actions
 from coord.workers.overview.builds import build_findings, read_builds
@@ -158,6 +158,34 @@ def test_other_users_can_read_a_blob_and_a_lost_one_is_rebuilt(site):
         view.until(lambda: "is lost" in str(view.error))
         site.kit.run()
         assert view.wait().version == 2
+
+
+def reporter_of_lost_data(site):
+    """Return what one server calls each time that it fails to download the current version."""
+    versions = site.index._versions(site.app.wait(site.app.store()))
+    revision = site.app.wait(versions.newest()).found.revision
+    return lambda *_: site.app.wait(versions.report_lost(revision))
+
+
+def test_lost_data_is_rebuilt_once_although_servers_report_it_during_the_build(site):
+    site.publish()
+    reporter_of_lost_data(site)()
+    site.during.append(reporter_of_lost_data(site))
+    site.kit.run()
+    assert site.newest() == (2, b"2")
+
+
+def test_a_failing_rebuild_of_lost_data_is_requested_every_five_minutes(site):
+    def give_up(_):
+        raise NoRetry("there is no input")
+
+    site.publish()
+    site.during += [give_up] * 7
+    report = reporter_of_lost_data(site)
+    for _ in range(7):
+        report()
+        site.kit.advance(minutes=1)
+    assert site.computed == 1 + 2
 
 
 def test_the_doctor_names_every_stuck_server_and_a_failed_job(site):
