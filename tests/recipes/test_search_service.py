@@ -210,13 +210,15 @@ def kill_one_builder_and_freeze_the_next(site, worker):
         assert [site.find(name, "fresh") for name in SERVERS] == [["new.md"]] * 3
 
 
-def test_through_bad_versions_lost_builders_restarts_and_an_outage(tmp_path):
+def test_through_bad_versions_lost_builders_restarts_and_an_outage(tmp_path, monkeypatch):
     def restart(name, options=""):
         servers[name].send_signal(signal.SIGTERM)
         servers[name].communicate(timeout=TIMEOUT_S)
         servers[name] = site.start_server(name, options)
         site.until(lambda: site.find(name, "fresh"))
 
+    # One wait can include a whole build, whose duration grows with the index.
+    monkeypatch.setattr("tests.waiting.TIMEOUT_S", TIMEOUT_S * (1 + INDEX_MB // 100))
     with contextlib.ExitStack() as stack:
         site = Site(tmp_path, stack)
         servers = {name: site.start_server(name) for name in SERVERS}
