@@ -1,16 +1,16 @@
 """Elected build: one participant computes a result, and all receive it.
 
-Guarantee: only the elected leader computes. If it fails, the next in line takes over. Each version
-is published once, by a transaction with the conditions that its sender still leads and that no such
-version is published yet. So even if two leaders both believe that they lead, only one result is
-published. Everybody who takes part or waits gets that result, or a later version.
+Guarantee: only the elected leader computes. If it fails, the next candidate takes over. Each
+version is published once, in a transaction that requires that its sender is still the leader and
+that the version does not exist yet. So even if two processes believe that they lead, only one
+result is published. Every caller receives that result or a later version.
 
-What breaks it: a computation may be started more than once. The second usually starts after the
-first has failed, but both can run at the same time if a leader was paused for longer than its time
-to live. Side effects must allow for this, or use `Leadership.guard()`.
+What breaks it: a computation can start more than once. The second usually starts after the first
+has failed, but both can run concurrently if a leader was suspended for longer than its session's
+time to live. Side effects must tolerate this, or use `Leadership.guard()`.
 
 Cost: an election to take part, two watches while waiting, a read and four transactions to build.
-A result above 1 MiB is written to a blob store once, and read from there by everybody.
+A result above 1 MiB is written to a blob store once, and every caller downloads it from there.
 """
 
 import logging
@@ -44,12 +44,12 @@ log = logging.getLogger("coord")
 
 
 class Build:
-    """One build and its versions.
+    """A versioned result, such as a search index, that one process computes and others load.
 
     Args:
-        client: sends the requests.
-        prefix: begins its keys; it is its own and should end with a slash.
-        blobs: keeps results above 1 MiB. All who take part or wait need the same place.
+        client: the connection to the cluster.
+        prefix: the prefix of the build's keys. End it with a slash, and use it for nothing else.
+        blobs: stores results above 1 MiB. All builders and servers must use the same location.
 
     Raises:
         Misuse: `blobs` is a path or URL instead of a `BlobStore`.
@@ -59,7 +59,7 @@ class Build:
 
     def __init__(self, client: KeyStore, prefix: Text, *, blobs: BlobStore | None = None) -> None:
         if isinstance(cast("object", blobs), str | PathLike):
-            detail = f"blobs {blobs!r:.200}: pass a BlobStore of this place"
+            detail = f"blobs {blobs!r:.200}: wrap the path or URL in BlobStore(...)"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         self._client = client
         prefix = ops.key_bytes(prefix)
@@ -80,16 +80,16 @@ class Build:
     ) -> BuildView:
         """Create a view of the newest version, for `async with`.
 
-        Entering it waits for no version, and succeeds during an outage too. If the first version
-        cannot be had, it starts with the last good local copy, unless a follower with the same
-        `into` has learned that it was withdrawn.
+        Entering the block does not wait for a version, and also succeeds during an outage. If the
+        view cannot get a published version, it starts with the last good local copy. It skips that
+        copy if a process with the same `into` has recorded that the copy was withdrawn.
 
         Args:
-            compute: as for `take_part`. With it, the view takes part whenever no version is
-                published, the data of the newest are lost, or `rebuild` was called. After an error,
-                the next in line tries, after a pause that grows for all. Once three builders have
-                died during it, no view tries until the next `rebuild`.
-            name: shown to others for this server or builder; by default, its host and process.
+            compute: see `take_part`. If given, the view joins the election when no version exists,
+                when the newest version's data is lost, or after `rebuild`. After an error, the next
+                candidate retries with a growing delay. After three builders have died while
+                computing, no view retries until the next `rebuild`.
+            name: the display name of this server or builder; by default, its host and process ID.
             into: see `wait`. Each version also has a folder in `.NAME.versions` next to it.
             load: a plain function that opens a version, and gets its path in that folder. If it
                 fails, crashes or hangs, the view uses the newest version that it can load.
@@ -105,9 +105,9 @@ class Build:
     async def rebuild(self) -> None:
         """Ask the views that have `compute` for a new version, without waiting for it.
 
-        The wish stays in the store until a computation that began after it is published. One
-        computation fulfils all wishes before it. It ends the pause after a failure, and lets a
-        build that was given up begin again.
+        The request is stored until a computation that started after it is published, so several
+        requests can share one computation. A request also skips the retry delay after a failure,
+        and restarts a build that was given up.
         """
         await self._versions.enlist()  # there may never have been a builder to do so
         await self._client.put(self._versions.wanted_key)
@@ -116,7 +116,7 @@ class Build:
         """Publish an earlier version again under the next number, and return its revision.
 
         This cancels earlier rebuild requests and the running computation. With either argument,
-        repeating the call changes nothing. Without any, a second call undoes the first.
+        repeating the call changes nothing. Without arguments, a second call undoes the first.
 
         Args:
             version: the number of the newest version, which is withdrawn.
@@ -157,16 +157,16 @@ class Build:
         into: str | PathLike[str] | None = None,
         load: Callable[[Path], Any] | None = None,
     ) -> Built:
-        """Wait for a result without taking part, also through outages of the cluster.
+        """Wait for a result without joining the election. Keeps waiting during cluster outages.
 
         Args:
             after: wait for a version published after this revision, such as `built.revision`.
             into: write the result to this file or folder instead of returning it, in constant
-                memory. It is replaced as a whole and at once, after the result has been checked,
-                and keeps its mode. If it has this result already, nothing is fetched. If it is a
-                mounted volume, the result is `current` in it; `built.path` says where.
-            load: a plain function that opens `into`; its result is `built.loaded`. It runs on a
-                thread of its own, and no follower of this machine replaces `into` meanwhile.
+                memory. The whole path is replaced atomically after the result has been verified,
+                and keeps its permissions. Nothing is downloaded if it already contains the result.
+                If it is a mounted volume, the result goes to `current` inside it; see `built.path`.
+            load: a plain function that opens `into`. Its return value is `built.loaded`. It runs on
+                a separate thread, and no process on this machine replaces `into` meanwhile.
 
         Raises:
             Undecodable: a large result is damaged or has been deleted.
@@ -174,7 +174,7 @@ class Build:
             Misuse: the result is large, and this build has no blob store; or `load` is given
                 without `into`, or is an `async def`; or `into` can never be replaced.
             OSError: `into` cannot be written. This is checked first, before any wait.
-            Exception: any error of `load`; `into` has the new version then.
+            Exception: whatever `load` raises. `into` then already contains the new version.
         """
         ops.natural(after=after)
         path, versions, outage = _target(into, load), self._versions, Duty(self._label).fails
@@ -193,18 +193,18 @@ class Build:
         into: str | PathLike[str] | None = None,
         load: Callable[[Path], Any] | None = None,
     ) -> Built:
-        """Return the result: computed here if this session is elected, else received.
+        """Compute the result if this session is elected, or else wait for the leader's result.
 
-        A version whose data are damaged or gone counts as unpublished, and is built again.
+        A version whose data is damaged or deleted counts as unpublished, and is built again.
 
         Args:
-            session: the session of this participant. With None, the call has a patient one of its
-                own, and a new one if that is lost. Under a patient session, it outlasts any outage.
-            compute: returns the result as text, bytes or the `Path` of a file or folder, which it
-                leaves in place; above 1 MiB, the build needs `blobs`. If the leadership ends first,
-                an `async def` is cancelled. A plain `def` runs on a thread of its own and cannot be
-                cancelled: it may ask `leadership.has_ended()`, and its result is then dropped.
-            name: shown to others as the one who computes.
+            session: this participant's session. With None, the call opens a patient session, and
+                replaces it if it is lost. With a patient session, the call survives any outage.
+            compute: returns the result as text, bytes or the `Path` of a file or folder. coord does
+                not delete that path. A result above 1 MiB needs `blobs`. If the leadership ends, an
+                `async def` is cancelled. A plain `def` continues on its separate thread, but its
+                result is discarded; it can check `leadership.has_ended()` to stop early.
+            name: the display name of this builder.
             after: compute a new version unless one was published after this revision.
             into: see `wait`, also for more errors.
             load: see `wait`.
@@ -214,8 +214,8 @@ class Build:
             Misuse: the result has another type, was withdrawn, or is too large without `blobs`; or
                 the cluster has not reached the revision `after`. Nothing was published.
             StorageUnavailable: the blob store is not set up, or cannot be used now.
-            Exception: any error of `compute`; the next in line then tries. The SystemExit of a
-                plain `def` is the cause of a RuntimeError.
+            Exception: whatever `compute` raises. The next candidate then tries. If a plain `def`
+                raises SystemExit, you get a RuntimeError with that exception as its cause.
         """
         ops.natural(after=after)
         check_callback("compute", compute, may_be_async=True)

@@ -1,4 +1,4 @@
-"""Builder: stands for election in a build, and computes and publishes a version when elected."""
+"""Joins the election of a build, and computes and publishes a version when elected."""
 
 import asyncio
 import inspect
@@ -46,21 +46,21 @@ log = logging.getLogger("coord")
 
 @define
 class Candidacy:
-    """The wish of one participant for a version published after the revision `after`."""
+    """One participant's request for a version published after the revision `after`."""
 
     compute: Compute
     name: Text
     after: int
     is_of_view: bool = False
-    """A view keeps the pauses and the bound. A single call is itself a wish, and tries at once."""
+    """A view respects the retry delay and the crash limit. A single call tries immediately."""
     token: int = 0
-    """That of its last leadership which has computed."""
+    """The fencing token of the last leadership under which it computed."""
     failure: BaseException | None = None
     """What computing or storing the result has raised."""
 
 
 class NotDue(Exception):
-    """A view was elected, but at `revision` the wish was withdrawn or given up."""
+    """A view was elected, but at `revision` the rebuild request was cancelled or given up."""
 
     def __init__(self, revision: int) -> None:
         super().__init__(revision)
@@ -78,7 +78,7 @@ class Builder:
 
     @property
     def _abandoned(self) -> set[asyncio.Future[Any]]:
-        """The computations that go on in threads. Those of a parent never end in its fork."""
+        """Cancelled computations whose threads still run. A forked process inherits none."""
         return self._abandoned_in.setdefault(process.pid, set())
 
     async def obtain(self, session: KeptLease, candidacy: Candidacy) -> Publication:
@@ -106,7 +106,7 @@ class Builder:
         return await until_answered(under_a_session, unless_of_compute, on=SessionLost)
 
     def patient_session(self) -> AbstractAsyncContextManager[KeptLease]:
-        """Return a session under which a computation outlasts outages."""
+        """Return a session under which a computation survives outages."""
         return cast("Client", self._client).session(patient=True)
 
     async def _race(self, session: KeptLease, candidacy: Candidacy) -> Publication:
@@ -146,7 +146,9 @@ class Builder:
             raise NotDue(newest.revision)
         if after > newest.revision:  # no version that is published now would be new enough
             detail = f"after {after} is in the future: the cluster is at revision {newest.revision}"
-            raise Misuse(f"{detail}; pass that of `Build.revision()`", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                f"{detail}; pass the result of `Build.revision()`", ErrorCode.INVALID_OPTION
+            )
         candidacy.token = leadership.token
         attempt = newest.status.next_attempt(shown(candidacy.name), versions.timer.now_unix_ms())
         try:
@@ -163,9 +165,9 @@ class Builder:
             raise
 
     async def _pause(self, newest: Newest) -> None:
-        """Wait as the leader, so that all wait once and take turns. A new wish ends it."""
-        wished = until_answered(partial(self._versions.wished, newest.revision))
-        await first_of(asyncio.sleep(newest.status.pause_s), wished)
+        """Wait out the retry delay as the leader, so it applies once. A new request ends it."""
+        requested = until_answered(partial(self._versions.wait_for_request, newest.revision))
+        await first_of(asyncio.sleep(newest.status.pause_s), requested)
 
     async def _end(
         self, leadership: Leadership, attempt: Attempt, timeout_s: float | None = None

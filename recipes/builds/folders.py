@@ -1,4 +1,4 @@
-"""A folder as one stream of bytes, and back; and its replacement in one step. All of it blocks.
+"""Packs a folder into a byte stream, unpacks it, and replaces folders atomically. Blocking.
 
 The stream is a tar archive without times and owners, so equal folders give equal bytes.
 """
@@ -29,7 +29,7 @@ def packed(folder: Path, without: Container[Path] = ()) -> Iterator[bytes]:
     """Yield the archive of a folder, `without` some paths. A link to a file counts as that file.
 
     Raises:
-        Misuse: it contains something else than files and folders, or a file changed its size.
+        Misuse: it contains something other than files and folders, or a file changed its size.
     """
     yield from _entries(folder, PurePosixPath(), without)
     yield bytes(2 * tarfile.BLOCKSIZE)
@@ -52,7 +52,7 @@ def _entries(folder: Path, within: PurePosixPath, without: Container[Path]) -> I
                     raise Misuse(f"{path} changed while it was read", ErrorCode.INVALID_OPTION)
             yield bytes(-entry.size % tarfile.BLOCKSIZE)
         else:
-            detail = f"{path} is a link to a folder, a socket or the like, which cannot be sent"
+            detail = f"{path} is a link to a folder or a special file, which cannot be sent"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 

@@ -81,7 +81,8 @@ class History:
         elif self.rollback and (self.rollback.version, self.rollback.to) == (newest.version, to):
             return None
         if version not in (None, newest.version):
-            raise Contended(f"the newest version is {newest.version}, not {version}, and stays")
+            detail = f"the newest version is {newest.version}, not {version}"
+            raise Contended(f"{detail}; nothing was rolled back")
         for alternative in self.alternatives:
             if to in (None, alternative.version):
                 return alternative

@@ -1,4 +1,4 @@
-"""The result of an elected build on its way: as bytes, a file, a folder or a blob. It may block.
+"""Stores and downloads the results of a build: bytes, files and folders. Blocking.
 
 The name of a blob contains the fencing token of the leader that stored it. A leader can therefore
 tell which blobs will never be published: those with a smaller token than its own.
@@ -131,7 +131,7 @@ class BuildResults:
     @property
     def _store(self) -> BlobStore:
         if self._blobs is None:
-            detail = "the result of this build is in a blob store; give Build that one as blobs"
+            detail = "the result of this build is in a blob store; pass it to Build as blobs"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         return self._blobs
 

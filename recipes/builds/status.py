@@ -1,17 +1,17 @@
-"""How a build is going, as the store knows it. No I/O.
+"""Derives the state of a build from its stored keys. No I/O.
 
-The invariant: the pause between attempts, the bound on crashes and the error are functions of the
-keys that begin with `result`. So all views and the doctor agree on them, also after restarts.
+The invariant: the retry delay, the crash count and the error depend only on the keys that begin
+with `result`. So all views and the doctor agree on them, even after restarts.
 
-    result/wanted     the wish for a new version
+    result/wanted     the rebuild request; stored fields call its revision `wish`
     result/attempt    the last attempt since a leader has published      value: Attempt
     result/running    under the builder's lease, until its attempt ends  value: its token
     result/unended    the same without a lease, so a crash leaves it     value: empty
     result/published  written together with each version                 value: Stamp
     result/rollback   the last rollback                                  value: Rollback
 
-An attempt is written before its computation, so one that neither runs nor has ended is a crash.
-Ending it takes only deletions, which a full cluster allows too.
+An attempt is recorded before it computes. If it is neither running nor ended, it has crashed.
+Ending an attempt needs only deletions, which work even when the cluster is full.
 """
 
 from collections.abc import Mapping
@@ -38,7 +38,7 @@ BEHIND = b"behind/"
 SERVERS = b"servers/"
 """Begins a leased key for each open view, with a Server. Its key under BEHIND ends the same."""
 
-CRASHES_MAX = 3  # for one wish
+CRASHES_MAX = 3  # for one rebuild request
 PAUSE_S = 1.0  # after a failure; it doubles with each further one
 PAUSE_S_MAX = 60.0
 SLOW_FACTOR = 3  # times the duration of the last computation
@@ -53,15 +53,15 @@ class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
     """One computation.
 
     Attributes:
-        number: 1 for the first attempt at its wish.
-        builder: the name of who computes.
+        number: 1 for the first attempt at a rebuild request.
+        builder: the name of the builder.
         started_unix_ms: when it began, by the builder's clock.
-        wish: the revision of the wish that it fulfils; 0 for none.
+        wish: the revision of the rebuild request that it fulfils; 0 for none.
         after: the revision of the version that it replaces; 0 for none.
-        crashes: how many earlier attempts at this wish have lost their builder.
+        crashes: how many earlier attempts at this request have lost their builder.
         error: why the last attempt that failed did so, which may be an earlier one.
-        has_ended: its builder has failed or stopped, and lived to say so.
-        needs_storage: that failure was one of the storage for large values.
+        has_ended: the builder recorded that it failed or stopped, so it did not crash.
+        needs_storage: the blob store caused that failure.
     """
 
     number: int
@@ -97,7 +97,7 @@ class Stamp(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @classmethod
     def of(cls, published: KeyValue | None, revision: int) -> Self:
-        """Return that of the version of `revision`, which may have left an earlier one in place."""
+        """Return the stamp of the version at `revision`. The key may hold an older stamp."""
         stamp = decoded(published, cls) or cls()
         if published and published.mod_revision != revision:
             return cls(0, stamp.took_ms, stamp.withdrawn)
@@ -138,11 +138,11 @@ class Status:
 
     Attributes:
         version: the number of the newest version; 0 for none.
-        revision: that of its publication.
+        revision: the revision at which that version was published.
         stamp: what was published with it.
-        wish: the revision of the wish for another; 0 for none.
+        wish: the revision of the pending rebuild request; 0 for none.
         attempt: the last attempt at a version that is still missing.
-        is_running: whether that goes on.
+        is_running: whether that attempt is still running.
     """
 
     version: int = 0
@@ -154,7 +154,7 @@ class Status:
 
     @classmethod
     def of(cls, prefix: bytes, kvs: Mapping[bytes, KeyValue]) -> Self:
-        """Return what keys say. Builders of 0.6.0 publish without updating the others."""
+        """Decode a build's keys. Builders of 0.6.0 published without updating the status keys."""
         result, wanted, attempted, running, unended, published = (
             kvs.get(prefix + name) for name in (RESULT, *BESIDE_RESULT)
         )
@@ -180,7 +180,7 @@ class Status:
 
     @property
     def attempts(self) -> int:
-        """How often the present wish was attempted."""
+        """How often the current rebuild request was attempted."""
         return self.attempt.number if self.attempt and self.attempt.wish == self.wish else 0
 
     @property
@@ -190,7 +190,7 @@ class Status:
 
     @property
     def is_given_up(self) -> bool:
-        """Whether views leave it until the next wish."""
+        """Whether views have stopped retrying until the next rebuild request."""
         return self.crashes >= CRASHES_MAX
 
     @property
@@ -241,7 +241,7 @@ class Status:
             return f"was given up after the loss of {self.crashes} builders; rebuild() tries again"
         if self.attempt is not None and self.is_slow(now_unix_ms):
             running = span_text(self.running_ms(now_unix_ms))
-            return f"seems to hang: {self.attempt.builder} has been at it for {running}"
+            return f"seems to hang: {self.attempt.builder} has been computing for {running}"
         return f"has failed with {self.error}" if self.error else ""
 
 

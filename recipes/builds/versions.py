@@ -1,9 +1,9 @@
 """The versions of an elected build in the store: how they are published, found and received.
 
-A version is three keys of one transaction: `result`, and `blob` or `folder` if it is large or a
-folder. Before it is replaced, they are copied to `previous/VERSION/`, in a transaction of their own
-because two results do not fit into one request. `status.py` has the keys below `result/`, among
-them the stamp of a version, which names the results that were withdrawn.
+One transaction writes a version: the key `result`, plus `blob` for a large file or `folder` for a
+folder. Before a version is replaced, these keys are copied to `previous/VERSION/`. That takes a
+separate transaction, because two results do not fit into one request. `status.py` describes the
+keys under `result/`, including the Stamp, which lists the withdrawn results.
 """
 
 import asyncio
@@ -101,12 +101,12 @@ class Built:
     """A published result.
 
     Attributes:
-        value: the result; empty if it was asked for with `into`. For a folder, a tar archive.
+        value: the result, or empty if you passed `into`. For a folder, a tar archive.
         revision: the revision of its publication. Pass it as `after` for the next version.
-        version: 1 for the first result of the build, 2 for the next, and so on. It is 0, like the
-            revision, for the copy on disk with which a view has started.
-        path: the file or folder with the result, if it was asked for with `into`.
-        loaded: what `load` has returned, if it was given.
+        version: 1 for the first result of the build, 2 for the next, and so on. Both `version` and
+            `revision` are 0 if a view started with its local copy.
+        path: the file or folder that contains the result, if you passed `into`.
+        loaded: the return value of `load`, if you passed that function.
     """
 
     value: bytes = field(repr=_shown)
@@ -118,7 +118,7 @@ class Built:
 
 @frozen
 class Newest:
-    """One read: the newest version, how the next is going, and the revision of the read."""
+    """The newest version and the state of the next computation, read at `revision`."""
 
     found: Publication | None
     status: Status
@@ -171,8 +171,8 @@ class Versions:
                 if (found := publication_in(self.prefix, _kvs(reply.replies))) is not None:
                     return found
 
-    async def wished(self, after: int) -> None:
-        """Wait for a wish after a revision, or until the history cannot tell any more."""
+    async def wait_for_request(self, after: int) -> None:
+        """Wait for a rebuild request after a revision, or until that revision is compacted."""
         with UntilCompacted():
             await self._next_put(self.wanted_key, after + 1)
 
@@ -253,7 +253,7 @@ class Versions:
             self._has_warned = True
 
     async def check_blobs(self, newest: Newest) -> None:
-        """Tell before a computation if a large result could not be stored.
+        """Check before a computation that a large result can be stored.
 
         Raises:
             StorageUnavailable: the last result was large. If that is unknown, it only warns.
@@ -299,7 +299,7 @@ class Versions:
         new: Content,
         took_ms: int,
         guards: Sequence[Compare],
-        wish: int = 0,
+        request: int = 0,
     ) -> Publication | None:
         """Publish a computed version unless another has followed `old`. It is safe to repeat.
 
@@ -308,7 +308,7 @@ class Versions:
             new: the next one.
             took_ms: the duration of the computation.
             guards: the conditions under which its builder may publish.
-            wish: the revision of the rebuild request that it fulfils. A later request stays.
+            request: the revision of the rebuild request that it fulfils. A later request stays.
 
         Returns:
             The newest version afterwards.
@@ -318,7 +318,7 @@ class Versions:
         if old is not None:
             history = await self.history()
             kept = history.kept_after(new, stamp.withdrawn, await self._versions_in_use())
-        is_fulfilled = ops.modified(self.wanted_key, "==", wish)
+        is_fulfilled = ops.modified(self.wanted_key, "==", request)
         fulfil = ops.txn([is_fulfilled], [ops.delete(self.wanted_key)])
         return await self._publish(old, new, stamp, kept, guards, [fulfil])
 
@@ -396,7 +396,7 @@ class Versions:
             or newest.content != content
             or found.content.digest not in (newest.content.digest, *newest.stamp.withdrawn)
         ):
-            raise Contended("another version was published meanwhile, and stays")
+            raise Contended("another version was published meanwhile, and remains the newest")
         return newest
 
     async def report_lost(self, revision: int) -> None:
@@ -429,7 +429,7 @@ class Versions:
             await self._deleting(partial(self._results.delete, blob))
 
     async def tidy(self, token: int) -> None:
-        """Delete the superseded and unpublished blobs of the leaders before one that has led."""
+        """Delete the obsolete and unpublished blobs of builders with a token below `token`."""
         if self._has_blobs:
             try:
                 history = await self.history()  # none of those can publish after this read

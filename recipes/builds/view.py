@@ -1,11 +1,11 @@
-"""Build view: has the newest version of an elected build at hand, and builds one when it is needed.
+"""Build view: keeps the newest version of a build loaded, and can compute new versions.
 
-Guarantee: `current` is the version in the store, or is about to be, or `error` says why not. That
-holds through outages, restores (after which it may be an earlier version), and computations that
-fail, crash or hang anywhere: the store tells every view of those (`status.py`).
-Once set, it is only ever replaced by a version that was received and loaded.
+Guarantee: `current` is the published version, or that version is being loaded, or `error` explains
+why not. This holds during outages and after restores, which can bring back an earlier version. It
+also holds if a computation fails, crashes or hangs, because all views read its state (`status.py`).
+Once set, `current` is only replaced by a version that was downloaded and loaded.
 
-What breaks it: without a view that has `compute`, nobody builds.
+What breaks it: nothing is built unless a job or a view with `compute` runs.
 
 Cost: one read, two watches and a lease. Each version adds one write to the cost of `Build.wait`.
 """
@@ -47,7 +47,7 @@ from coord.recipes.builds.versions import (
 from coord.recipes.errors import StorageUnavailable, Undecodable
 from coord.recipes.view import View
 
-# Followers with different blob stores find each other's versions lost, and would never rest.
+# Views with different blob stores cannot find each other's versions, and would rebuild endlessly.
 REPORT_LOST_S = 300.0
 START_S = 5.0  # how long a starting view waits for the newest version before it uses a local copy
 OVERTAKE_S = 10.0  # how long a version may take, at least, before a later one replaces it
@@ -60,7 +60,7 @@ _FETCH_HANGS = (
 _NOT_ASKED = "%s; this view may not ask for another (%s), so run coord put %s ''"
 
 log = logging.getLogger("coord")
-# By the id of a client, its last view that has waited in vain for the first read.
+# By the id of a client, its last view that has timed out waiting for the first read.
 _unanswered: "WeakValueDictionary[int, BuildView]" = WeakValueDictionary()
 
 
@@ -105,7 +105,7 @@ class BuildView(View):
 
     @property
     def current(self) -> Built | None:
-        """The version to use, or None before the first. It stays while `error` is set."""
+        """The loaded version, or None if there is none yet. It is usable even if `error` is set."""
         self._notice_fork()
         return self._current
 
@@ -123,7 +123,7 @@ class BuildView(View):
         return self._current
 
     async def change(self) -> Built:
-        """Wait until `current` differs from the last result, or at first until there is one."""
+        """Return `current` once it exists and differs from what the previous call returned."""
         await self.until(lambda: self._current is not self._reported)
         assert self._current is not None
         self._reported = self._current
@@ -166,7 +166,7 @@ class BuildView(View):
         return None
 
     def _hung_ms(self) -> int:
-        """Return for how long a version has been on its way, if that is too long; else 0."""
+        """Return how long the running download and load have taken if they seem to hang, or 0."""
         if (since_ms := self._fetching_since_ms) is None:
             return 0
         waited_ms = self._versions.timer.now_unix_ms() - since_ms
@@ -178,7 +178,7 @@ class BuildView(View):
             self._wake()
 
     def _take(self, events: tuple[Event, ...]) -> None:
-        if self._path is not None:  # at once: receiving may hang, or the cluster go away
+        if self._path is not None:  # now, because the download may hang or the cluster may fail
             withdrawals.note(self._path, self._status.stamp.withdrawn)
         if self._following.error is None:
             self._report()
@@ -205,7 +205,7 @@ class BuildView(View):
         await self.until(lambda: self._mirror.revision >= revision or not is_due())
 
     async def _take_part(self) -> int:
-        """Stand for election once. Return the revision at which no version was due any more."""
+        """Join the election once. Return the revision at which no version was due any more."""
         assert self._compute is not None
         candidacy = Candidacy(self._compute, self._name, self._published, is_of_view=True)
         try:
@@ -372,7 +372,7 @@ class BuildView(View):
             self._lost = (max(revision, last), now_s)
 
     async def _fall_back(self) -> None:
-        """Start with the last good local copy if no published version can be had soon."""
+        """Start with the last good local copy if no published version is available soon."""
 
         def is_out_of_reach() -> bool:
             # Trouble with the next version does not keep the published one from arriving.

@@ -1,7 +1,7 @@
-"""What a machine knows of withdrawn results, for a start without the cluster. It may block.
+"""Records withdrawn results on disk, so that no server starts with one in an outage. Blocking.
 
-The folder `.NAME.withdrawn` beside a target has an empty file for each, named by its SHA-256. A
-mark describes content, not the target, so it needs no turn and stays true whoever replaces that.
+The folder `.NAME.withdrawn` next to a target has an empty file for each withdrawn result, named by
+its SHA-256. Such a mark describes content, so it needs no lock and survives changes of the target.
 """
 
 import logging
@@ -40,4 +40,4 @@ def _marks(path: Path) -> Path:
 
 def _marked(path: Path) -> list[str]:
     marks = _marks(path)
-    return [each.name for each in marks.iterdir()] if marks.is_dir() else []
+    return [mark.name for mark in marks.iterdir()] if marks.is_dir() else []

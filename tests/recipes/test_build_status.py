@@ -176,7 +176,7 @@ async def test_a_computation_that_takes_much_longer_than_the_last_is_an_error() 
         site.timer.advance(60_000)
         assert searcher.error is None
         site.timer.advance(1_000)
-        assert str(searcher.error).endswith("seems to hang: a has been at it for 1 min 1 s")
+        assert str(searcher.error).endswith("seems to hang: a has been computing for 1 min 1 s")
 
 
 @in_loop

@@ -52,7 +52,8 @@ class BuildJob(JobType[[], int | None]):
     ) -> "blocking.BuildView":
         """Create a view of the newest version that this process can load, for a `with` block.
 
-        Entering it waits for no version, and also succeeds during an outage. It survives a fork.
+        Entering the block does not wait for a version, and also succeeds during an outage. The view
+        keeps working after a fork.
 
         Args:
             into: where this machine keeps the result. The parent folder must exist.
