@@ -39,7 +39,8 @@ async def report_server(versions: Versions, describe: Callable[[], Server], unti
             return describe() != reported
 
         reported = describe()
-        async with Presence(client, key, msgspec.json.encode(reported)) as presence:
+        value = msgspec.json.encode(reported)
+        async with Presence(client, key, value, ttl_ms=versions.report_ttl_ms) as presence:
             while True:
                 await until(has_changed)
                 reported = describe()

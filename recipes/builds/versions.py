@@ -137,6 +137,8 @@ class Versions:
 
     is_listed = True
     """Whether doctors, including those of 0.7.0, find it by its key under LISTED."""
+    report_ttl_ms = 10_000
+    """The time to live of the lease under which a view reports its version."""
 
     def __init__(self, client: KeyStore, prefix: bytes, blobs: BlobStore | None) -> None:
         self.client = client

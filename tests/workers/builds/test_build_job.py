@@ -147,6 +147,16 @@ def test_the_kit_does_not_touch_the_real_storage(site):
     assert (site.publish(), os.listdir(site.root)) == ([1], ["coord-values"])
 
 
+def test_an_open_view_does_not_slow_down_the_clock_of_the_kit(site):
+    site.publish()
+    writes = site.app.wait(site.app.store()).client.cluster.applied
+    with site.follow():
+        until(lambda: site.call(read_builds).reports[0].servers)
+        before = len(writes)
+        site.kit.advance(hours=1)
+        assert len(writes) - before < 100
+
+
 def test_other_users_can_read_a_blob_and_a_lost_one_is_rebuilt(site):
     site.padding = bytes(2**20)
     site.index._test_blobs = site.index._blobs
