@@ -147,7 +147,8 @@ class PartitionTally:
         if isinstance(leaf, QueueSize):
             state = PartitionState.SUCCEEDED if leaf.place == "done" else PartitionState.FAILED
             count = len(self.by_state[state])
-            if accepted_revision and count < leaf.at_least:
+            # Accepting the input excuses missing successes. It does not make failures appear.
+            if accepted_revision and leaf.place == "done" and count < leaf.at_least:
                 return ACCEPTED
             return LeafState(count, leaf.at_least, by="partitions of this run")
         state = PartitionState.RUNNING if isinstance(leaf, Drained) else PartitionState.FAILED

@@ -5,6 +5,7 @@ import pytest
 from coord.errors import Misuse, Refused
 from coord.workers import (
     AllOf,
+    AnyOf,
     App,
     Approval,
     Context,
@@ -14,6 +15,7 @@ from coord.workers import (
     PipelineBuilder,
     PipelineDone,
     ProblemStore,
+    QueueSize,
     RunDone,
     Signal,
     Skip,
@@ -201,6 +203,17 @@ def test_an_opened_gate_runs_on_what_has_arrived_and_stays_accepted(sales, hours
     sales.send(1, north=15)
     sales.rerun()
     assert sales.published == [(1, 10), (1, 15)]
+
+
+def test_accepted_input_does_not_satisfy_a_count_of_failures(sales):
+    sales.release(AnyOf((all_done("uploads", 2), QueueSize("uploads", 1, "dead"))))
+    sales.send(1, north=10, south=20)
+    sales.kit.advance(hours=4)
+    sales.send(1, north=11)
+    sales.upload.options(delay=60).enqueue(march(1), "south", 22)
+    sales.rerun()
+    sales.kit.advance(minutes=2)
+    assert sales.published == [(1, 30), (1, 33)]
 
 
 def test_opening_a_gate_does_not_approve(sales):
