@@ -18,6 +18,7 @@ from coord.recipes.parts.paging import read_each, read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.run_info import RunOutcome, local_time
 from coord.workers.jobs.site import Site
+from coord.workers.schedules.changes.occurrence_status import read_series
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import CatchUp, decode
 from coord.workers.schedules.starting.misses import decode_missed
@@ -82,11 +83,21 @@ async def read_lost_dues(site: Site, schedules: Sequence[Listed]) -> tuple[LostD
     for (listed, run), kv in zip(expirable, await read_keys(site.client, keys), strict=True):
         if kv and (outcome := decode(kv.value, RunOutcome)) and outcome.state == "expired":
             due_unix_ms, is_for_now = run.firing.due_unix_ms, run.firing.is_for_now
+            _, marked_dues = expired.get(listed.schedule.name, (0, []))  # a move deletes the mark
+            if due_unix_ms not in marked_dues and await _has_moved(site, listed, run):
+                continue
             before = lost.get((listed.schedule.name, "expired"))
             count = before.count + 1 if before else 1
             found = LostDue(listed, due_unix_ms, "expired", run.number, is_for_now, count)
             lost[listed.schedule.name, "expired"] = found
     return tuple(lost.values())
+
+
+async def _has_moved(site: Site, listed: Listed, run: Fired) -> bool:
+    """Tell whether the occurrence of a run is now scheduled at another time."""
+    series = await read_series(site, listed.schedule, listed.state)
+    due = run.firing.occurrence_unix_ms
+    return bool(due and series.moved_to(due))
 
 
 async def _expired(site: Site) -> dict[str, tuple[int, list[int]]]:

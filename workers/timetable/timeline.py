@@ -8,10 +8,19 @@ from collections.abc import Iterator, Sequence
 from itertools import islice, pairwise
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.timetable.intervals import Fired
 from coord.workers.timetable.rules import Rule
-from coord.workers.timetable.times import dues, interval_start, is_in_pause, previous_due, unpaused
+from coord.workers.timetable.times import (
+    dues,
+    interval_start,
+    is_due,
+    is_in_pause,
+    previous_due,
+    unpaused,
+)
 
 
 class RuleVersion(NamedTuple):
@@ -85,8 +94,33 @@ def _former_rules(
     first_unix_ms = UNIX_MS_MAX
     if firings:
         first_unix_ms = firings[0].firing.fired_unix_ms if firings[0].number == 1 else 0
+        first_unix_ms = min([first_unix_ms, *_run_late(history, firings, first_unix_ms)])
     return [
         (old.rule, new.at_unix_ms)
         for old, new in pairwise(history)
         if old.rule != new.rule and (new.at_unix_ms >= first_unix_ms or old.owes_all)
     ]
+
+
+def _run_late(
+    history: Sequence[RuleVersion], firings: Sequence[Fired], first_unix_ms: int
+) -> Iterator[int]:
+    """Yield the times that were run for a rule that had been replaced before the first run.
+
+    That rule must stay in the timeline. Otherwise the same day would also be missing at the time
+    of the next rule, and a backfill would repeat it.
+    """
+    early = sum(version.at_unix_ms < first_unix_ms for version in history)
+    if early < 2:
+        return
+    for fired in firings:
+        due = fired.firing.occurrence_unix_ms
+        if not 0 < due < history[early - 1].at_unix_ms:
+            continue
+        later_rules = (
+            replace(version.rule, calendar=None)
+            for version in history[early - 1 :]
+            if version.at_unix_ms <= fired.firing.fired_unix_ms
+        )
+        if not any(is_due(rule, due) for rule in later_rules):
+            yield due

@@ -28,6 +28,7 @@ from coord.workers.errors import (
     NotEnded,
     NothingToRetry,
     PipelineRuns,
+    Repetition,
     ScheduleChanged,
     StillFilling,
     UnknownSchedule,
@@ -47,7 +48,13 @@ from coord.workers.pipelines.store import PipelineStore, repair, stage_names
 from coord.workers.schedules.changes.edits import EditContext, tell
 from coord.workers.schedules.changes.edits import site_of as site_of
 from coord.workers.schedules.changes.history import Version, read_history
-from coord.workers.schedules.changes.occurrence_status import read_series, read_status
+from coord.workers.schedules.changes.occurrence_status import (
+    is_in_backfill,
+    needs_every_interval,
+    read_series,
+    read_status,
+    why_covered,
+)
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
@@ -106,6 +113,7 @@ Day: TypeAlias = date | datetime | str
 """A whole day or one time, also as ISO 8601 text; without an offset, in the schedule's zone."""
 
 _RECORDS_BYTES_MAX = 512 * 1024  # of a backfill, which is written again at each of its steps
+_AGAIN_HINT = "To run its original interval as well, pass --again (again=True)"
 
 log = logging.getLogger("coord.workers")
 
@@ -274,9 +282,8 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
     else:
         start, due = await _only_interval(context, schedule, firings, options.due, now)
         last = await _record_of(context, known, firings, start, due)
-        is_moved = series.ledger.of_run(due).due_unix_ms != due
-        if is_moved or any(fired.firing.is_for_now for fired in series.runs_of(due)):
-            warnings.append("this occurrence also has a run at another time, which this repeats")
+        if last.is_hole and not options.again:
+            guards, warnings = await _check_hole(site, series, due)
     rerun = Rerun(given, options.again, stage_names(options.removed), options.stage)
     if last.state in ("waiting", "running"):
         if rerun.only_repairs and (retry := await _retry_of_living(site, last.id, rerun.removed)):
@@ -292,6 +299,21 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
     overlap = overlap or (bool(known.standing) and _waits_for_itself(schedule))
     warnings += await repairs.warnings([fire])
     return _Decided(known, fire, retry, overlap, warnings, guards)
+
+
+async def _check_hole(site: Site, series: Series, due: int) -> tuple[Sequence[Compare], list[str]]:
+    """Return the conditions and warnings for filling a hole, or refuse to repeat its occurrence."""
+    guards: Sequence[Compare] = ()
+    if any(fired.firing.is_for_now for fired in series.runs_of(due)):
+        guards = (await read_status(site, series, due)).guards
+    why = await why_covered(site, series, due)
+    if why and not needs_every_interval(series.schedule):
+        raise Refused(f"{why}, so nothing was started. {_AGAIN_HINT}")
+    return guards, [_repetition(why)] if why else []
+
+
+def _repetition(why: str) -> Repetition:
+    return Repetition(f"{why}; this runs its original interval as well")
 
 
 def _bound_to_occurrence(options: RunOptions, series: Series) -> RunOptions:
@@ -322,7 +344,14 @@ async def _decide_for_now(
     if schedule.pipeline is not None or fire.params:  # such a run does different work
         warning = f"this run is for the time since the last due time, whose run failed; {hint}"
         return additional if is_missed else evolve(additional, warnings=[warning])
-    warning = f"this run counts for the unsent occurrence of {when}, but not its interval; {hint}"
+    if is_in_backfill(known, due):
+        warning = f"this is an additional run; a backfill will run the occurrence of {when}"
+        return evolve(additional, warnings=[warning])
+    again = "" if needs_every_interval(schedule) else " --again"
+    warning = (
+        f"this run replaces the unsent occurrence of {when}, but has a different interval; "
+        f"to run the original interval as well, pass --due {when}{again}"
+    )
     if options.repair:
         try:
             return await _decide(context, schedule.name, evolve(options, occurrence_unix_ms=due))
@@ -357,7 +386,8 @@ async def _start(context: EditContext, decided: _Decided, fire: Interval) -> Sta
                 context.places, known, now, overlap=overlap, fire=fire, retry=decided.retry
             )
             purge = await superseding(site, name, fire) if fire.replaces else []
-            unfilled = [] if fire.is_for_now else [no_new_backfill(context.places, known)]
+            is_additional = fire.is_for_now and not fire.stands_for_unix_ms
+            unfilled = [] if is_additional else [no_new_backfill(context.places, known)]
             previous = ops.get(context.places.standing(name), prefix=True, limit=1)
             reply = await context.client.txn(
                 [*move.compare, *unfilled, *decided.guards, *conditions_of(purge)],
@@ -521,11 +551,12 @@ async def select_dues(
     given = _overrides(known.schedule, request.params, context.codecs)
     removed = stage_names(request.removed)
     rerun = Rerun(given, request.again, removed, request.stage, request.outdated)
-    repairs, left_out = Repairs(site, known, firings, context.codecs, rerun), []
+    repairs = Repairs(site, known, firings, context.codecs, rerun)
+    warnings: list[str] = []
     if request.is_selective:
-        records = await repairs.next_runs(
-            await _holes(context, known, firings, request), Cause.BACKFILL
-        )
+        holes = await _holes(context, known, firings, request)
+        holes, warnings = await _without_covered(site, known, request, holes)
+        records = await repairs.next_runs(holes, Cause.BACKFILL)
     elif request.again and not request.stage:
         records = [requested(rule, due) for due in _all_dues(rule, after, until)]
         for record in records:
@@ -533,13 +564,36 @@ async def select_dues(
     else:
         times = {due: interval_start(rule, due) for due in _all_dues(rule, after, until)}
         chosen = await read_intervals(site, evolve(known, backfill=None), firings, times)
+        chosen, warnings = await _without_covered(site, known, request, chosen)
         if busy := [each for each in chosen if each.state in UNDER_WAY]:
             count = "1 due time is" if len(busy) == 1 else f"{len(busy)} due times are"
-            left_out = [f"{count} left out: {under_way_text(busy[0])}"]
+            warnings.append(f"{count} left out: {under_way_text(busy[0])}")
         free = (each for each in chosen if each.state not in UNDER_WAY)
         records = await repairs.next_runs(free, Cause.BACKFILL)
-    warnings = left_out + await repairs.warnings(records)
+    warnings += await repairs.warnings(records)
     return {each.due_unix_ms: each for each in records}, warnings
+
+
+async def _without_covered(
+    site: Site, known: ScheduleSnapshot, request: BackfillRequest, records: list[IntervalRecord]
+) -> tuple[list[IntervalRecord], list[str]]:
+    """Drop the holes whose occurrences run at another time; return the rest, and warnings."""
+    if request.again:
+        return records, []
+    series = await read_series(site, known.schedule, known.state, all_runs=True)
+    # A backfill of a whole period repeats successful runs too.
+    may_repeat = needs_every_interval(known.schedule) or not request.is_selective
+    kept = []
+    warnings: list[str] = []
+    for record in records:
+        why = await why_covered(site, series, record.due_unix_ms) if record.is_hole else ""
+        if why and not may_repeat:
+            warnings.append(f"{why}, so the backfill skips it. {_AGAIN_HINT}")
+            continue
+        if why:
+            warnings.append(_repetition(why))
+        kept.append(record)
+    return kept, warnings
 
 
 async def _holes(
@@ -703,7 +757,7 @@ async def _was_run_since(
     later = await read_firings(
         context.client, context.places, known.schedule.name, known.state.firings
     )
-    return any(each.firing.due_unix_ms in times for each in later)
+    return any((run.firing.stands_for_unix_ms or run.firing.due_unix_ms) in times for run in later)
 
 
 def _new_backfill(

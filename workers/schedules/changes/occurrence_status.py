@@ -14,11 +14,13 @@ from coord.workers.schedules.changes.history import read_last_edits
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.ledger import EDITS_READ
 from coord.workers.schedules.occurrences.series import Series
-from coord.workers.schedules.schedule import Schedule, ScheduleState
+from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState
+from coord.workers.schedules.starting.firing import ScheduleSnapshot
 from coord.workers.schedules.starting.intervals import FAILED, complete_since
-from coord.workers.schedules.starting.pending_intervals import is_owed
+from coord.workers.schedules.starting.pending_intervals import is_owed, owed_by
 from coord.workers.schedules.starting.runs import read_firings, read_runs
 from coord.workers.schedules.starting.stored_form import decode_state
+from coord.workers.timetable.times import iso
 
 RECENT_RUNS = 100
 _REASONS = {
@@ -79,3 +81,26 @@ async def read_status(site: Site, series: Series, due_unix_ms: int) -> Status:
     if states <= FAILED:
         return Status("failed", guards)
     return Status("succeeded" if "done" in states else "unknown", guards)
+
+
+async def why_covered(site: Site, series: Series, due_unix_ms: int) -> str:
+    """Return why filling the hole at a past time would repeat its occurrence, or ""."""
+    zone = series.schedule.rule.zone
+    if moved := series.moved_to(due_unix_ms):
+        return f"the occurrence of {iso(due_unix_ms, zone)} was moved to {iso(moved, zone)}"
+    manual = [fired for fired in series.runs_of(due_unix_ms) if fired.firing.is_for_now]
+    for run in await read_runs(site, series.schedule, manual) if manual else ():
+        if run.state not in FAILED:
+            return f"the occurrence of {iso(due_unix_ms, zone)} was run manually as {run.id}"
+    return ""
+
+
+def needs_every_interval(schedule: Schedule) -> bool:
+    """Tell whether a hole must be repaired even if its occurrence ran with another interval."""
+    return schedule.overlap is Overlap.QUEUE_ALL or schedule.pipeline is not None
+
+
+def is_in_backfill(known: ScheduleSnapshot, due_unix_ms: int) -> bool:
+    """Tell whether a backfill, even a paused one, has yet to start a run for a time."""
+    pending = owed_by(known.backfill, known.schedule.rule) if known.backfill else ()
+    return any(interval.due_unix_ms == due_unix_ms for interval in pending)

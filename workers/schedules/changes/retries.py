@@ -17,6 +17,7 @@ from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.schedules.changes.history import Version, read_history
+from coord.workers.schedules.changes.occurrence_status import is_in_backfill
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.ledger import Ledger
@@ -24,6 +25,7 @@ from coord.workers.schedules.occurrences.rescheduling import changes_times, resc
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import Edit, ScheduleState
+from coord.workers.schedules.starting.firing import no_new_backfill, read_schedule
 from coord.workers.timetable.intervals import (
     NO_PIPELINE,
     Fired,
@@ -65,7 +67,13 @@ async def objection(site: Site, found: JobStatus) -> tuple[str, list[Compare]]:
     if 0 < job.expires_unix_ms <= now:
         return f"its run of {name} has expired at {iso(job.expires_unix_ms, run.zone)}", []
     next_run = at.firing(name, (later[-1].number if later else run.number) + 1)
-    return "", [ops.modified(spec.key, "==", spec.mod_revision), ops.missing(next_run, prefix=True)]
+    guards = [ops.modified(spec.key, "==", spec.mod_revision), ops.missing(next_run, prefix=True)]
+    # A backfill notices a retry only of the job that had its interval.
+    if due != run.due_unix_ms and (known := await read_schedule(site.client, at, name)):
+        if is_in_backfill(known, due):
+            return f"a backfill of {name} will run its occurrence", []
+        guards.append(no_new_backfill(at, known))
+    return "", guards
 
 
 def _recorded(history: Sequence[Version], run: Fired | None) -> list[Edit]:

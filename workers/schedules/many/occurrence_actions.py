@@ -20,7 +20,11 @@ from coord.workers.schedules.changes import manual_runs
 from coord.workers.schedules.changes.edits import site_of
 from coord.workers.schedules.changes.manual_runs import Day, RunOptions, known_schedule, span
 from coord.workers.schedules.changes.occurrence_edits import MOVES_LEVEL, OccurrenceEditor
-from coord.workers.schedules.changes.occurrence_status import read_series, read_status
+from coord.workers.schedules.changes.occurrence_status import (
+    is_in_backfill,
+    read_series,
+    read_status,
+)
 from coord.workers.schedules.checks import not_permitted
 from coord.workers.schedules.many.action_plans import LOG_IN_ERRORS, Planned
 from coord.workers.schedules.many.actions import Actions
@@ -30,7 +34,7 @@ from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.gaps import without_stops
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import Occurrence, Overlap
-from coord.workers.schedules.starting.firing import ScheduleSnapshot, unchanged
+from coord.workers.schedules.starting.firing import ScheduleSnapshot, no_new_backfill, unchanged
 from coord.workers.timetable.days import date_of
 from coord.workers.timetable.times import count_dues, find_zone, is_due, parse_time, zone_name
 
@@ -165,6 +169,7 @@ class OccurrenceWork:
         known, series = await self._read(name)
         editor = OccurrenceEditor(series)
         guards: list[Compare] = [*unchanged(self._context.places, known)]
+        guards.append(no_new_backfill(self._context.places, known))
         for identity in self._outcomes[name]:
             with self._rejecting(name, identity):
                 found = self._find(series, identity)
@@ -175,6 +180,8 @@ class OccurrenceWork:
                 else:
                     status = await read_status(self._site, series, found.due_unix_ms)
                     status.check_open()
+                    if is_in_backfill(known, found.due_unix_ms):
+                        raise Refused("a backfill will run it; cancel the backfill first")
                     zone = series.schedule.rule.zone
                     to = self._request.target(found.due_unix_ms, zone, series.now_unix_ms)
                     editor.move(found, to)

@@ -85,6 +85,16 @@ class Series:
         version = self._version_at(due)
         return version is not None and is_due(without_stops(version.rule), due)
 
+    def moved_to(self, due: int) -> int | None:
+        """Return the current time of the occurrence that was due at a past time, if it moved."""
+        if due in self._runs:
+            current = self.ledger.of_run(due).due_unix_ms
+            return None if current == due else current
+        for record in reversed(self.ledger.latest.values()):
+            if due in self.ledger.former_times[record.id] and not self.exists(due):
+                return record.due_unix_ms
+        return None
+
     def was_stopped(self, due: int) -> bool:
         """Tell whether a skip, a pause or an edit was meant to keep an occurrence from running."""
         version = self._version_at(due) or self.schedule

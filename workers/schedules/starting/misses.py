@@ -157,7 +157,7 @@ def trimming(places: SchedulePlaces, schedule: Schedule, now_unix_ms: int) -> li
 
 def making_up(places: SchedulePlaces, name: str, fires: Iterable[Interval]) -> Iterator[TxnOp]:
     """Yield the operations by which the due times of `fires` no longer count as lost."""
-    dues = {each.due_unix_ms for each in fires if each.is_for_the_past and each.is_decisive}
+    dues = {fire.occurrence_unix_ms for fire in fires if fire.is_requested} - {0}
     last, has_none = places.missed_due(name), ops.missing(places.misses(name), prefix=True)
     for due in sorted(dues):
         yield ops.txn([ops.value(last, "==", encode(Interval(due, Cause.DUE)))], [ops.delete(last)])

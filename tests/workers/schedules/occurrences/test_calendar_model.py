@@ -40,6 +40,7 @@ class Reminder:
     ran_at: int = 0
     sent: int = 0
     id: str = ""
+    former_slots: set = field(default_factory=set)
     jobs: list = field(default_factory=list)
 
     def outcome(self, now):
@@ -95,6 +96,7 @@ class Office:
 
     async def work(self):
         await self.world.advance_to("2027-03-25T12:50")
+        self.created = self.now
         self.reminders = [Reminder(at, at, at > self.now) for at in self.slots(self.setting)]
         rule = Cron(self.line(self.setting), self.zone)
         await self.store.set(Schedule("s", Job("f"), rule, overlap=Overlap.ALLOW, catch_up_ms=1000))
@@ -105,6 +107,20 @@ class Office:
             self.is_provider_down = self.random.random() < 0.4
             await self.random.choice(steps)()
             await self.check()
+        await self.repair_holes()
+
+    async def repair_holes(self):
+        """Check that a backfill of the holes selects no reminder that was sent, and none twice."""
+        first = iso(self.created)
+        times = await self.store.start_backfill(
+            "s", first, failed=True, missing=True, max_running=1, warn=lambda _: None
+        )
+        for time in times:
+            due = round(time.timestamp() * 1000)
+            # Before its first run, a schedule is backfilled at the times of a later rule.
+            (reminder,) = (r for r in self.reminders if due in (r.time, r.slot, *r.former_slots))
+            reminder.sent += 1
+            assert reminder.sent == 1
 
     async def deliver(self, *expected):
         """Run all waiting jobs, which must be those of the expected reminders."""
@@ -187,6 +203,7 @@ class Office:
                 elif reminder.time > self.now:
                     reminder.time = reminder.ran_at or slot
             reminder.is_pinned = is_pinned and slot != reminder.time
+            reminder.former_slots.add(reminder.slot)
             reminder.slot = slot
         for change in preview:
             (reminder,) = (r for r in self.reminders if r.time == change.after_unix_ms)

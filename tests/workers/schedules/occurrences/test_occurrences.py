@@ -24,7 +24,10 @@ from coord.workers import (
     listed,
 )
 from coord.workers.jobs.errors import NotReplayable
-from coord.workers.jobs.job import DAY_MS
+from coord.workers.jobs.job import DAY_MS, JobOutcome, decode_job
+from coord.workers.jobs.lifecycle.transitions import end_held
+from coord.workers.jobs.states import State
+from coord.workers.overview.missed_runs import read_lost_dues
 from coord.workers.schedules.changes import manual_runs
 from coord.workers.schedules.changes.edits import EditContext
 from coord.workers.schedules.pauses.gaps import PAST_GAPS_KEPT, gaps_of
@@ -122,6 +125,83 @@ def test_a_confirmed_repair_is_refused_if_a_colleague_was_faster(kit, dead):
     kit.advance(minutes=1)
     with pytest.raises(Refused, match="already succeeded"):
         kit.schedules.run("s", repair=True, due=line.due)
+
+
+@pytest.mark.parametrize("hours", [0, 3])
+@pytest.mark.parametrize("how", ["run manually", "moved"])
+def test_a_repair_does_not_repeat_what_runs_at_another_time(kit, dead, how, hours):
+    if how == "moved":
+        act("move", TODAY, to="2031-03-03T12:00")
+    else:
+        kit.schedules.run("s", warn=len)
+    if hours:
+        kit.advance(hours=hours)
+    with pytest.raises(Refused, match=f"was {how}.*--again"):
+        kit.schedules.run("s", due="2031-03-03T09:00", overlap=True)
+    warnings = []
+    kit.schedules.start_backfill("s", "2031-03-03", failed=True, missing=True, warn=warnings.append)
+    kit.advance(hours=3)
+    assert len(sent) == 1
+    assert "the backfill skips it" in warnings[0]
+    kit.schedules.start_backfill("s", "2031-03-03", failed=True, again=True)
+    kit.advance(hours=1)
+    assert sent[1:] == ["03 09:00"]
+
+
+def test_an_incremental_load_still_gets_its_interval(kit, dead):
+    kit.schedules.edit("s", overlap="queue_all")
+    kit.schedules.run("s", warn=len)
+    kit.schedules.start_backfill("s", "2031-03-03", failed=True, warn=len)
+    kit.advance(hours=1)
+    assert sent == ["03 10:00", "03 09:00"]
+
+
+def test_an_occurrence_in_a_backfill_is_neither_moved_nor_retried(kit, dead):
+    kit.fail_next("push", OSError("503"))
+    manual = kit.schedules.run("s", warn=len)
+    kit.run()
+    kit.schedules.start_backfill("s", "2031-03-02", failed=True, missing=True)
+    assert "backfill" in act("move", TODAY, to="2031-03-03T12:00")
+    with pytest.raises(NotReplayable, match="backfill"):
+        app.jobs.replay(manual)
+    kit.advance(hours=3)
+    assert sent == ["02 09:00", "03 09:00"]
+
+
+@pytest.mark.parametrize("how", ["run", "move"])
+@pytest.mark.parametrize("lost", ["missed", "expired"])
+def test_the_overview_does_not_offer_what_runs_at_another_time(lost, how):
+    in_world(lambda world: lose_and_replace(world, lost, how))()
+
+
+async def lose_and_replace(world, lost, how):
+    async def reported():
+        found = await read_lost_dues(world.jobs.site, await world.schedules.list())
+        return [due.how for due in found]
+
+    await world.schedules.set(replace(NOON, expires_ms=60_000))
+    await world.advance_to("2026-11-22T14:00" if lost == "missed" else "2026-11-22T12:00")
+    await world.steward()
+    for job in await world.schedules.runs("s"):
+        await expire(world, job.id)
+    await world.advance_to("2026-11-22T14:01")
+    assert await reported() == [lost]
+    if how == "run":
+        await world.schedules.run("s", warn=len)
+    else:
+        await world.schedules.act_on_occurrences(
+            "move", "s/2026-11-22T12:00Z", to="2026-11-22T18:00"
+        )
+    assert await reported() == []
+
+
+async def expire(world, job_id):
+    queue = PLACES.queue("default")
+    lease = await world.jobs.site.leases.lease_for(DAY_MS)
+    (held,) = (await world.client.claim(queue.ready, queue.held_by("w"), lease)).kvs
+    outcome = JobOutcome(State.EXPIRED, "f", held.create_revision)
+    ending = end_held(PLACES, job_id, decode_job(held.value), "w", outcome)
+    assert (await world.client.txn(ending.compare, ending.ops)).succeeded
 
 
 def test_what_is_not_sent_stays_listed_with_the_reason(kit):

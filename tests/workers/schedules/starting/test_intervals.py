@@ -246,7 +246,7 @@ def test_a_run_for_now_says_that_it_is_no_repair(
     broken.add(1)
     kit.advance(timedelta(hours=9))
     app.schedules.run("s")
-    assert "to repair that one, give --due 2026-01-01T01:00" in caplog.text
+    assert "original interval as well, pass --due 2026-01-01T01:00" in caplog.text
 
 
 @pytest.mark.parametrize(
