@@ -23,9 +23,9 @@ WARNED = {
 }
 # True, and therefore said: on working days before 07:00 in Berlin, and if the undo meets a run.
 TRUE_WARNING = re.compile(
-    r"schedule greeting: it has run today already, at (?P<day>\S+)T0[0-6]:\S+, "
+    r"schedule greeting: the occurrence of (?P<day>\S+)T0[0-6]:\S+ has already run, "
     r"and runs again at (?P=day)T07:00:00\+0[12]:00\n"
-    r"|schedule greeting: a run has not ended, and keeps its old arguments .*\n"
+    r"|schedule greeting: an unfinished run keeps its old arguments .*\n"
 )
 PRINTED = {
     "01_put_get.py": """\

@@ -3,13 +3,13 @@
 schedule, checks, keys   a schedule, its validation, and its keys
 settings, setting_types  a schedule as the flat settings that people give
 job_settings, message    the job of a schedule, and the text by which people know it
-store                    `ScheduleStore`, the front of all folders below
+store                    `ScheduleStore`, the entry point to the packages below
 operations/              the methods of that store, by subject
 pauses/                  pauses and skips (no I/O)
 starting/                how due times become runs: the steward's part
 occurrences/             the identity of each occurrence through edits (no I/O)
-changes/                 what people do to one schedule
-many/                    actions on many schedules, each with one undo
+changes/                 edits and manual runs of one schedule
+many/                    bulk actions, each with one undo
 lists/                   lists of schedules, and of the due times of a day
 sheets/                  schedules as the rows of a spreadsheet
 """

@@ -41,7 +41,9 @@ def date_of(text: str, zone: str, now_unix_ms: int) -> date:
     with suppress(ValueError):
         if (found := date.fromisoformat(text)).year in YEARS:
             return found
-    detail = f"{text!r:.100} is no date of the years {YEARS[0]} to {YEARS[-1]}, such as 2027-03-01"
+    detail = (
+        f"{text!r:.100} is not a date in the years {YEARS[0]} to {YEARS[-1]}, such as 2027-03-01"
+    )
     raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 

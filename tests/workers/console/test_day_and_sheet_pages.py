@@ -32,7 +32,7 @@ def choose_file(page, data):
 def test_a_spreadsheet_is_mended_imported_edited_exported_and_undone(served, page):
     page.open(f"{served.address}/schedules?view=import")
     choose_file(page, EXAMPLE.read_bytes().replace(b"11:30", b"noon"))
-    page.wait_for(".changes tr", "'noon' is no time of day")
+    page.wait_for(".changes tr", "'noon' is not a time of day")
     assert not page.shows("button", "Apply")
     choose_file(page, EXAMPLE.read_bytes())
     page.wait_for(".changes h2", "6 to create")

@@ -149,7 +149,7 @@ CASES = (
          'schedules/%/edit {"settings": {"zone": "Mars/Base"}}', "Mars/Base", True),
     Case("give a past time", schedule, lambda app, it: app.schedules.edit(it, at="2020-01-01"),
          "schedule set % --at 2020-01-01", 'schedules/%/set {"at": "2020-01-01"}',
-         'schedules/%/edit {"settings": {"at": "2020-01-01"}}', "never due any more", True),
+         'schedules/%/edit {"settings": {"at": "2020-01-01"}}', "no future due times", True),
     Case("pause a schedule", schedule, lambda app, it: app.schedules.pause(it), "schedule pause %",
          "schedules/%/pause {}", "schedules/%/pause {}",
          leaves=(lambda app, it: len(app.schedules.history(it)), 2)),

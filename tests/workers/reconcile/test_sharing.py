@@ -192,7 +192,7 @@ def test_a_block_with_a_fault_changes_nothing(shop):
             shop.app.gates.set(GATE)
             shop.start("0 8 * * SUN", calendar=Calendar(working_days=True))
 
-    with pytest.raises(Misuse, match="never due"):
+    with pytest.raises(Misuse, match="no future due times"):
         declare()
     assert not shop.app.gates.list()
 

@@ -183,7 +183,7 @@ async def test_forgetting_leaves_nothing(world: ScheduleWorld) -> None:
 @in_world
 async def test_a_rule_that_is_never_due_is_refused(world: ScheduleWorld) -> None:
     for rule in (Once(START_UNIX_MS), Cron("* * */20 * 1L")):  # no last Monday is a 1st or 21st
-        with pytest.raises(Misuse, match="never due"):
+        with pytest.raises(Misuse, match="no future due times"):
             await world.schedules.set(_with(rule=rule))
     await world.schedules.set(_with(rule=Once(START_UNIX_MS + 1)))
     await world.advance(1_000)
@@ -229,7 +229,7 @@ async def test_a_time_that_has_passed_for_the_steward_is_refused(world: Schedule
     await world.schedules.set(minutely())
     await world.advance(30_000)
     behind = ScheduleStore(world.client, world.places.space, HandTimer(START_UNIX_MS))
-    with pytest.raises(Misuse, match="never due"):
+    with pytest.raises(Misuse, match="no future due times"):
         await behind.set(minutely(rule=Once(START_UNIX_MS + 20_000)))
     assert (await world.schedules.find("s")).schedule.rule == minutely().rule
 
@@ -246,7 +246,7 @@ def test_a_schedule_that_returns_after_its_only_time_warns(
         await getattr(world.schedules, back)("report")
 
     in_world(return_later)()
-    assert caplog.messages == ["schedule report: its rule is never due any more"] * is_late
+    assert caplog.messages == ["schedule report: its rule has no future due times"] * is_late
 
 
 @in_world

@@ -1,4 +1,4 @@
-"""What people do to one schedule.
+"""Edits, manual runs and other operations on a single schedule.
 
 edits, history      the transaction of an edit; versions and their undo
 under_way, removed  stops the runs of a paused or removed schedule; lists removed ones

@@ -66,11 +66,11 @@ _COUNTED_LATE = (
     "those that end while the first worker starts count only if their results are kept"
 )
 _LEFT_RUN = (
-    "a run has not ended, and goes on although its due time is gone; "
+    "a run has not ended, and continues although its due time is gone; "
     "end it with `coord schedule stop-runs`, or cancel it in the console"
 )
 
-OLD_RUNS = "a run has not ended, and keeps its old arguments unless you stop its runs"
+OLD_RUNS = "an unfinished run keeps its old arguments unless you stop its runs"
 
 log = logging.getLogger("coord.workers")
 
@@ -299,7 +299,7 @@ class EditContext:
         last = ops.get(history, prefix=True, limit=1, keys_only=True, sort_order=SortOrder.DESCEND)
         lives, noted = map(only, (await self.client.txn(success=[ops.get(alive), last])).replies)
         if lives is None:
-            raise Unavailable("the action has stalled for too long, and was given up")
+            raise Unavailable("the action stalled for too long, and was aborted")
         if spec and old and (noted is None or noted.mod_revision != spec.mod_revision):
             as_a_key = Edit("set", old, at_unix_ms=self.timer.now_unix_ms())  # which has no history
             steps = (ops.put(history, encode(as_a_key), sequence=True), *steps)
@@ -387,7 +387,7 @@ class EditContext:
         steps: list[TxnOp] = [emit(self.places.space, event)]
         if await self._is_permitted(event.name, steps):
             return steps
-        log.warning("%s; no event can tell of this", event)
+        log.warning("%s; no event could be recorded", event)
         return []
 
     async def _noting_misses(
@@ -461,7 +461,7 @@ def _check_still_due(
         # A single push that has gone out long ago loses nothing.
         was_over = before and next_due(with_gaps(new.rule, ()), before.settled_unix_ms) is None
         if not was_over or (old and _has_new_times(old, new)):
-            log.warning("schedule %s: its rule is never due any more", new.name)
+            log.warning("schedule %s: its rule has no future due times", new.name)
 
 
 def _without_gaps(schedule: Schedule, *, keeps_pause: bool) -> Schedule:
@@ -472,7 +472,7 @@ def _without_gaps(schedule: Schedule, *, keeps_pause: bool) -> Schedule:
 
 def _check_due_after(schedule: Schedule, unix_ms: int) -> None:
     if next_due(schedule.rule, unix_ms) is None:
-        detail = f"schedule {schedule.name!r}: its rule is never due any more"
+        detail = f"schedule {schedule.name!r}: its rule has no future due times"
         raise NeverDue(
             f"{ERROR_TEXT[ErrorCode.INVALID_OPTION]}: {detail}", ErrorCode.INVALID_OPTION
         )

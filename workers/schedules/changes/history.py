@@ -94,7 +94,7 @@ def version_before(history: Sequence[Version]) -> int:
         restores = earlier[-1].edit.restores
         number = earlier[-1].number if restores is None else restores
     if number == 0 and last is not history[-1]:  # who has just paused it does not mean to remove it
-        raise NothingToUndo("its settings have no earlier version; an undo ends no pause or skip")
+        raise NothingToUndo("its settings have no earlier version; undo keeps pauses and skips")
     return number
 
 

@@ -1,4 +1,4 @@
-"""Tells whether the schedule and the origins of a dead job still stand behind it."""
+"""Checks whether a dead job may be retried, given its schedule and the jobs that created it."""
 
 from collections.abc import Sequence
 from itertools import pairwise

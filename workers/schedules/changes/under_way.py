@@ -104,7 +104,7 @@ async def after_stopping(
         jobs = await some_started(site_of(context), wanted) if names and is_person(by) else {}
         told = await with_each(names, lambda it: _still_under_way(context, it, jobs.get(it, ())))
     except CoordError as error:
-        failure = f"it is done, but the runs under way may go on: {error}"
+        failure = f"the change was saved, but unfinished runs may continue: {error}"
         if stop:
             raise MaybeDone(failure) from error
         told = [[failure] for _ in names]
@@ -124,11 +124,13 @@ async def _still_under_way(context: EditContext, name: str, jobs: Sequence[str])
     if runs := await unended_runs(site_of(context), name):
         ids = ", ".join(each.id for each in runs[-IDS_TOLD:])
         some = "1 run has" if len(runs) == 1 else f"{len(runs)} runs have"
-        found.append(f"{some} not ended, and will go on unless you stop its runs: {ids}")
+        found.append(f"{some} not ended, and will continue unless you stop its runs: {ids}")
     if others := len({*jobs} - {each.id for each in runs}):
-        found.append(f"further jobs of its runs go on unless you stop its runs: at least {others}")
+        found.append(
+            f"further jobs of its runs continue unless you stop its runs: at least {others}"
+        )
     if await _is_backfilling(context, name):
-        found.append("its backfill goes on unless you stop its runs")
+        found.append("its backfill continues unless you stop its runs")
     return found
 
 

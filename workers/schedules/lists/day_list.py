@@ -327,5 +327,5 @@ def _position(after: str) -> tuple[int, str, int]:
         at_unix_ms, name, number = (after or "0//0").split("/")
         return int(at_unix_ms), name, int(number)
     except ValueError:
-        detail = f"after {after!r:.100}: give that of the previous page"
+        detail = f"after {after!r:.100}: pass `after` of the previous page"
         raise Misuse(detail, ErrorCode.INVALID_OPTION) from None

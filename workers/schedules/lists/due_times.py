@@ -31,7 +31,7 @@ Outcome: TypeAlias = Literal["planned", "paused", "skipped", "moved", "missed"] 
 _OVERLAPPED = "the previous run had not ended"
 _PASSED = "it was moved to a time that had passed"
 _DROPPED = "an edit removed this time"
-_FORGOTTEN = "its history no longer reaches back so far"
+_FORGOTTEN = "it is older than the run history"
 _LATE = "no run could be started in time"
 
 

@@ -55,9 +55,7 @@ async def settle(context: EditContext, planner: Planner, action: str, since: int
             await work.each([*await read_names(context.client, at, action)], set_back)
             state = "rolled back"
         except (Misuse, Refused) as error:  # such as for a role that may not edit schedules
-            log.error(
-                "an action on many schedules is done only in part", id=action, cause=str(error)
-            )
+            log.error("a bulk action on schedules is incomplete", id=action, cause=str(error))
             if error.code is ErrorCode.PERMISSION_DENIED:
                 steps = []  # its mark stays, for the doctor and for the next editor
     if record := await find_action(context.client, at, action):

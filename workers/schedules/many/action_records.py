@@ -170,7 +170,7 @@ class OpenAction:
     async def _while_alive(self, steps: Sequence[TxnOp]) -> None:
         alive = ops.exists(self._at.living_action(self.record.id))
         if not (await self.site.client.txn([alive], steps)).succeeded:
-            raise Unavailable("the action has stalled for too long, and was given up")
+            raise Unavailable("the action stalled for too long, and was aborted")
 
 
 async def storing(site: Site, record: ScheduleAction) -> TxnOp:

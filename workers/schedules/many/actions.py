@@ -51,7 +51,7 @@ from coord.workers.schedules.many.action_work import ActionWork, Progress
 from coord.workers.timetable.intervals import read_fired
 
 SCHEDULES_MAX = 50_000
-NO_RECORD = "it has no record, and so no undo as a whole: run `coord role renew`"
+NO_RECORD = "the action was not recorded, so it has no bulk undo: run `coord role renew`"
 
 
 @frozen
@@ -349,7 +349,7 @@ class Actions:
             await opened.give_up()
             is_done = await settle(self.context, self.planner, opened.record.id, opened.revision)
         except CoordError as error:
-            raise MaybeDone(f"{partly}, and the steward will set them back") from error
+            raise MaybeDone(f"{partly}, and the steward will roll them back") from error
         if not is_done:
             raise MaybeDone(f"{partly}; undo the action {opened.record.id}") from cause
 
@@ -357,7 +357,7 @@ class Actions:
         client, at = self.context.client, self.context.places
         record = await read_action(client, at, action)
         if record.undone_by or record.state == "rolled back":
-            raise NothingToUndo(f"action {action} has been taken back already")
+            raise NothingToUndo(f"action {action} has already been undone")
         if (await client.get(at.living_action(action))).kvs:
             raise Refused(f"action {action} has not ended; nothing was undone")
         return record, await read_names(client, at, action)

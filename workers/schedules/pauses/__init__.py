@@ -1,5 +1,5 @@
-"""The times at which a schedule sends nothing. No I/O.
+"""Pauses, skips and moves of a schedule. No I/O.
 
 gaps    skips, moves, and pauses until a time
-stops   keeps these and the pause apart from the settings
+stops   preserves them when the settings change
 """

@@ -93,7 +93,7 @@ def read_date(cell: str, order: DateOrder) -> str:
         day, month, year = map(int, found.group(1, 3, 4))
         if found[2] != "." and not order and day != month:
             raise _invalid(
-                f"{cell!r} does not tell the day from the month; name the order of dates, "
+                f"{cell!r} has an ambiguous day and month; name the order of dates, "
                 "or write it like 2027-03-01"
             )
         day, month = (month, day) if found[2] != "." and order == "mdy" else (day, month)
@@ -102,7 +102,7 @@ def read_date(cell: str, order: DateOrder) -> str:
         day, year = int(found[1] or found[3]), int(found[4])
     with suppress(ValueError):
         return date(year + 2000 * (year < 100), month, day).isoformat()
-    raise _invalid(f"{cell!r:.50} is no date; write it like 2027-03-01")
+    raise _invalid(f"{cell!r:.50} is not a date; write it like 2027-03-01")
 
 
 def read_time(cell: str) -> str:
@@ -114,7 +114,7 @@ def read_time(cell: str) -> str:
             hour = hour % 12 + 12 * (half in ("pm", "下午"))
         with suppress(ValueError):
             return time_text(time(hour, int(found[3] or 0), int(found[4] or 0)))
-    raise _invalid(f"{cell!r:.50} is no time of day; write it like 09:00")
+    raise _invalid(f"{cell!r:.50} is not a time of day; write it like 09:00")
 
 
 def read_date_time(cell: str, order: DateOrder) -> str:
@@ -149,7 +149,7 @@ def read_days(cell: str) -> str:
         return DAILY
     spans = [each.split("-") for each in re.findall(r"[^ ,;/、]+", text)]
     if not spans or any(len(it) > 2 or {*it} - _WEEKDAY_OF.keys() for it in spans):
-        raise _invalid(f"{cell!r:.50} are no days; write {DAILY}, Mon-Fri or Sat Sun")
+        raise _invalid(f"{cell!r:.50} is not a list of days; write {DAILY}, Mon-Fri or Sat Sun")
     return " ".join("-".join(_WEEKDAY_OF[day] for day in span) for span in spans)
 
 

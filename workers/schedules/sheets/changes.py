@@ -272,13 +272,17 @@ class SheetPlanner:
             for plan in await self.actions.plan(some := names[first : first + AT_ONCE], decide):
                 row, old = request.rows.get(plan.name, 0), plan.before
                 if action := self.unsettled.get(plan.name):
-                    cause = f"action {action} is changing it, and may be set back; try again later"
+                    cause = (
+                        f"action {action} is changing it, and may be rolled back; try again later"
+                    )
                     bad_rows.append(BadRow(row, plan.name, cause))
                 elif isinstance(plan.error, NeverDue) and not (
                     old and next_due(with_gaps(old.rule, ()), self.now_unix_ms)
                 ):
                     unchanged += 1
-                    warnings.append(f"{_place(row, plan.name)}: it is over, and is left out")
+                    warnings.append(
+                        f"{_place(row, plan.name)}: it has no future runs, and is skipped"
+                    )
                 elif plan.error is not None:
                     bad_rows.append(BadRow(row, plan.name, _cause(plan.error)))
                 elif plan.is_change:
@@ -348,7 +352,7 @@ class SheetPlanner:
             will_run = change.is_new and change.next_unix_ms is not None
             if not (will_run and new and (twin := others.get(_work(new)))):
                 return change
-            text = f"{twin} does the same at the same times; if you renamed that row, remove {twin}"
+            text = f"{twin} has the same job and times; if you renamed that row, remove {twin}"
             return evolve(change, warnings=(*change.warnings, text))
 
         changes = map(warned, plan.changes, (each.after for each in plan.planned))

@@ -72,7 +72,7 @@ for _each in (day, occurrences, edit, export, import_):
     type=click.Choice(get_args(SortBy)),
     default="name",
     show_default=True,
-    help="Order: also by the next due time, or with the last edited first.",
+    help="Sort order, such as by next run or by most recent edit.",
 )
 @watch_option
 @write_out()

@@ -19,7 +19,7 @@ NAMES = click.argument("names", metavar="NAME...", nargs=-1, required=True)
 
 @click.command(name="pause")
 @NAMES
-@click.option("--until", metavar="TIME", help="Resume by itself: 2027-01-04, or with T08:00.")
+@click.option("--until", metavar="TIME", help="When to resume: 2027-01-04 or 2027-01-04T08:00.")
 @STOP_RUNS
 @signed
 @write_out()
@@ -37,8 +37,8 @@ async def pause(
 
     Unfinished runs continue, with a warning, unless you pass --stop-runs.
 
-    A time without an offset is in the schedule's zone, and a day stands for its beginning. A longer
-    pause stays as it is.
+    A time without an offset is in the schedule's zone, and a date alone means the start of that
+    day. An existing longer pause is not shortened.
 
     \b
     Example:
@@ -69,7 +69,7 @@ async def stop_runs_(store: ScheduleStore, form: Format, name: str) -> None:
 
     Also cancels the jobs that they spawned, and pauses the schedule's backfill.
 
-    A job that is running is asked to end. The schedule may have been removed.
+    Running jobs are asked to stop. This also works for a removed schedule.
 
     \b
     Example:
@@ -86,8 +86,8 @@ async def stop_runs_(store: ScheduleStore, form: Format, name: str) -> None:
 
 @click.command(name="skip")
 @NAMES
-@click.option("--due", metavar="TIME", help="The day or due time to leave out. Default: the next.")
-@click.option("--clear", is_flag=True, help="Take back all skips that are still to come.")
+@click.option("--due", metavar="TIME", help="The day or due time to skip. Default: the next.")
+@click.option("--clear", is_flag=True, help="Remove all upcoming skips.")
 @signed
 @write_out()
 @with_schedules
@@ -134,7 +134,7 @@ async def expire(store: ScheduleStore, form: Format) -> None:
 
     Deletes the schedules whose --forget-after has passed, and prints their names.
 
-    The steward does this by itself, unless its role may not edit schedules.
+    The steward does this automatically, unless its role may not edit schedules.
 
     \b
     Example:
@@ -152,17 +152,19 @@ async def expire(store: ScheduleStore, form: Format) -> None:
 
 @click.command(name="resume")
 @NAMES
-@click.option("--at", metavar="TIME", help="End the pause then, instead of now.")
+@click.option("--at", metavar="TIME", help="Resume at this time instead of now.")
 @signed
 @write_out()
 @with_schedules
 async def resume(
     store: ScheduleStore, form: Format, names: tuple[str, ...], at: str | None, by: str, why: str
 ) -> None:
-    """Resume paused schedules. Due times during the pause are skipped, except with queue_all.
+    """Resume paused schedules.
 
-    One name ends all its pauses. Several names withdraw one pause, such as that of a campaign or of
-    an incident; what another pause holds stays paused.
+    Due times during the pause are skipped, except with queue_all.
+
+    With one name, ends all pauses of that schedule. With several names, ends one shared pause, such
+    as that of a campaign. Schedules that have another pause stay paused.
 
     \b
     Example:

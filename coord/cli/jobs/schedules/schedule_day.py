@@ -22,7 +22,7 @@ def day_filters(command: Callable[..., Any]) -> Callable[..., Any]:
     options = (
         click.option("--zone", default="UTC", show_default=True, help="Time zone of the day."),
         click.option(
-            "--search", "text", default="", help="Only those with these words, also in arguments."
+            "--search", "text", default="", help="Filter by words, including those in arguments."
         ),
         click.option(
             "--outcome",
@@ -49,7 +49,7 @@ async def day(store: ScheduleStore, form: Format, day: str, zone: str, **filters
     Covers all schedules, and shows each run's outcome, title and text.
 
     DAY is a date, yesterday, today or tomorrow. Each line has the text that was sent, even if the
-    schedule was edited or removed since. What the list leaves out is named on standard error.
+    schedule was edited or removed since. Omitted schedules are reported on standard error.
 
     \b
     Example:

@@ -57,8 +57,8 @@ class _FixedInterval(click.ParamType):  # type: ignore[type-arg]  # generic only
 
 
 _OPTIONS = (
-    _option("--title", metavar="TEXT", help="What people call it, in any script."),
-    _option("--description", metavar="TEXT", help="A longer text for people."),
+    _option("--title", metavar="TEXT", help="Display name, in any language."),
+    _option("--description", metavar="TEXT", help="Description shown in the console."),
     _option("--cron", metavar="LINE", help="Due times as a cron expression: '*/5 * * * *'."),
     _option("--zone", help="Time zone, such as Europe/Berlin. Default: UTC."),
     _option(
@@ -68,14 +68,16 @@ _OPTIONS = (
     _option("--repeat", metavar="STEP", help="Repeat at the same local time: '2 weeks', monthly."),
     _option("--start", metavar="TIME", help="With --repeat: the first run, 2027-03-02T18:00."),
     _option("--at", metavar="TIME", help="Due once: 2026-12-31T23:00, in --zone, or with +01:00."),
-    _option("--first-day", metavar="DAY", help="Not due before this day: 2027-01-04; '' for none."),
-    _option("--last-day", metavar="DAY", help="Not due after this day; '' for none."),
-    _option("--exclude", metavar="DAY", multiple=True, help="Also not due on this day."),
-    _option("--include", metavar="DAY", multiple=True, help="Take back an --exclude."),
     _option(
-        "--holidays", metavar="REGION", help="Not due on its holidays: US, DE-BY; '' for none."
+        "--first-day", metavar="DAY", help="First day on which it runs: 2027-01-04; '' for none."
     ),
-    _option("--working-days/--all-days", default=None, help="Whether to leave out weekends."),
+    _option("--last-day", metavar="DAY", help="Last day on which it runs; '' for none."),
+    _option("--exclude", metavar="DAY", multiple=True, help="Do not run on this day."),
+    _option("--include", metavar="DAY", multiple=True, help="Undo --exclude for this day."),
+    _option(
+        "--holidays", metavar="REGION", help="Skip this region's holidays: US, DE-BY; '' for none."
+    ),
+    _option("--working-days/--all-days", default=None, help="Whether to skip weekends."),
     _option("--job", metavar="NAME", help="Name of the job to enqueue."),
     _option(
         "--pipeline",
@@ -86,32 +88,34 @@ _OPTIONS = (
     _option("--replace-args", is_flag=True, help="Delete the arguments that are not given."),
     _option("--unset", metavar="NAME", multiple=True, help="Delete an argument, or params.NAME."),
     _option(
-        "--overlap", **_one_of(Overlap), help="If the previous job has not ended. Default: skip."
+        "--overlap",
+        **_one_of(Overlap),
+        help="What to do if the previous job is unfinished. Default: skip.",
     ),
     _option(
         "--hard-cancel/--soft-cancel",
         default=None,
-        help="With cancel_old: whether the previous pipeline skips its clean-up. Default: soft.",
+        help="With cancel_old: whether the previous pipeline skips its cleanup. Default: soft.",
     ),
-    _option("--catch-up", **_one_of(CatchUp), help="Missed due times to fire later. Default: all."),
+    _option(
+        "--catch-up", **_one_of(CatchUp), help="Which missed runs to catch up on. Default: all."
+    ),
     _option(
         "--catch-up-window",
         "catch_up_ms",
         type=SECONDS,
-        help="Maximum delay of a firing, in seconds. Default: 3600.",
+        help="How late a missed run may start, in seconds. Default: 3600.",
     ),
-    _option(
-        "--jitter", "jitter_ms", type=SPAN, help="Delay each firing by up to this many seconds."
-    ),
-    _option("--param", "params", metavar="NAME=VALUE", multiple=True, help="A parameter of runs."),
+    _option("--jitter", "jitter_ms", type=SPAN, help="Delay each run by up to this many seconds."),
+    _option("--param", "params", metavar="NAME=VALUE", multiple=True, help="Set a run parameter."),
     _option("--start-by", metavar="TIME", help="Deadline for the start of a run: 07:00 or 90m."),
-    _option("--finish-by", metavar="TIME", help="Deadline for its success; '' for none."),
+    _option("--finish-by", metavar="TIME", help="Deadline for a run to succeed; '' for none."),
     _option("--keep-runs", type=int, help="Number of runs in the history. Default: 100."),
     _option(
         "--forget-after",
         "forget_after_ms",
         type=SPAN,
-        help="Delete it so long after its last due time has succeeded: 7d; 0 for never.",
+        help="Delete the schedule this long after its final run succeeds: 7d; 0 for never.",
     ),
     job_flags(JOB_OPTIONS),
 )

@@ -36,11 +36,11 @@ ASK_FROM = 100  # due times of a backfill without confirmation
 _AGAIN = click.option(
     "--again",
     is_flag=True,
-    help=f"Start anew, and repeat all finished jobs; also durable steps, {WITH_NEW_KEYS}.",
+    help=f"Start over, repeating completed jobs and durable steps, {WITH_NEW_KEYS}.",
 )
 _STAGE = click.option("--stage", default="", help="Run only this stage, and none after it.")
 _OUTDATED = click.option(
-    "--outdated", is_flag=True, help="Only due times whose awaited input came or changed later."
+    "--outdated", is_flag=True, help="Only runs whose input arrived late or has changed since."
 )
 
 
@@ -48,14 +48,14 @@ _OUTDATED = click.option(
 @click.argument("name")
 @click.option("--due", metavar="DAY", help="The past day or due time to run for. Default: now.")
 @param_option
-@click.option("--overlap", is_flag=True, help="Also if the previous run has not ended.")
+@click.option("--overlap", is_flag=True, help="Run even if the previous run is unfinished.")
 @_AGAIN
 @_STAGE
 @removed_options
 @click.option(
     "--idempotency-key",
     metavar="KEY",
-    help="For 24 hours, a repetition with this key starts no further run, and prints the same id.",
+    help="Reusing this key within 24 hours prints the same ID instead of starting a new run.",
 )
 @write_out()
 @with_schedules
@@ -74,9 +74,9 @@ async def run(
     Starts its job or pipeline, even if the schedule is paused, and prints the ID.
 
     The exit code is 1 if the previous run has not ended, unless --overlap is given. The next due
-    times do not change. If the pipeline of --due has failed or still waits, it continues by the
-    current definition, and keeps its finished work. It first says what it will run, and a terminal
-    asks before it repeats a day that is done.
+    times do not change. If the pipeline of --due has failed or still waits, it continues with the
+    current definition, and keeps its completed work. With --due, the command first prints what it
+    will run. In a terminal, it asks before repeating a successful day.
 
     \b
     Example:
@@ -141,7 +141,7 @@ async def runs(store: ScheduleStore, form: Format, name: str, limit: int) -> Non
 @click.argument("name")
 @click.option("--from", "first", metavar="DAY", help="First day or due time. Default: all known.")
 @click.option("--to", "last", metavar="DAY", help="Last day or due time, included. Default: now.")
-@click.option("--holes", is_flag=True, help="Only failed and missing ones.")
+@click.option("--holes", is_flag=True, help="Only failed and missing intervals.")
 @_OUTDATED
 @write_out(Format.TABLE)
 @with_schedules
@@ -184,11 +184,11 @@ async def intervals(
 @click.option(
     "--max-running",
     type=click.IntRange(0, BACKFILL_MAX),
-    help="Runs at once; 0 for all. Default: 1, or all if the schedule allows overlap.",
+    help="Concurrent runs; 0 for all. Default: 1, or all if the schedule allows overlap.",
 )
 @param_option
-@click.option("--dry-run", is_flag=True, help="Print all due times, and start nothing.")
-@click.option("--pause", is_flag=True, help="Let the current backfill start no further run.")
+@click.option("--dry-run", is_flag=True, help="Print the due times without running them.")
+@click.option("--pause", is_flag=True, help="Pause the current backfill.")
 @click.option("--resume", is_flag=True, help="Continue a paused backfill.")
 @click.option("--cancel", is_flag=True, help="Cancel the current backfill and its unfinished runs.")
 @YES
@@ -203,9 +203,9 @@ async def backfill(
 
     This includes due times that have already run, unless --failed, --missing or --outdated is
     given. Days and times without an offset are in the schedule's zone. More than a hundred runs
-    need confirmation. `coord schedule runs` shows the progress. Failed pipelines continue, and
-    keep their finished work. A terminal asks before it repeats a day that is done; recorded steps
-    of durable functions are repeated only with --again.
+    need confirmation. `coord schedule runs` shows the progress. Failed pipelines continue, and keep
+    their finished work. In a terminal, the command asks before repeating a successful day. Recorded
+    steps of durable functions are repeated only with --again.
 
     \b
     Example:

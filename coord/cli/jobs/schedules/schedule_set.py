@@ -32,7 +32,7 @@ SHOWN = 5
 @click.argument("name")
 @click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 @schedule_options
-@click.option("--like", metavar="NAME", help="Begin a new schedule with the settings of this one.")
+@click.option("--like", metavar="NAME", help="Copy this schedule's settings to the new schedule.")
 @click.option("--dry-run", is_flag=True, help="Print the next due times without changing anything.")
 @click.option(
     "--next-period/--send-again",
@@ -60,11 +60,11 @@ async def set_(
     why: str,
     **options: Any,
 ) -> None:
-    """Create or change the schedule NAME. The change takes effect at once.
+    """Create or change the schedule NAME. The change takes effect immediately.
 
     Options and arguments that are not given keep their values. A new job has the options that its
-    function is declared with, and arguments are checked against it: by the application in -A, else
-    by what workers have published.
+    function is declared with, and arguments are checked against that function. The declaration
+    comes from the application in -A, or else from the workers.
 
     \b
     Example:

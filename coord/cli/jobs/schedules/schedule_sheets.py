@@ -58,8 +58,8 @@ async def export(
 
     Prints or saves a file that you can edit in a spreadsheet and pass to `coord schedule import`.
 
-    Secrets and pipelines are left out, and stay as they are in an import. For a complete copy, use
-    `coord export`.
+    Secrets and pipelines are not exported, and an import does not change them. For a complete copy,
+    use `coord export`.
 
     \b
     Example:
@@ -74,7 +74,9 @@ async def export(
 
 @click.command(name="import")
 @click.argument("file", type=click.File("rb"))
-@click.option("--zone", default="UTC", show_default=True, help="For new rows that name no zone.")
+@click.option(
+    "--zone", default="UTC", show_default=True, help="Time zone for new rows without one."
+)
 @click.option("--encoding", default="", help="Encoding of FILE, if it is not recognized.")
 @click.option(
     "--dates",
@@ -82,7 +84,9 @@ async def export(
     help="Order in dates such as 01/02/2027, if the file does not show it.",
 )
 @click.option("--sheet", default="", help="Sheet of the workbook, if several have schedules.")
-@click.option("--use-file", metavar="NAME", multiple=True, help="Let the file win for this row.")
+@click.option(
+    "--use-file", metavar="NAME", multiple=True, help="Use the file's values for this row."
+)
 @click.option("--keep-current", metavar="NAME", multiple=True, help="Keep the edit for this row.")
 @click.option("--overwrite", is_flag=True, help="Let all other rows replace edits and removals.")
 @_plan_options
@@ -100,12 +104,12 @@ async def import_(
     next_period: bool,
     **given: Any,
 ) -> None:
-    """Create and change schedules from a CSV file.
+    """Import schedules from a CSV or Excel file.
 
     Either all rows are applied or none is.
 
-    It shows the changes and asks first. If a row is bad, it names each such row, changes nothing,
-    and the exit code is 2. An import removes no schedule and ends no pause.
+    The command shows the changes and asks for confirmation. If any rows are invalid, it lists them,
+    changes nothing, and exits with code 2. An import never removes or resumes a schedule.
 
     Only what has changed in the file since its last import or its export is applied. If somebody
     has edited the same setting, the edit stays until you choose --use-file or --keep-current.

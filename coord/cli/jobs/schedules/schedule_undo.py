@@ -24,7 +24,7 @@ NAMES_SHOWN = 3
     type=click.IntRange(0),
     help="Number of the version to restore; 0 for the state before the first.",
 )
-@click.option("--action", metavar="ID", help="Take back an action on many; see `actions`.")
+@click.option("--action", metavar="ID", help="Undo a bulk action; see `actions`.")
 @click.option(
     "--next-period/--send-again",
     default=True,
@@ -52,8 +52,8 @@ async def undo(
 
     Restores the previous settings.
 
-    The pause and the skips of the schedule stay. Repeated, it goes back further. The undo of an
-    action leaves alone what others have done since.
+    Pauses and skips are kept. Repeat the command to go back further. Undoing a bulk action keeps
+    the changes that others have made since.
 
     \b
     Example:
@@ -112,7 +112,7 @@ async def actions(store: ScheduleStore, form: Format) -> None:
 
     The newest action comes first.
 
-    `coord schedule undo --action ID` takes one back.
+    Undo an action with `coord schedule undo --action ID`.
 
     \b
     Example:

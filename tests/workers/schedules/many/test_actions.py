@@ -231,7 +231,7 @@ async def test_an_action_that_was_given_up_changes_nothing_more(world: ScheduleW
         )
 
     gone: list[object] = []
-    with pytest.raises(Unavailable, match="given up"):
+    with pytest.raises(Unavailable, match="aborted"):
         await world.schedules.update_many(priced(MANY, 1), progress=stall)
     assert (await prices(world), await world.schedules.history(MANY[-1])) == ({}, ())
 

@@ -44,7 +44,7 @@ async def test_an_undo_takes_back_the_edit_and_not_the_stops_after_it(world: Sch
 async def test_an_undo_after_a_pause_does_not_remove_a_new_schedule(world: ScheduleWorld) -> None:
     await world.schedules.set(OFFER)
     await world.schedules.pause("s")
-    with pytest.raises(NothingToUndo, match="ends no pause"):
+    with pytest.raises(NothingToUndo, match="keeps pauses"):
         await world.schedules.undo("s")
 
 
@@ -97,7 +97,7 @@ async def test_a_pause_tells_of_its_backfill_or_pauses_it(world: ScheduleWorld) 
     await store.set(replace(OFFER, overlap=Overlap.SKIP))
     await store.start_backfill("s", "2026-11-01", "2026-11-05")
     await store.pause("s", warn=told.append)
-    assert told == ["its backfill goes on unless you stop its runs"]
+    assert told == ["its backfill continues unless you stop its runs"]
     await store.pause("s", stop_runs=True)
     await world.steward()
     assert await world.dues() == []
@@ -125,7 +125,7 @@ def test_removing_stops_the_jobs_that_a_run_has_spawned_and_its_pipelines() -> N
         kit.run()
         app.schedules.remove("staged", stop_runs=True)
         app.schedules.remove("fan", by="ann", warn=(told := list[str]()).append)
-        assert told == ["further jobs of its runs go on unless you stop its runs: at least 1"]
+        assert told == ["further jobs of its runs continue unless you stop its runs: at least 1"]
         assert app.schedules.stop_runs("fan") == StoppedRuns(cancelled=1)
         is_down.clear()
         kit.advance(hours=2)

@@ -85,7 +85,7 @@ def test_only_what_is_over_is_left_out_of_an_edit(kit):
     load(kit, f"{HEAD}sent,push,2031-03-03,,9:00,x\ncoming,push,2031-03-03,,20:00,x".encode())
     kit.advance(hours=3)
     plan = kit.schedules.plan_edit(["sent", "coming", "a"], {"time": "08:00"})
-    assert plan.warnings == ("sent: it is over, and is left out",)
+    assert plan.warnings == ("sent: it has no future runs, and is skipped",)
     assert [each.name for each in plan.bad_rows] == ["coming"]  # it would go out at its old time
 
 

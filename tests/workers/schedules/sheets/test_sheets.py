@@ -159,7 +159,7 @@ def test_each_bad_row_is_named_and_nothing_is_changed(kit):
         b"l,push,,daily,9:00,Hi,NaN\n"
     )
     causes = {
-        3: "row 2 has the same name", 4: "column time", 6: "no days", 7: "day from the month",
+        3: "row 2 has the same name", 4: "column time", 6: "list of days", 7: "day and month",
         9: "text", 10: "failed formula", 11: "two ways", 12: "without a heading",
         13: "letters", 14: "pusch", 15: "no number",
     }  # fmt: skip
@@ -168,7 +168,7 @@ def test_each_bad_row_is_named_and_nothing_is_changed(kit):
     with pytest.raises(Misuse, match=r"row 3 \(good\).*10 more"):
         kit.schedules.apply_plan(plan)
     assert kit.schedules.list() == ()
-    assert plan.warnings == ("row 8 (d): it is over, and is left out",)
+    assert plan.warnings == ("row 8 (d): it has no future runs, and is skipped",)
 
 
 @pytest.mark.parametrize("separator", [",", ";"])
@@ -375,7 +375,7 @@ def test_an_undo_warns_only_of_the_single_pushes_that_it_comes_too_late_for(kit,
     done = kit.schedules.act_on_many(action, ["sent", "lost"])
     kit.advance(days=1)
     kit.schedules.undo_action(done.id)
-    assert caplog.messages == ["schedule lost: its rule is never due any more"]
+    assert caplog.messages == ["schedule lost: its rule has no future due times"]
 
 
 def test_a_renamed_row_is_warned_of_while_its_old_schedule_would_send_too(kit):
@@ -387,7 +387,7 @@ def test_a_renamed_row_is_warned_of_while_its_old_schedule_would_send_too(kit):
     stage = Stage("send", listed(kit.push.call("Free delivery")))
     kit.application.schedule("other", "0 10 * * SAT,SUN", Pipeline("other", (stage,)))
     assert warnings("weekend,push,Sat Sun,10:00,Free delivery") == (
-        "we does the same at the same times; if you renamed that row, remove we",
+        "we has the same job and times; if you renamed that row, remove we",
     )
     assert warnings("weekend,push,Sat Sun,11:00,Free delivery") == ()
     assert warnings("weekend,push,Sat Sun,10:00,Free coffee") == ()

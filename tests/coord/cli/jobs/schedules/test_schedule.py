@@ -252,7 +252,7 @@ def test_a_watched_list_is_printed_again_when_it_changes(schedule: Schedules) ->
         (("--cron", "* * * * *", "--zone", "Mars", "--job", "f"), "zone 'Mars'"),
         (("--every", "-5", "--job", "f"), "'-5' is out of range; expected 0.001 to"),
         (("--every", "5", "--at", "2030-01-01", "--job", "f"), "are mutually exclusive"),
-        (("--at", "2020-01-01", "--job", "f"), "never due any more"),
+        (("--at", "2020-01-01", "--job", "f"), "no future due times"),
         (("--at", "soon", "--job", "f"), "time 'soon'"),
         (("--cron", "* * * * *"), "--job is missing"),
         (("--job", "f"), "is required"),
