@@ -110,17 +110,12 @@ def _run_late(
     That rule must stay in the timeline. Otherwise the same day would also be missing at the time
     of the next rule, and a backfill would repeat it.
     """
-    early = sum(version.at_unix_ms < first_unix_ms for version in history)
-    if early < 2:
+    early = [version for version in history if version.at_unix_ms < first_unix_ms]
+    if len(early) < 2:
         return
+    *replaced, first_used = (replace(version.rule, calendar=None) for version in early)
     for fired in firings:
         due = fired.firing.occurrence_unix_ms
-        if not 0 < due < history[early - 1].at_unix_ms:
-            continue
-        later_rules = (
-            replace(version.rule, calendar=None)
-            for version in history[early - 1 :]
-            if version.at_unix_ms <= fired.firing.fired_unix_ms
-        )
-        if not any(is_due(rule, due) for rule in later_rules):
+        is_foreign = 0 < due < early[-1].at_unix_ms and not is_due(first_used, due)
+        if is_foreign and any(is_due(rule, due) for rule in replaced):
             yield due

@@ -50,7 +50,7 @@ from coord.workers.schedules.changes.edits import site_of as site_of
 from coord.workers.schedules.changes.history import Version, read_history
 from coord.workers.schedules.changes.occurrence_status import (
     is_in_backfill,
-    needs_every_interval,
+    needs_interval,
     read_series,
     read_status,
     why_covered,
@@ -307,7 +307,7 @@ async def _check_hole(site: Site, series: Series, due: int) -> tuple[Sequence[Co
     if any(fired.firing.is_for_now for fired in series.runs_of(due)):
         guards = (await read_status(site, series, due)).guards
     why = await why_covered(site, series, due)
-    if why and not needs_every_interval(series.schedule):
+    if why and not needs_interval(series, due):
         raise Refused(f"{why}, so nothing was started. {_AGAIN_HINT}")
     return guards, [_repetition(why)] if why else []
 
@@ -347,7 +347,7 @@ async def _decide_for_now(
     if is_in_backfill(known, due):
         warning = f"this is an additional run; a backfill will run the occurrence of {when}"
         return evolve(additional, warnings=[warning])
-    again = "" if needs_every_interval(schedule) else " --again"
+    again = "" if needs_interval(series, due) else " --again"
     warning = (
         f"this run replaces the unsent occurrence of {when}, but has a different interval; "
         f"to run the original interval as well, pass --due {when}{again}"
@@ -581,13 +581,12 @@ async def _without_covered(
     if request.again:
         return records, []
     series = await read_series(site, known.schedule, known.state, all_runs=True)
-    # A backfill of a whole period repeats successful runs too.
-    may_repeat = needs_every_interval(known.schedule) or not request.is_selective
     kept = []
     warnings: list[str] = []
     for record in records:
         why = await why_covered(site, series, record.due_unix_ms) if record.is_hole else ""
-        if why and not may_repeat:
+        # A backfill of a whole period repeats successful runs too.
+        if why and request.is_selective and not needs_interval(series, record.due_unix_ms):
             warnings.append(f"{why}, so the backfill skips it. {_AGAIN_HINT}")
             continue
         if why:

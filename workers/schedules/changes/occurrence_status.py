@@ -95,9 +95,20 @@ async def why_covered(site: Site, series: Series, due_unix_ms: int) -> str:
     return ""
 
 
-def needs_every_interval(schedule: Schedule) -> bool:
-    """Tell whether a hole must be repaired even if its occurrence ran with another interval."""
-    return schedule.overlap is Overlap.QUEUE_ALL or schedule.pipeline is not None
+def needs_interval(series: Series, due_unix_ms: int) -> bool:
+    """Tell whether a hole must be repaired even if its occurrence ran with another interval.
+
+    Pipelines and queue_all promise every interval. So does any schedule across edits of its rule,
+    whose editor has not asked to replace a particular run.
+    """
+    schedule = series.schedule
+    if schedule.overlap is Overlap.QUEUE_ALL or schedule.pipeline is not None:
+        return True
+    if series.moved_to(due_unix_ms):
+        for edit in reversed(series.edits):
+            if any(old.was_unix_ms == due_unix_ms != old.due_unix_ms for old in edit.occurrences):
+                return edit.what != "move"
+    return False
 
 
 def is_in_backfill(known: ScheduleSnapshot, due_unix_ms: int) -> bool:

@@ -221,7 +221,7 @@ class Backfills(ScheduleReads):
 
     @recorded("schedule", "pause backfill", is_rare=True)
     async def pause_backfill(self, name: str) -> None:
-        """Let the backfill of a schedule start no further run; those that have started continue.
+        """Pause the backfill of a schedule. Runs that have started continue.
 
         Raises:
             NoBackfill: none is in progress.

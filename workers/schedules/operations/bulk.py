@@ -138,7 +138,7 @@ class BulkActions(ScheduleReads):
         The arguments are as for `update_many`; `stop_runs` is also for those that it sets back.
 
         Raises:
-            NothingToUndo: there is no such action, or it was taken back already.
+            NothingToUndo: there is no such action, or it was already undone.
             Refused: it has not ended.
         """
         actions = self._actions("undo", by, why, await self._catalog())

@@ -33,7 +33,7 @@ class Preview:
 
     Attributes:
         schedule: the schedule afterwards.
-        warnings: what it would send against the likely intention.
+        warnings: effects that the editor probably did not intend.
         repeats_in: the period in which it would run again, such as "day"; "" for none.
         occurrences: if its times change, what happens to each occurrence near the present.
     """
@@ -142,7 +142,7 @@ class ScheduleEdits(ScheduleReads):
         next_period: bool = False,
         warn: Callable[[str], object] | None = None,
     ) -> int:
-        """Store what `change` makes of the current schedule, or of None; otherwise like `edit`.
+        """Like `edit`, but store the result of `change(current)`; `current` may be None.
 
         Without `revision`, it is called again after a concurrent edit, so that both take effect.
         `warn` gets the warnings of `preview`, which are otherwise logged.
@@ -172,7 +172,7 @@ class ScheduleEdits(ScheduleReads):
     async def preview(
         self, old: Schedule | None, new: Schedule, *, next_period: bool = False
     ) -> Preview:
-        """Return what `update` would make of a change to a valid schedule; nothing is changed."""
+        """Preview an `update` of a valid schedule, without changing anything."""
         effect = await self._context.reschedule(old, as_meant(new), next_period=next_period)
         new = effect.schedule
         warnings = [str(not_permitted(name)) for name in await self._context.denied([new.name])]
@@ -191,7 +191,7 @@ class ScheduleEdits(ScheduleReads):
         stop_runs: bool = False,
         warn: Callable[[str], object] | None = None,
     ) -> int:
-        """Let a schedule start no further run until it is resumed.
+        """Pause a schedule, so that it starts no new runs until it is resumed.
 
         Args:
             name: the name of the schedule.
@@ -241,22 +241,22 @@ class ScheduleEdits(ScheduleReads):
 
     @recorded("schedule", is_rare=True)
     async def skip(self, name: str, *, due: Day | None = None, by: str = "", why: str = "") -> int:
-        """Leave out the next due time, or the one given as a time or as the day that has only it.
+        """Skip the next due time, or `due`: a time, or a day with exactly one due time.
 
-        Without `due`, each call leaves out one more. With it, repeating the call does no harm.
+        Without `due`, each call skips one more run. With `due`, the call is safe to repeat.
 
         Returns:
             The current revision of the schedule.
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
-            Refused: there is no such due time to come.
+            Refused: there is no such upcoming due time.
         """
         return await self._act("skip", name, by, why, due)
 
     @recorded("schedule", is_rare=True)
     async def unskip(self, name: str, *, by: str = "", why: str = "") -> int:
-        """Take back the skips of all due times to come; return the current revision.
+        """Remove all upcoming skips, and return the current revision.
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
@@ -307,7 +307,7 @@ class ScheduleEdits(ScheduleReads):
 
         Its pause and its skips stay as they are, or as they were when it was removed. An undo
         directly after an undo goes one version further back, and one directly after `resume` or
-        `unskip` takes that back. `next_period` and `warn` are as for `update`.
+        `unskip` reverts that call. `next_period` and `warn` are as for `update`.
 
         Returns:
             The current revision of the schedule.
@@ -353,7 +353,7 @@ class ScheduleEdits(ScheduleReads):
     async def expire(self) -> tuple[str, ...]:
         """Delete the schedules whose `forget_after` has passed, and return their names.
 
-        The steward does this by itself, unless its role may not edit schedules.
+        The steward does this automatically, unless its role may not edit schedules.
         """
         site, names = manual_runs.site_of(self._context), []
         for each in await self.list():

@@ -61,7 +61,8 @@ class ScheduleRuns(ScheduleReads):
         and keeps its finished work. A due time that has succeeded is repeated, with a warning.
 
         Without `due` and `params`, a job takes the place of the last occurrence if that failed or
-        was missed. The dead job of that occurrence is then only retried with `force`.
+        was missed. The dead job of that occurrence is then only retried with `force`, and
+        running its due time needs `again`, except with queue_all.
 
         Args:
             name: the name of the schedule.
@@ -75,7 +76,7 @@ class ScheduleRuns(ScheduleReads):
             idempotency_key: for 24 hours, this user's calls with this key start only one run, and
                 all return its id.
             stage: run only this stage for `due`, by the current definition.
-            repair: in that case, also give the run the due time and interval of that occurrence.
+            repair: give such a replacement run the due time and interval of its occurrence.
                 With an exact time as `due`, refuse to run if its occurrence has succeeded.
             warn: gets the warnings, which are otherwise logged.
 
@@ -164,7 +165,7 @@ class ScheduleRuns(ScheduleReads):
     async def mark_done(
         self, name: str, first: Day, last: Day | None = None, *, reason: str, by: str = ""
     ) -> tuple[datetime, ...]:
-        """Let failed and missing due times count as done; what waits for them goes on.
+        """Mark failed and missing due times as done, so that dependent work can continue.
 
         Args:
             name: the name of the schedule.
@@ -186,14 +187,14 @@ class ScheduleRuns(ScheduleReads):
 
     @recorded("schedule", "stop runs", is_rare=True)
     async def stop_runs(self, name: str, *, by: str = "") -> StoppedRuns:
-        """Cancel a schedule's unended runs and the jobs that they spawned; pause its backfill.
+        """Cancel a schedule's unfinished runs and the jobs that they spawned; pause its backfill.
 
         The schedule may have been removed. Whoever may edit it may do this; for a role that may not
-        write to queues, the steward does. It reads all unended jobs. Repeating it does no harm.
+        write to queues, the steward does. It reads all unfinished jobs. It is safe to repeat.
 
         Raises:
             UnknownSchedule: there never was a schedule of this name.
-            Unavailable: no steward has answered; some runs may go on.
+            Unavailable: no steward has answered; some runs may continue.
         """
         if not ((await self._context.read(name))[0] or await self.history(name)):
             raise UnknownSchedule(name)

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from coord.errors import Refused
 from coord.simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld
 from coord.testing.local import settle
+from coord.workers.errors import Repetition
 from coord.workers.jobs.job import DAY_MS, Job, JobId, JobOutcome, decode_job
 from coord.workers.jobs.lifecycle.transitions import end_held
 from coord.workers.jobs.run_info import run_of
@@ -63,6 +64,7 @@ class Office:
         self.period_days = 7 if self.kind == "weekly" else 1
         self.setting = self.new_setting()
         self.earlier_settings = []
+        self.left_by_edits = set()
         self.is_provider_down = False
         self.move_minutes = iter(range(1, 40))
 
@@ -112,11 +114,16 @@ class Office:
     async def repair_holes(self):
         """Check that a backfill of the holes selects no reminder that was sent, and none twice."""
         first = iso(self.created)
+        warnings = []
         times = await self.store.start_backfill(
-            "s", first, failed=True, missing=True, max_running=1, warn=lambda _: None
+            "s", first, failed=True, missing=True, max_running=1, warn=warnings.append
         )
         for time in times:
             due = round(time.timestamp() * 1000)
+            if due in self.left_by_edits:  # a load needs this interval, so coord only warns
+                moved = f"of {iso(due, self.zone)} was moved"
+                if any(isinstance(text, Repetition) and moved in text for text in warnings):
+                    continue
             # Before its first run, a schedule is backfilled at the times of a later rule.
             (reminder,) = (r for r in self.reminders if due in (r.time, r.slot, *r.former_slots))
             reminder.sent += 1
@@ -198,6 +205,7 @@ class Office:
                 reminder.id = ""  # a distant, untouched occurrence may get a new ID
             if not is_pinned and reminder.ran_at != reminder.time:
                 if slot > self.now:
+                    self.left_by_edits.add(reminder.time)
                     reminder.time = slot
                     reminder.exists = True
                 elif reminder.time > self.now:
@@ -301,7 +309,7 @@ async def play(seed):
         await world.close()
 
 
-@pytest.mark.parametrize("seed", [*range(40), 299])
+@pytest.mark.parametrize("seed", [*range(40), 149, 299])
 def test_each_occurrence_succeeds_at_most_once_and_stays_listed(seed):
     asyncio.run(play(seed))
 

@@ -159,7 +159,7 @@ def test_each_bad_row_is_named_and_nothing_is_changed(kit):
         b"l,push,,daily,9:00,Hi,NaN\n"
     )
     causes = {
-        3: "row 2 has the same name", 4: "column time", 6: "list of days", 7: "day and month",
+        3: "row 2 has the same name", 4: "column time", 6: "no days", 7: "day and month",
         9: "text", 10: "failed formula", 11: "two ways", 12: "without a heading",
         13: "letters", 14: "pusch", 15: "no number",
     }  # fmt: skip
