@@ -134,7 +134,7 @@ async def read_builds(jobs: JobStore) -> Builds:
     with if_permitted():
         start = of_jobs
         end = ops.prefix_end(of_jobs)
-        while first := only(await jobs.client.get(start, range_end=end, limit=1, keys_only=True)):
+        while first := only(await jobs.client.get(start, range_end=end, limit=1)):
             prefix = of_jobs + first.key.removeprefix(of_jobs).partition(b"/")[0] + b"/"
             prefixes.add(prefix)
             start = ops.prefix_end(prefix)
