@@ -97,4 +97,6 @@ class History:
         for version in self.versions:
             if version.version == number:
                 return "it was withdrawn" if version.is_withdrawn else "its content is current"
+        if self.rollback and number in self.rollback.withdrawn:
+            return "it was withdrawn"
         return "it is not kept"

@@ -236,6 +236,10 @@ def test_mistakes_are_explained(site):
     site.publish(2)
     with pytest.raises(Refused, match="it is not kept; possible versions: 1"):
         site.index.roll_back(to=7)
+    site.publish()
+    site.index.roll_back(to=1)
+    with pytest.raises(Refused, match="version 2: it was withdrawn"):
+        site.index.roll_back(to=2)
     with pytest.raises(Refused, match="there are: index"):
         site.call(lambda jobs: build_actions.find_build(jobs, "indx"))
     app = App()
