@@ -2,6 +2,9 @@
 
 Each job returns in one transaction, under its old ID. Workers can keep running, no other job
 changes, and an interrupted recovery can be repeated.
+
+That transaction also writes a receipt with its time. The receipt keeps a later recovery from the
+same mistake from bringing the job back twice, after it has finished or was cancelled on purpose.
 """
 
 from attrs import evolve, frozen
@@ -36,6 +39,7 @@ from coord.workers.schedules.changes.retries import objection
 
 _RECEIPT_MS = 7 * DAY_MS
 _IRREVERSIBLE = (Kind.ENQUEUE, Kind.RESULT, Kind.UNDOING)
+_CANCELLED_AGAIN = "it was already brought back, and then cancelled again; --force overrides this"
 
 
 @frozen
@@ -57,7 +61,7 @@ async def uncancel(site: Site, job_id: JobId, *, force: bool = False) -> None:
     """
     for _ in range(TRIES_MAX):
         found = await find_moved(site, job_id)
-        if await take(site, await plan_uncancel(site, found, force=force)):
+        if await _take_with_receipt(site, job_id, await plan_uncancel(site, found, force=force)):
             return
     raise Contended
 
@@ -68,12 +72,22 @@ async def restore(site: Site, saved: BackedUpJob, *, force: bool = False) -> boo
         move = await plan_restore(site, saved, await find(site, saved.id), force=force)
         if move is None:
             return False
-        # The job may finish without a record. Then only this stops a repeated restore.
-        lease = await site.leases.lease_for(_RECEIPT_MS)
-        receipt = ops.put(site.places.restored(saved.id), lease=lease)
-        if await take(site, Move(move.compare, (*move.ops, receipt))):
+        if await _take_with_receipt(site, saved.id, move):
             return True
     raise Contended
+
+
+async def check_first_recovery(site: Site, job_id: JobId, since_unix_ms: int) -> None:
+    """Raise NotReplayable if a cancelled job was already brought back since that time."""
+    receipt = only(await site.client.get(site.places.restored(job_id)))
+    if receipt and int(receipt.value) >= since_unix_ms:
+        raise _refusal(job_id, _CANCELLED_AGAIN)
+
+
+async def _take_with_receipt(site: Site, job_id: JobId, move: Move) -> bool:
+    lease = await site.leases.lease_for(_RECEIPT_MS)
+    receipt = ops.put(site.places.restored(job_id), b"%d" % site.timer.now_unix_ms(), lease=lease)
+    return bool(await take(site, Move(move.compare, (*move.ops, receipt))))
 
 
 async def plan_uncancel(
@@ -107,9 +121,14 @@ async def plan_restore(
         is_moved = found.ending is not None and found.ending.moved_to
         if found.state is not State.CANCELLED or is_moved or saved.dead_ending:
             return None
-        return await plan_uncancel(site, found, force=force, backed_up=job)
     receipt = site.places.restored(saved.id)
-    if any(kv.mod_revision > saved.kv.mod_revision for kv in (await site.client.get(receipt)).kvs):
+    receipts = (await site.client.get(receipt)).kvs
+    was_brought_back = any(kv.mod_revision > saved.kv.mod_revision for kv in receipts)
+    if found is not None:
+        if was_brought_back and not force:
+            raise _refusal(saved.id, _CANCELLED_AGAIN)
+        return await plan_uncancel(site, found, force=force, backed_up=job)
+    if was_brought_back:
         return None
     _check_independent(saved.id, job.group)
     if job.is_durable:

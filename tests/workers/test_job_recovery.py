@@ -145,3 +145,38 @@ def test_a_durable_function_continues_unless_it_has_handled_its_cancellation(is_
 def test_the_stored_form_of_a_cancelled_job_stays_readable():
     value = (Path(__file__).parents[1] / "golden/cancelled-job-4.json").read_bytes()
     assert saved_job(decode_ending(value)) == JOBS["plain"]
+
+
+@in_loop
+async def test_a_job_that_was_cancelled_after_its_recovery_stays_cancelled():
+    store, job_id, backup = await enqueued(Job("send"))
+    before_purge = backup.get(job_id)
+    await store.purge_waiting("mail")
+    await job_recovery.uncancel(store.site, job_id)
+    before_cancel = backup.get(job_id)
+    await store.cancel(job_id)
+    with pytest.raises(NotReplayable, match="cancelled again"):
+        await job_recovery.restore(store.site, before_purge)
+    assert await job_recovery.restore(store.site, before_cancel)
+
+
+@in_loop
+async def test_a_restore_does_not_repeat_an_uncancelled_job_whose_result_is_gone():
+    store, job_id, backup = await enqueued(Job("send"))
+    saved = backup.get(job_id)
+    await store.purge_waiting("mail")
+    await job_recovery.uncancel(store.site, job_id)
+    worker, held = await claim(store)
+    await worker.complete(held)
+    await store.purge("mail", State.DONE)
+    assert not await job_recovery.restore(store.site, saved)
+
+
+@in_loop
+async def test_the_stored_form_of_a_receipt_stays_readable():
+    store, job_id, _ = await enqueued(Job("send"))
+    key, value = (Path(__file__).parents[1] / "golden/recovery-receipt-1.txt").read_text().split()
+    await store.client.put(key.replace("ID", str(job_id)), value)
+    await job_recovery.check_first_recovery(store.site, job_id, 2001)
+    with pytest.raises(NotReplayable):
+        await job_recovery.check_first_recovery(store.site, job_id, 2000)

@@ -71,7 +71,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
                                (TIME is followed by "-DIGEST" if it has one; see `fillings`)
     outbox/relay/NAME          the last report of the relays of a table   value: RelayReport
     log/activity/SEQ           a change by a person, under a lease for its time   value: Activity
-    log/restored/ID            a job was brought back from a backup, under a lease of a week
+    log/restored/ID            when a job was brought back, in Unix ms, under a lease of a week
     log/event/SEQ              an event that has yet to reach its handlers  value: LifecycleEvent
     log/event/Q:SEQ            the same, from a user who may only cancel jobs of this queue
     subscription/TYPE/HANDLER  a handler of events of this type           value: Subscription
@@ -565,7 +565,7 @@ class Places:
         return job.decode(errors="replace")
 
     def restored(self, job: JobId) -> bytes:
-        """Return the key that records that a job was brought back from a backup."""
+        """Return the key that records when a cancelled or purged job was brought back."""
         return self.logs + b"restored/" + job.encode()
 
     @property

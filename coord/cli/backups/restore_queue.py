@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 @click.command(name="restore-queue")
 @click.argument("place")
 @click.argument("queue")
+@click.option(
+    "--reason", help='Skip jobs that were cancelled for any other reason; a purge gives "purged".'
+)
 @point_options
 @recovery_options
 @with_job_store
@@ -30,6 +33,7 @@ async def restore_queue(
     store: JobStore,
     place: str,
     queue: str,
+    reason: str | None,
     until: str | None,
     revision: int | None,
     cluster: int | None,
@@ -67,6 +71,8 @@ async def restore_queue(
         if saved is None:
             return ""
         found = await find(store.site, job_id)
+        if found and found.ending and reason not in (None, found.ending.cause):
+            return ""
         if not await job_recovery.plan_restore(store.site, saved, found, force=recovery.force):
             return ""
         if found and found.ending:

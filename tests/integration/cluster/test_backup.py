@@ -103,9 +103,10 @@ def test_one_queue_is_restored_without_touching_another(tmp_path):
         run("backup", "follow", place, "--once")
         command = ("backup", "restore-queue", place, "mail", f"--revision={revision}")
         assert "1 x send, cancelled (purged): will run" in run(*command, "--dry-run").stderr
+        run(*command, "--reason=other", "--yes")
         assert ready() == {"mail": 1, "pay": 0}
         for _ in range(2):
-            run(*command, "--yes")
+            run(*command, "--reason=purged", "--yes")
             with guaranteed():
                 assert ready() == {"mail": 2, "pay": 0}
         rewind = ("--prefix=coord/", "--rewind", f"--revision={revision}", "--hold")

@@ -85,7 +85,8 @@ def recovery_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option(
         "--force",
         is_flag=True,
-        help="Include jobs that were running or have expired, and runs of changed schedules.",
+        help="Include jobs that were running, have expired or were cancelled again, "
+        "and runs of changed schedules.",
     )
     @YES
     @write_out()

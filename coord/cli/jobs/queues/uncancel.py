@@ -59,6 +59,8 @@ async def uncancel(
 
     async def describe(job_id: JobId) -> str:
         found = await find_moved(store.site, job_id)
+        if since is not None and not recovery.force:
+            await job_recovery.check_first_recovery(store.site, job_id, since_unix_ms)
         await job_recovery.plan_uncancel(store.site, found, force=recovery.force)
         assert found.ending is not None
         return f"{found.name}, cancelled ({found.ending.cause}): will run"

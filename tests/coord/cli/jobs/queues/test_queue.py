@@ -178,3 +178,7 @@ def test_a_purge_is_undone_after_a_preview(coord_command: Any) -> None:
     assert counts(coord_command)[State.READY] == 1
     assert "pause" in asyncio.run(coord_command.store.view("mail")).shut
     assert "0 jobs" in coord_command(*undo, "--yes").stdout
+    coord_command("queue", "purge", "mail", "--yes")
+    assert "cancelled again" in coord_command(*undo, "--yes").stderr
+    assert counts(coord_command)[State.READY] == 0
+    assert "1 job" in coord_command(*undo, "--yes", "--force").stdout
