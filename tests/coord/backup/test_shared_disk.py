@@ -1,8 +1,11 @@
 """A backup on the disk of a member leaves the member its reserve, and stays restorable."""
 
+import json
 import random
+from pathlib import Path
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from coord.backup import shared_disk
@@ -11,6 +14,7 @@ from coord.backup.catalog import Kind
 from coord.diagnostics.renewal_findings import backup_findings
 from coord.errors import Unavailable
 from coord.process.disk_identity import disk_id
+from coord.protocol.backup_position import BackupPosition, Site
 from coord.protocol.requests import MachineStatus
 from tests.coord.backup.one_node import Cluster, faults, objects
 
@@ -99,3 +103,13 @@ def test_a_backup_on_another_disk_keeps_all_points(server):
     server.write(10)
     assert objects(server.archive, Kind.SNAPSHOT) == first
     assert server.problems() == []
+
+
+def test_the_stored_forms_of_a_pruned_position_and_a_disk_id_stay_readable():
+    golden = json.loads(
+        (Path(__file__).parents[2] / "golden/backup-shared-disk-1.json").read_text()
+    )
+    position = BackupPosition(77, 5, 2000, 1000, Site("alpha", "n1"), pruned_unix_ms=1500)
+    assert msgspec.convert(golden["position"], BackupPosition) == position
+    machine = MachineStatus("/data/n1", disk_id="disk")
+    assert msgspec.convert(golden["machine"], MachineStatus) == machine

@@ -1,13 +1,17 @@
 """Generated passwords log in cheaply, and a slow login gets the whole timeout."""
 
+import json
 import secrets
 import threading
+from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
 import coord
 from coord.auth import scram
+from coord.auth.places import user_key
+from coord.auth.records import users
 from coord.cli.main import main
 from coord.cli.security.password_conversion import convert_passwords
 from coord.cli.security.server_passwords import NOW, ServerPasswords
@@ -18,6 +22,7 @@ from coord.testing.local_cluster import started_cluster
 from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.integration
+GOLDEN = json.loads((Path(__file__).parents[2] / "golden/generated-passwords-1.json").read_text())
 SLOW = 5_000
 CHOSEN = "Correct-Horse-Battery-Staple-123"  # has the format of the old generated passwords
 
@@ -76,6 +81,9 @@ def test_only_generated_passwords_are_converted_and_tokens_stay_valid(server, ca
     with server.connect("app", passwords["app"]) as connected:
         named = connected.auth.add_token("ci", "app")
         convert_passwords(server)
+        edition = users.decode(connected.get(user_key("app")).kvs[0].value).edition
+        (marker,) = connected.get(GOLDEN["converted_key"]).kvs
+        assert marker.value.decode() == GOLDEN["converted_value"].format(edition=edition)
         address = connected.status().members[0].client
         for token in (named, connected.token(ttl=600)):
             with coord.connect(address, token=token, timeout=TIMEOUT_S) as client:
