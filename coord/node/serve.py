@@ -88,6 +88,13 @@ class _Stop:
         self._wake()
 
 
+def _disk_reserve_bytes(config: NodeConfig) -> int:
+    """Return the configured reserve, raised to the minimum unless it is turned off."""
+    if config.disk_reserve_bytes == 0:
+        return 0
+    return max(config.disk_reserve_bytes, limits.DISK_RESERVE_BYTES_MIN)
+
+
 def settings_from(config: NodeConfig) -> NodeSettings:
     """Convert the checked configuration; Folder.identify adds the rest."""
     return NodeSettings(
@@ -107,7 +114,7 @@ def settings_from(config: NodeConfig) -> NodeSettings:
         history_bytes=config.history_bytes,
         snapshot_log_bytes=config.snapshot_log_bytes,
         log_bytes_in_memory=config.log_bytes_in_memory,
-        disk_reserve_bytes=config.disk_reserve_bytes,
+        disk_reserve_bytes=_disk_reserve_bytes(config),
         snapshot_replay_ms=config.snapshot_replay_ms,
         packing=PackingSettings(config.unpacked_keys),
         feature_level=config.feature_level,
@@ -166,6 +173,11 @@ class _Process:
             self._log.warning(warning)
         if config.unsafe_no_fsync:
             self._log.warning(f"--unsafe-no-fsync: {NO_SYNC_WARNING}")
+        if _disk_reserve_bytes(config) != config.disk_reserve_bytes:
+            self._log.warning(
+                f"--disk-reserve-bytes {config.disk_reserve_bytes} is too small to recover from a "
+                f"full disk; using the minimum, {limits.DISK_RESERVE_BYTES_MIN}, instead"
+            )
         self._affinity = Affinity(lambda why: report("runs on any processor", {"reason": str(why)}))
         self._refusals: deque[Refusal] = deque(maxlen=_REFUSALS_MAX)
         self._round_trips = RoundTrips()

@@ -96,6 +96,8 @@ SEGMENT_BYTES = 64 * MIB
 SNAPSHOT_LOG_BYTES = 128 * MIB  # size of the log after which the next snapshot is taken
 SNAPSHOT_REPLAY_MS = 1_000  # or the time that a restart would need to apply the log
 DISK_RESERVE_BYTES = 64 * MIB  # kept free beside the next snapshot
+# Space is checked between entries, so the reserve must hold the largest one, and deletes after it.
+DISK_RESERVE_BYTES_MIN = 16 * MIB
 SLOW_SYNC_MS = 100.0  # a disk on which half of the log writes take longer is slow
 ALARM_SILENCE_MS = 60_000  # for programs of 0.2.0; see Maintenance.alarm_to_lift
 

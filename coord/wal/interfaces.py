@@ -135,6 +135,11 @@ class Storage(Protocol):
         """Queue a check of the files, about once a second; damage counts as a failed write."""
         ...
 
+    @property
+    def has_used_reserve(self) -> bool:
+        """Whether the log's reserve file was given up on a full disk, and is not back yet."""
+        ...
+
     def free_bytes(self) -> int:
         """Free space on the disk of the log."""
         ...

@@ -109,6 +109,8 @@ class Log:
         self._zeros = memoryview(bytes(settings.fill_bytes))
         self._reserved = RESERVE_NAME in disk.list()
         self._reserve_lock = threading.Lock()
+        self.lacks_reserve = False
+        """Whether the reserve file was deleted, or did not fit when the log was opened."""
         self.is_out_of_space = False
         """Whether the disk was full at a write, or when restoring the reserve since then.
 
@@ -323,13 +325,17 @@ class Log:
                 return False
             self._disk.remove(RESERVE_NAME)
             self._disk.sync_directory()
-            self._reserved, self.is_out_of_space = False, True
+            self._reserved = False
+            self.lacks_reserve = True
+            self.is_out_of_space = True
             return True
 
     def reserve_regained(self) -> None:
-        """Note that the reserve file exists again."""
-        self._reserved = True
-        self.is_out_of_space = False
+        """Note that the reserve file exists again, or that the file system supports none."""
+        with self._reserve_lock:
+            self._reserved = RESERVE_NAME in self._disk.list()
+            self.lacks_reserve = False
+            self.is_out_of_space = False
 
 
 def _entries_bytes(write: Write) -> int:

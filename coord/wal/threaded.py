@@ -269,9 +269,14 @@ class ThreadedStorage:
             self._is_checking = True
             self._file_jobs.put(CheckFolder())
 
+    @property
+    def has_used_reserve(self) -> bool:
+        """Whether the log's reserve file was given up on a full disk, and is not back yet."""
+        return self._wal.log.is_out_of_space
+
     def free_bytes(self) -> int:
         """Free disk space of the log, without its reserve; see `Wal.free_bytes`."""
-        if self._wal.log.is_out_of_space and self._file_jobs.empty():
+        if self._wal.log.lacks_reserve and self._file_jobs.empty():
             self._file_jobs.put(RegainReserve())
         return self._wal.free_bytes()
 

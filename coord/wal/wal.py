@@ -124,8 +124,8 @@ class Wal:
             self.log.release_reserve()
 
     def regain_reserve(self) -> None:
-        """Create the log's reserve file again if it was deleted and there is space."""
-        if self.log.is_out_of_space and _ensure_reserve(self.disk, self.settings):
+        """Create the log's reserve file if it is missing and there is space."""
+        if self.log.lacks_reserve and _ensure_reserve(self.disk, self.settings):
             self.log.reserve_regained()
 
     def close(self) -> None:
@@ -170,6 +170,7 @@ def _open(disk: Disk, identity: Identity, settings: LogSettings) -> Wal:
         finished=found.finished,
         sizes=sizes,
     )
+    log.lacks_reserve = not is_reserved
     log.is_out_of_space = not is_reserved and disk.free_bytes() >= 2 * settings.reserve_bytes
     return Wal(disk, settings, log, snapshot_files, _describe(image, found.note))
 
@@ -253,6 +254,10 @@ def _ensure_reserve(disk: Disk, settings: LogSettings) -> bool:
         return False
     try:
         disk.reserve(RESERVE_NAME, settings.reserve_bytes)
+        # If a power loss took the file, a nearly full disk would have no room to create it again.
+        with closing(disk.open(RESERVE_NAME)) as file:
+            file.sync()
+        disk.sync_directory()
     except OSError as error:
         if not is_full(error) and error.errno != errno.EOPNOTSUPP:
             raise

@@ -38,16 +38,20 @@ class DegradationDetector:
         self._crowded_at_ms = -_CROWDED_MS
         self._lossy_at_ms: float = -self._calm_ms
 
-    def check_space(self, free_bytes: int) -> None:
+    def check_space(self, free_bytes: int, *, has_used_log_reserve: bool = False) -> None:
         """Compare the disk space that is free beside the next snapshot with the reserve.
 
         It is low below twice the reserve, and the disk is full below the reserve. Either ends when
         there is one more reserve. Workers may use half of the reserve.
+
+        The disk is also full until the log has its reserve file back. Otherwise new data would take
+        the space of that file, which the snapshot after the next deletes needs.
         """
         reserve = self._reserve_bytes
         is_low, is_full = Degradation.LOW_SPACE in self.now, Degradation.NO_SPACE in self.now
-        self._set(Degradation.LOW_SPACE, free_bytes < (3 if is_low else 2) * reserve)
-        self._set(Degradation.NO_SPACE, free_bytes < (2 if is_full else 1) * reserve)
+        usable_bytes = 0 if has_used_log_reserve else free_bytes
+        self._set(Degradation.LOW_SPACE, usable_bytes < (3 if is_low else 2) * reserve)
+        self._set(Degradation.NO_SPACE, usable_bytes < (2 if is_full else 1) * reserve)
         self.has_disk_reserve = 8 * free_bytes >= (4 if self.has_disk_reserve else 5) * reserve
 
     def check_writes(self, requested: int, durable: int, now_ms: float) -> None:

@@ -152,7 +152,8 @@ class Group:
         saving, troubles = self._replica.saving, self._degradation
         self._checked_log_bytes, free_bytes = self._storage.log_bytes, self._storage.free_bytes()
         self.vitals.next_snapshot_bytes = saving.next_bytes(self._replica.applying.store)
-        troubles.check_space(max(free_bytes - self.vitals.next_snapshot_bytes, 0))
+        spare_bytes = max(free_bytes - self.vitals.next_snapshot_bytes, 0)
+        troubles.check_space(spare_bytes, has_used_log_reserve=self._storage.has_used_reserve)
         self.directory.has_disk_reserve[self._settings.node] = troubles.has_disk_reserve
         saving.free_bytes = free_bytes
         saving.is_short_of_space = Degradation.LOW_SPACE in troubles.now

@@ -183,4 +183,4 @@ class Maintenance:
         return True
 
 
-assert limits.DISK_RESERVE_BYTES > limits.ENTRY_BYTES_MAX
+assert limits.DISK_RESERVE_BYTES_MIN > limits.ENTRY_BYTES_MAX

@@ -224,6 +224,22 @@ def test_a_full_disk_lets_the_write_under_way_end_by_giving_up_the_reserve() -> 
     driver.check()
 
 
+def test_a_reserve_that_did_not_fit_at_the_start_is_created_when_there_is_space() -> None:
+    disk = SimulatedDisk()
+    SimulatedStorage(disk, OWNER, lambda: None)
+    reserve_bytes = len(disk.peek("reserve"))
+    disk.capacity_bytes = sum(len(disk.peek(name)) for name in disk.list())
+    disk.remove("reserve")
+    storage = SimulatedStorage(disk, OWNER, lambda: None)
+    assert storage.free_bytes() == disk.free_bytes()
+    storage.complete()
+    assert "reserve" not in disk.list()
+    disk.capacity_bytes += 3 * reserve_bytes
+    storage.free_bytes()
+    storage.complete()
+    assert len(disk.peek("reserve")) == reserve_bytes
+
+
 def test_a_reserve_that_a_crash_has_left_empty_is_made_again() -> None:
     disk = SimulatedDisk()
     SimulatedStorage(disk, OWNER, lambda: None)

@@ -120,6 +120,11 @@ class InstantStorage:
     def check(self) -> None:
         """Do nothing: there are no files."""
 
+    @property
+    def has_used_reserve(self) -> bool:
+        """Never: there is no reserve file."""
+        return False
+
     def free_bytes(self) -> int:
         """Return the value set by the test."""
         return self.free

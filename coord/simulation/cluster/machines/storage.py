@@ -145,9 +145,14 @@ class SimulatedStorage:
         """Check the files; the step raises Corruption if they are damaged."""
         self._add_file_job(CheckFolder())
 
+    @property
+    def has_used_reserve(self) -> bool:
+        """Whether the log's reserve file was given up on a full disk, and is not back yet."""
+        return self._wal.log.is_out_of_space
+
     def free_bytes(self) -> int:
         """Free space on the disk of the log."""
-        if self._wal.log.is_out_of_space:
+        if self._wal.log.lacks_reserve:
             self._add_file_job(RegainReserve())
         return self._wal.free_bytes()
 

@@ -259,6 +259,11 @@ class TappedStorage:
         """See Storage."""
         self._inner.check()
 
+    @property
+    def has_used_reserve(self) -> bool:
+        """See Storage."""
+        return self._inner.has_used_reserve
+
     def free_bytes(self) -> int:
         """See Storage."""
         return 0 if self.full else self._inner.free_bytes()

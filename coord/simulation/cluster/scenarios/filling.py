@@ -13,7 +13,7 @@ import attrs
 
 from coord.node.driver import Node
 from coord.node.settings import NodeSettings
-from coord.protocol.limits import KIB
+from coord.protocol.limits import DISK_RESERVE_BYTES, DISK_RESERVE_BYTES_MIN, KIB
 from coord.protocol.requests import DeleteRange, Put, Reply, Txn
 from coord.simulation.cluster.actors.clients import SimClient
 from coord.simulation.cluster.faults import Fault, Load, Requests, Run, Swarm
@@ -47,9 +47,14 @@ _SCALED = {
 _SCALED_FILES = attrs.evolve(
     SMALL_FILES, segment_bytes=_RESERVE_BYTES, fill_bytes=KIB // 2, reserve_bytes=_RESERVE_BYTES
 )
-# Whether keys are purged, the setting of the reserve, and the files of the log. A lower setting
-# promises no way out against so fast a producer; tests keep the seeds in which it must have one.
-_VARIANTS = ((False, _RESERVE_BYTES, SMALL_FILES), (True, _RESERVE_BYTES, _SCALED_FILES))
+_RESERVE_BYTES_MIN = _RESERVE_BYTES * DISK_RESERVE_BYTES_MIN // DISK_RESERVE_BYTES
+# Whether keys are purged, the setting of the reserve, and the files of the log.
+_VARIANTS = (
+    (False, _RESERVE_BYTES, SMALL_FILES),
+    (True, _RESERVE_BYTES, _SCALED_FILES),
+    (False, _RESERVE_BYTES_MIN, _SCALED_FILES),
+    (True, _RESERVE_BYTES_MIN, _SCALED_FILES),
+)
 _FAULTS = ("crashes", "power_losses", "partitions", "leaves", "pauses")
 _DELETE_BY_MS = 20_000.0
 _RETURN_MS = 10_000.0  # after the last delete

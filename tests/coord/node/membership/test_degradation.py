@@ -33,6 +33,15 @@ def test_space_runs_low_then_out_and_each_ends_with_one_more_reserve() -> None:
     assert told == [_NONE, _LOW, _LOW, _FULL, _FULL, _LOW, _LOW, _NONE]
 
 
+def test_the_disk_is_full_until_the_log_has_its_reserve_file_back() -> None:
+    troubles = _degradation()
+    troubles.check_space(1000, has_used_log_reserve=True)
+    assert troubles.now == _FULL
+    assert troubles.has_disk_reserve  # workers can still store their results
+    troubles.check_space(1000)
+    assert troubles.now == _NONE
+
+
 def test_without_a_reserve_no_space_is_too_little() -> None:
     troubles = _degradation(0)
     troubles.check_space(0)

@@ -126,6 +126,12 @@ def test_a_full_disk_has_a_way_out(seed: int, monkeypatch: pytest.MonkeyPatch) -
 
 @pytest.mark.parametrize(("seed", "purges"), [(11, False), (100, False), (151, True)])
 def test_the_snapshot_that_would_free_a_disk_gets_the_reserve_of_the_log(seed, purges, monkeypatch):
-    small_reserve = (purges, filling._RESERVE_BYTES // 4, filling._SCALED_FILES)
+    small_reserve = (purges, filling._RESERVE_BYTES_MIN, filling._SCALED_FILES)
     monkeypatch.setattr(filling, "_VARIANTS", [small_reserve])
     assert run_seed(seed, kind="filling").failure == ""
+
+
+def test_the_reserve_file_survives_a_power_loss(monkeypatch):
+    variant = (True, filling._RESERVE_BYTES // 2, filling._SCALED_FILES)
+    monkeypatch.setattr(filling, "_VARIANTS", [variant])
+    assert run_seed(23, kind="filling").failure == ""
