@@ -19,7 +19,7 @@ def normal_name(what: str, name: object) -> str:
         Misuse: empty, too long, with control characters, or not a str.
     """
     if not isinstance(name, str):
-        detail = f"{what} name {name!r:.100} is no str"
+        detail = f"{what} name {name!r:.100} is not a string"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     normal = unicodedata.normalize("NFC", name).strip()
     if not normal:

@@ -1,7 +1,7 @@
 """Password authentication with SCRAM-SHA-256 (RFC 5802, RFC 7677), pure.
 
 The client does the slow computation. Neither the messages nor the data stored in the cluster are
-enough to log in. A node needs only a few microseconds per log-in.
+enough to log in. A node needs only a few microseconds per login.
 """
 
 import hashlib

@@ -1,7 +1,8 @@
-"""What a backup contains, as told by the names of its objects. No I/O.
+"""Derives the contents of a backup from the names of its objects. No I/O.
 
 Objects never change and there is no index object, so a writer may die at any moment, and two
-writers only store some entries twice. So does a merge of logs, until it has deleted them.
+writers only store some entries twice. A merge also duplicates entries until it deletes the old
+logs.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""What a cluster knows of one backup: that it is declared, how far it has got, and its last check.
+"""Stores a backup's declaration and progress in the cluster, for monitoring.
 
 coord.protocol.backup_position has the keys. All calls need the role root, and raise what the
 client raises.
@@ -61,9 +61,9 @@ def wait_until_saved(client: Client, place: str, *, member: str = "", timeout_ms
     with client.watch(key, start_revision=found.revision + 1) as changes:
         while declared := values_of(BackupDeclaration, kvs).get(key):
             left_ms = 1000 * (until_s - time.monotonic())
-            # An earlier failure may have been mended just now.
+            # An earlier failure may have been fixed just now.
             if left_ms <= 0 or (declared.failure and kvs[0].mod_revision > found.revision):
-                why = declared.failure or f"its follower has not within {timeout_ms / 1000:.0f} s"
+                why = declared.failure or f"no progress within {timeout_ms / 1000:.0f} s"
                 raise NotDone(f"the backup in {place} saves nothing: {why}")
             changes.take(timeout_ms=left_ms)
             kvs = client.get(key).kvs

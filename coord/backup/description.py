@@ -1,8 +1,8 @@
-"""What a backup says about itself: its retention, its writer, and what it must contain. No I/O.
+"""The metadata of a backup: its retention, its writer, and what it must contain. No I/O.
 
-A record is an object whose name has all of it. So one listing tells it without the key, and no
-record can be half there. Each cluster has one; a change writes a new one and deletes the old.
-Backups of 0.4.0 have none.
+A record is an empty object with the metadata in its name. It is therefore written atomically, and
+can be read from a listing without the encryption key. Each cluster has one record; a change writes
+a new one and deletes the old. Backups of 0.4.0 have none.
 """
 
 import re

@@ -1,10 +1,10 @@
-"""Saves what a cluster commits: a snapshot now and then, and all entries after it.
+"""Saves what a cluster commits: periodic snapshots, and all log entries after them.
 
 The backup itself is the follower's only state. After a start or a failure, and every ten minutes,
-the follower lists the objects and continues where they end. It calls nothing saved before it has
-read or written all that a restore of the end needs. Times are those of the members.
+the follower lists the objects and continues where they end. It reports a point as saved only after
+it has read or written every object needed to restore it. All times come from the members' clocks.
 
-Each listing is followed by a pass of upkeep, for which saving does not wait. On a disk that it
+Each listing is followed by a cleanup, which does not block saving. On a disk that it
 shares with a member, the follower deletes its oldest points before space runs out.
 """
 

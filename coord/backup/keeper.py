@@ -1,4 +1,4 @@
-"""Keeps the records of a backup for a follower: its writer, its retention, and what it promises."""
+"""Updates a backup's metadata for a follower: its writer, retention and expected contents."""
 
 import attrs
 

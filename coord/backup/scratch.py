@@ -1,4 +1,4 @@
-"""A store that is rebuilt within little memory: like a member, it keeps most keys on a disk."""
+"""A temporary store for replaying a backup. It keeps most keys on disk to save memory."""
 
 import tempfile
 import weakref
@@ -41,7 +41,9 @@ class ScratchFile:
         except OSError as error:
             helps = "" if self._folder else "; free space there, or set TMPDIR to another folder"
             where = self._folder or tempfile.gettempdir()
-            raise CoordError(f"no temporary file in {where}: {error.strerror}{helps}") from error
+            raise CoordError(
+                f"cannot write a temporary file in {where}: {error.strerror}{helps}"
+            ) from error
         self.size_bytes += len(data)
         return self.size_bytes - len(data)
 

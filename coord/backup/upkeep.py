@@ -1,8 +1,8 @@
 """Keeps a backup small: deletes what has expired, and merges the logs of each past hour.
 
 A log is deleted only if no restore within the retention needs it, or after a log that covers it has
-been read back. So this may be killed at any moment, and may run beside followers, readers and
-itself. The next run takes up what is left, because the names tell it.
+been read back. The cleanup can therefore be killed at any time, and can run concurrently with
+followers, readers and other cleanups. The next run finds the remaining work from the object names.
 """
 
 import math

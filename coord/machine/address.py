@@ -1,4 +1,4 @@
-"""The changes to the files of a server that has got another address, or a further name."""
+"""Updates a server's files for a new address or an additional host name."""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -36,7 +36,7 @@ def wider_certificates(machine: Machine, hosts: Iterable[str]) -> list[Entry]:
             made = renew(authority, old, now, CERTIFICATE_DAYS, hosts=(*lacking, *known))
             found.append(Entry(file, f"certificate, also for {', '.join(lacking)}", made))
         elif name == "member":
-            detail = f"{file} is of another authority, and not valid for {', '.join(lacking)}"
+            detail = f"{file} has another issuer, and is not valid for {', '.join(lacking)}"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return found
 

@@ -1,4 +1,4 @@
-"""Where the files of a prepared machine lie, and who its users are."""
+"""The file paths and users of a server."""
 
 import re
 from pathlib import Path

@@ -123,7 +123,7 @@ def plan(machine: Machine, server: Server) -> list[Entry]:
     """Return all files and folders of a server, with new certificates.
 
     Raises:
-        Misuse: a name or path cannot stand in a unit, or the authority cannot sign.
+        Misuse: a name or path is invalid in a unit, or the authority cannot sign.
     """
     if not re.fullmatch(r"(?!worker-)\w[\w.-]*", server.name, re.ASCII):
         raise _misuse(
@@ -290,7 +290,7 @@ def _plain(value: object) -> str:
     """Return a value for a unit or a file of variables, where it stands without quotes."""
     if not re.fullmatch(r"[^\s%$'\"\\;#]*", text := str(value)):
         raise _misuse(
-            f"{text!r} cannot stand in a unit: it has a space, a quote or one of % $ \\ ; #"
+            f"{text!r} is invalid in a unit: it has a space, a quote or one of % $ \\ ; #"
         )
     return text
 

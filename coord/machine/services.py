@@ -69,4 +69,4 @@ def run(*command: str) -> None:
     except OSError as error:
         raise NotDone(f"cannot run {command[0]}: {error.strerror}") from error
     if code:
-        raise NotDone(f"`{shlex.join(command)}` has ended with {code}")
+        raise NotDone(f"`{shlex.join(command)}` exited with code {code}")

@@ -1,4 +1,4 @@
-"""Writes the files of a machine, each whole or not at all, with its owner and mode."""
+"""Writes the files of a machine atomically, and sets their owners and modes."""
 
 import os
 import sys

@@ -53,7 +53,7 @@ def findings(facts: Facts) -> list[Finding]:
     """Return all findings, the most severe first, and effects after their cause."""
     found = [*cluster_findings(facts.members, facts.cluster), *_store(facts)]
     for action in facts.abandoned:
-        text = "an import or action on many was cut off, and can hold up its schedules; undo it"
+        text = "an import or bulk action was interrupted, and may block its schedules; undo it"
         found.append(error("schedules", f"{text} with coord schedule undo --action {action}"))
     if facts.overview is not None:
         found += [error("hold", f"no worker may enter: {it}").named("held") for it in facts.holds]
@@ -118,7 +118,7 @@ def _stalls(facts: Facts, overview: Overview) -> Iterator[Finding]:
     now = facts.unix_ms
     stalled = [each for each in facts.backlogs if each.is_stalled(now)]
     if facts.holds:  # which are the error
-        yield note("hold", "workers that wait are not listed; queues and schedules stand still")
+        yield note("hold", "waiting workers are not listed; queues and schedules are stopped")
         yield from (note(each.about, each.text) for each in stall_findings(stalled, now))
         return
     if not overview.steward:
@@ -127,7 +127,7 @@ def _stalls(facts: Facts, overview: Overview) -> Iterator[Finding]:
         if is_missed or is_overdue:
             text = "there is none: due jobs, limits, schedules and pipelines do not proceed"
             yield error(
-                "steward", f"{text}; living workers: {len(overview.workers)}{FIX}worker start"
+                "steward", f"{text}; live workers: {len(overview.workers)}{FIX}worker start"
             )
     yield from stall_findings(stalled, now)
 
@@ -187,7 +187,9 @@ def _expired(facts: Facts) -> Iterator[Finding]:
         known = said.extent[-1] if said and said.extent and said.extent[-1] < expired.count else 0
         count = expired.count - known
         jobs = "1 job has" if count == 1 else f"{count} jobs have"
-        text = f"{jobs} expired unrun, the last of {expired.name} {span_text(ago_ms)} ago"
+        text = (
+            f"{jobs} expired without running, most recently {expired.name} {span_text(ago_ms)} ago"
+        )
         text += f"{SEE}job list {queue} --state expired"
         success = facts.successes.get(expired.name)
         if success and success.unix_ms >= expired.unix_ms and (count == 1 or ago_ms >= WEEKEND_MS):
@@ -206,7 +208,7 @@ def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[F
     if not dead:
         return
     if queue.is_made_up:
-        yield note(about, f"{_jobs(dead)} dead, of work that has since been run again")
+        yield note(about, f"{_jobs(dead)} dead, but the work has since been run again")
         return
     ended = (found.ending.ended_unix_ms for found in queue.dead if found.ending)
     extent = dead, max((*ended, *(each.last_unix_ms for each in groups if each.dead)), default=0)
@@ -257,7 +259,7 @@ def gate_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
     for gate, state in health.open:
         if state.by_hand and gate.rearm != "never":
             since = span_text(now_unix_ms - state.since_unix_ms)
-            text = f"was opened by hand {since} ago, and lets every job pass until it is shut"
+            text = f"was opened manually {since} ago, and lets every job pass until it is shut"
             found = warning(f"gate {gate.name}", f"{text}{FIX}gate shut {gate.name}")
             yield found.named("held_open", state.openings)
 

@@ -68,7 +68,7 @@ class ProblemStore:
         if len(reason) > DETAIL_CHARS_MAX:
             raise _invalid(f"a reason of {len(reason)} characters; {DETAIL_CHARS_MAX} are allowed")
         if unnamed := [each.about for each in problems if not each.problem]:
-            raise _invalid(f"the problem of {unnamed[0]} cannot be acknowledged, only mended")
+            raise _invalid(f"the problem of {unnamed[0]} cannot be acknowledged; it must be fixed")
         site, by = self._jobs.site, by or await user_of(self._jobs.client) or this_person()
 
         async def storing(problem: Finding) -> TxnOp:

@@ -41,13 +41,13 @@ def protection_findings(
     """Yield a note for each protection that is off for some function, if it matters."""
     # Workers name the last two only for applications that encrypt.
     dangers = {
-        "required": "whoever may enqueue can have plain or mixed arguments run, without the key",
-        "covers_output": "errors and logs are stored readable, though arguments are encrypted",
+        "required": "any enqueuer can run jobs with plain or mixed arguments, without the key",
+        "covers_output": "errors and logs are stored unencrypted, though arguments are encrypted",
     }
     if narrow := roles.enqueuers_of_some_queues(places):
         dangers["bind_queues"] = f"the role {_some(sorted(narrow))} can run them from its queues"
     elif not roles.is_complete:
-        dangers["bind_queues"] = "any role for some queues can run them from its own"
+        dangers["bind_queues"] = "a role limited to other queues can run them from those queues"
     if has_outbox and roles.needs_log_ins:
         dangers["outbox_queues"] = "whoever may write to the outbox can enqueue as its relay"
     functions = [pair for release in published for pair in release.functions.items()]

@@ -71,13 +71,13 @@ def _renewals(roles: Sequence[RoleInfo], places: Places) -> list[Renewal]:
 def role_findings(facts: RoleFacts, places: Places) -> Iterator[Finding]:
     """Yield what is wrong with the roles of a cluster, and with the users of a space."""
     if not facts.is_complete:
-        yield note("roles", "only those of this user were checked; root can check all")
+        yield note("roles", "only this user's roles were checked; run as root to check all")
     for each in facts.roles:
         about = f"role {each.before.name}"
         if each.standing is Standing.OUTDATED:
             yield warning(about, "is outdated; as root, run coord role renew")
         elif each.resembles is not None:
-            yield note(about, f"does not follow releases, and {each.hint}")
+            yield note(about, f"is not updated by upgrades, and {each.hint}")
     for name, recipe in facts.enqueuers_of_some_queues(places).items():
         if not recipe.isolated:
             isolate = f"coord role renew {shlex.quote(name)} {recipe.options} --isolated"
@@ -126,7 +126,7 @@ def _user(user: UserInfo, permissions: Sequence[Permission], places: Places) -> 
     optional = (places.subscriptions, places.errors)
     if lacking := [_text(at) for at in optional if not rights.readable(at, prefix_end(at))]:
         text = "its changes of jobs are refused once, and sent again with less"
-        yield note(about, f"may not read {' and '.join(lacking)}, so {text}; use a ready-made role")
+        yield note(about, f"may not read {' and '.join(lacking)}, so {text}; use a built-in role")
 
 
 def _text(key: bytes) -> str:

@@ -74,7 +74,7 @@ def _behind_a_run(listed: Listed, problem: str, what: str, due_unix_ms: int, cou
 def _skipping(listed: Listed) -> Backlog:
     count, last = listed.state.skipped_in_a_row, listed.state.last_skipped_unix_ms
     first = last - (count - 1) * (last - interval_start(listed.schedule.rule, last))
-    what = f"has skipped {count} due time{'s' * (count > 1)} in a row, and has not run"
+    what = f"has skipped {count} run{'s' * (count > 1)} in a row, and has not run"
     return _behind_a_run(listed, "skipping", what, first, count)
 
 

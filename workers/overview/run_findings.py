@@ -72,6 +72,6 @@ def _schedule(health: ScheduleHealth, now_unix_ms: int) -> Iterator[Finding]:
         yield note(about, f"{missed.cause}; that run or a later one has caught up")
     last = due_text(local_time(state.last_skipped_unix_ms, health.schedule.rule.zone))
     if state.last_skipped_unix_ms and now_unix_ms - state.last_skipped_unix_ms < RECENT_MS:
-        yield note(about, f"has skipped due times: {state.skipped} so far, the last was {last}")
+        yield note(about, f"has skipped runs: {state.skipped} so far, the last was {last}")
     if health.backfill is not None:
         yield note(about, backfill_text(health.backfill))

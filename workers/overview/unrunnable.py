@@ -50,9 +50,9 @@ class Unrun:
         if self.jobs:
             effect = f"{self.jobs} of them wait"
         elif self.has_bad_arguments:  # they wait only if the application checked them
-            effect = "each job of it will fail, or wait for a worker that accepts it"
+            effect = "its jobs will fail, or wait for a worker that accepts it"
         else:
-            effect = "each job of it will wait"
+            effect = "its jobs will wait"
         return f"{unrun_text(self.name, self.why)}; {effect}"
 
 

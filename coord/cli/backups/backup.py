@@ -68,12 +68,12 @@ backup.add_command(restore_queue)
 @click.argument("place")
 @click.option(
     "--interval", "interval_ms", type=SECONDS, default="5s", show_default=True,
-    help="Time between two copies of the new writes.",
+    help="How often to save new writes.",
 )  # fmt: skip
 @click.option(
     "--retention", "retention_ms", type=SECONDS,
     help="How far back a restore must be possible, with a unit. Older objects are deleted. The "
-    "backup remembers it. Default: what it has, and 7d for a new one.",
+    "backup remembers it. Default: the stored value, or 7d for a new one.",
 )  # fmt: skip
 @click.option("--once", is_flag=True, help="Exit when everything written so far is saved.")
 @click.option(
@@ -82,7 +82,7 @@ backup.add_command(restore_queue)
 )  # fmt: skip
 @click.option(
     "--accept-loss", is_flag=True,
-    help="Save a new snapshot, and let `verify` pass over the gaps and the damage before it.",
+    help="Save a new snapshot, and make `verify` ignore earlier gaps and damage.",
 )  # fmt: skip
 @key_option
 @with_client
@@ -103,9 +103,9 @@ def follow(
     On TERM or Ctrl-C, it saves once more before it exits. If PLACE shares its disk with a member,
     the oldest points are deleted before the member runs out of space.
 
-    The command continues where the backup ends, and waits out outages of the cluster and the
-    storage. It ends with an error if the storage is full or denies access, and refuses the backup
-    of another cluster. If there are users, it must run as root.
+    The command continues where the backup ends, and waits if the cluster or the storage is
+    unavailable. It exits with an error if the storage is full or denies access, and refuses the
+    backup of another cluster. If there are users, it needs the role root.
 
     \b
     Example:
@@ -265,7 +265,7 @@ def verify(
     if faults:
         raise Corruption(
             f"{archive.place} cannot be restored to every point. Put lost objects back, "
-            "or go on without them: `coord backup follow PLACE --once --accept-loss`"
+            "or accept the loss: `coord backup follow PLACE --once --accept-loss`"
             if faults != [listing.fork]
             else f"{archive.place} has a second writer"
         )
@@ -288,12 +288,12 @@ def verify(
 @click.option(
     "--other-cluster",
     is_flag=True,
-    help="Allow a cluster that is not in the backup. Keys with a lease are then left out.",
+    help="Allow a cluster that is not in the backup. Keys with a lease are then skipped.",
 )
 @click.option(
     "--no-hold",
     is_flag=True,
-    help="Copy into a job space while its workers run. They may act on a part of the keys.",
+    help="Copy into a job space while its workers run. They may see an incomplete copy.",
 )
 @click.option(
     "--hold", is_flag=True, help="Afterwards, let no job start until `coord backup release`."
@@ -325,7 +325,7 @@ def copy(
     revisions, and only --rewind deletes any. An interrupted copy can be repeated.
 
     A copy into a job space is refused while one of its workers runs. Workers that start meanwhile
-    wait until the copy is complete, also if it is killed and repeated.
+    wait until the copy is complete, even if it is killed and repeated.
 
     \b
     Example:

@@ -45,19 +45,19 @@ def point_options(command: Callable[..., R]) -> Callable[..., R]:
     until = click.option(
         "--until",
         metavar="TIME",
-        help="Take a continuous backup as of this time, such as 2026-03-01T14:02:59Z. Without an "
+        help="Read a continuous backup as of this time, such as 2026-03-01T14:02:59Z. Without an "
         "offset, it is local time.",
     )
     revision = click.option(
         "--revision",
         type=click.IntRange(1, 2**63 - 1),
-        help="Take a continuous backup as of this revision.",
+        help="Read a continuous backup as of this revision.",
     )
     cluster = click.option(
         "--cluster",
         metavar="ID",
         callback=_cluster_id,
-        help="If several clusters have written a continuous backup: the one to take, as "
+        help="If several clusters have written a continuous backup: the one to read, as "
         "`coord backup status` prints it.",
     )
     return until(revision(cluster(key_option(command))))

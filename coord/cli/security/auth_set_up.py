@@ -30,8 +30,9 @@ def set_up(folder: Path, space: str, endpoints: str | None, timeout_ms: int) -> 
 
     Creates one user for each file in FOLDER. The file contains the user's password.
 
-    One file must be named root, the others after ready-made roles, which their users get. Running
-    it again sets the passwords that have changed, except that of root, with which it logs in.
+    One file must be named root. Name each other file after the built-in role that its user should
+    get. Run the command again to apply changed passwords. It cannot change the password of root,
+    because it uses that password to log in.
 
     \b
     Example:

@@ -13,7 +13,8 @@ from coord.cli.security.near_names import near_names
 def token() -> None:
     """Manage tokens for programs.
 
-    A token logs in as one user, as a bearer token of the HTTP API or in COORD_TOKEN.
+    A token logs in as one user. Set it in COORD_TOKEN, or send it as a bearer token to the HTTP
+    API.
 
     \b
     Example:
@@ -70,7 +71,7 @@ def list_(client: coord.Client, form: Format) -> None:
 @click.argument("name")
 @with_client
 def revoke(client: coord.Client, name: str) -> None:
-    """Delete the token NAME. Existing log-ins with it end at once.
+    """Delete the token NAME. Clients that use it are logged out immediately.
 
     \b
     Example:

@@ -48,7 +48,7 @@ def role() -> None:
 
 def _recipe_options(command: Callable[..., Any]) -> Callable[..., Any]:
     options = (
-        click.option("--like", metavar="KIND", help="A ready-made role; see coord role add."),
+        click.option("--like", metavar="KIND", help="A built-in role; see coord role add."),
         click.option(
             "--space", type=BYTES, help="With --like: prefix of the job space. Default: coord/."
         ),
@@ -135,9 +135,9 @@ def renew(
 
     Gives all built-in roles, or only NAMES, the permissions that this version needs.
 
-    Run it as root after each upgrade. What you have granted or revoked stays so, and roles of your
-    own are left alone. With --like, the roles in NAMES follow that recipe from now on; what you
-    have granted stays, and what you have revoked returns.
+    Run it as root after each upgrade. Your own grants and revocations are kept, and custom roles
+    are not changed. With --like, the roles in NAMES are based on that built-in role from now on.
+    Your grants are then kept, but revoked permissions are granted again.
 
     \b
     Example:
@@ -315,7 +315,7 @@ def _recipe(
     if like not in (known := kinds()):
         near = difflib.get_close_matches(like, known)
         hint = f"similar names: {', '.join(near)}" if near else f"available are {', '.join(known)}"
-        raise click.UsageError(f"no ready-made role {like!r}; {hint}", click.get_current_context())
+        raise click.UsageError(f"no built-in role {like!r}; {hint}", click.get_current_context())
     return RoleRecipe(like, space or SPACE_DEFAULT, queues, schedules, isolated)
 
 

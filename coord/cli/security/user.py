@@ -102,7 +102,7 @@ def list_(client: coord.Client, form: Format) -> None:
 @write_out()
 @with_client
 def show(client: coord.Client, form: Format, name: str) -> None:
-    """Print the roles of the user NAME. Everybody may see their own.
+    """Print the roles of the user NAME. Every user can see their own roles.
 
     \b
     Example:
@@ -124,10 +124,10 @@ def show(client: coord.Client, form: Format, name: str) -> None:
 @new_password_options
 @with_client
 def passwd(client: coord.Client, name: str, **password: Any) -> None:
-    """Change the password of the user NAME. Existing log-ins end at once.
+    """Change the password of the user NAME. The user is logged out immediately.
 
-    For a user of `coord server set-up`, run it as root on one of the servers. The connection files
-    of all servers then get the new password, and their services go on.
+    If `coord server set-up` created the user, run this as root on one of the servers. The
+    connection files of all servers then get the new password, and their services keep running.
 
     \b
     Example:
@@ -166,13 +166,13 @@ def _set_password(
 @click.argument(
     "folder", default="/etc/coord", type=click.Path(path_type=Path, exists=True, file_okay=False)
 )
-@click.option("--follow", is_flag=True, help="Go on until stopped, as the service does.")
+@click.option("--follow", is_flag=True, help="Keep running until stopped, as the service does.")
 def sync(folder: Path, follow: bool) -> None:
     """Update the passwords in connection files.
 
     Writes passwords that were changed on other servers into the files in FOLDER.
 
-    On a machine of `coord server set-up`, the service coord-passwords does this. FOLDER is
+    `coord server set-up` installs the service coord-passwords, which runs this for you. FOLDER is
     /etc/coord by default.
 
     \b
@@ -213,7 +213,7 @@ def _sync(server: ServerPasswords, *, follow: bool) -> None:
 @click.argument("name")
 @with_client
 def remove(client: coord.Client, name: str) -> None:
-    """Delete the user NAME. Existing log-ins end at once.
+    """Delete the user NAME. The user is logged out immediately.
 
     \b
     Example:

@@ -49,7 +49,9 @@ def service_options(command: Callable[..., Any]) -> Callable[..., Any]:
     ) -> Any:
         app_dir = app_dir or others["machine"].root / "srv/app"
         if app and not app_dir.is_dir():
-            raise click.UsageError(f"{app_dir} is no folder; name that of {app} with --app-dir")
+            raise click.UsageError(
+                f"{app_dir} is not a folder; pass the folder of {app} as --app-dir"
+            )
         services = {"app": app, "app_dir": app_dir.absolute(), "space": space, "backup": backup}
         return command(*args, services={**services, "has_console": _has_console()}, **others)
 

@@ -63,7 +63,7 @@ server.add_command(connection)
 @service_options
 @click.option(
     "--from", "source", metavar="BACKUP", type=PathOrUrl(exists=True),
-    help="Begin with the data of `coord snapshot save` or of a continuous backup.",
+    help="Load the initial data from a snapshot file or a continuous backup.",
 )  # fmt: skip
 @point_options
 @click.option(
@@ -86,12 +86,13 @@ def set_up(
 
     Configures TLS, login, a backup, the console and a worker.
 
-    The command writes certificates, a connection file for each user, settings and the units of
-    systemd, and starts the services. Log-ins are required before the member first listens. It
-    succeeds only once all of them work, and the backup has saved.
+    The command writes certificates, a connection file for each user, settings and systemd units,
+    and starts the services. The member requires login from its first start. The command succeeds
+    only when all services are working and the backup has saved.
 
-    You can repeat it, also to add a worker, to change the address or to add a name. Data, passwords
-    and your edits stay. To add a machine to a cluster, use `coord member invite` instead.
+    You can run it again, for example to add a worker, to change the address or to add a name. Data,
+    passwords and your edits are kept. To add a machine to a cluster, use `coord member invite`
+    instead.
 
     \b
     Example:
@@ -309,7 +310,7 @@ def _create_data(
 def next_steps(machine: Machine, wanted: Server) -> str:
     """Return how people and programs reach a server."""
     lines = [
-        f"\n{wanted.name} is prepared at {wanted.client}, with TLS and log-ins",
+        f"\n{wanted.name} is prepared at {wanted.client}, with TLS and login",
         f"commands here:  export COORD_ENDPOINTS={machine.connection('root')}",
         "programs:       coord server connection app --out app.conn",
     ]

@@ -24,7 +24,9 @@ _TIMEOUT_MS = 5_000
     "--out", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False),
     help="Write a connection file that only you can read, instead of printing a URL.",
 )  # fmt: skip
-@click.option("--only-password", is_flag=True, help="Print the password, as for the console.")
+@click.option(
+    "--only-password", is_flag=True, help="Print the password, for example for the console."
+)
 @write_out()
 @root_option
 def connection(
@@ -34,8 +36,8 @@ def connection(
 
     Set it as COORD_ENDPOINTS to connect a program as that user.
 
-    It has the addresses of all present members, the user's password, and the authority to trust.
-    Keep it as secret as a password.
+    It contains the addresses of all current members, the user's password, and the certificate
+    authority to trust. Keep it as secret as a password.
 
     \b
     Example:
@@ -70,7 +72,7 @@ def _save(machine: Machine, path: Path, text: str) -> None:
     """Write a connection file; one that is renewed stays readable for its program."""
     before = path.stat() if path.exists() else None
     if before and not path.is_file():
-        raise Misuse(f"{path} is no plain file; without --out, the connection is printed")
+        raise Misuse(f"{path} is not a regular file; without --out, the connection is printed")
     mode = before.st_mode & 0o660 if before else 0o600
     writer.put(machine, Entry(path, "", text.encode(), mode, owner=""))
     if before:

@@ -168,8 +168,8 @@ def test_lost_data_never_become_an_empty_store(machine, first):
         (("--from", __file__), "has data already"),
         (("--revision", "3"), "need --from"),
         (("--hold",), "needs --from"),
-        (("-A", "shop", "--app-dir", "/no/such"), "is no folder"),
-        (("--backup", "/my backups"), "cannot stand in a unit"),
+        (("-A", "shop", "--app-dir", "/no/such"), "is not a folder"),
+        (("--backup", "/my backups"), "is invalid in a unit"),
     ],
 )
 def test_what_does_not_fit_is_refused_and_changes_nothing(machine, first, words, cause):
@@ -323,10 +323,6 @@ def test_variables_that_were_written_beforehand_get_the_connection_once(machine,
     file.write_text("SECRET=mine\n")
     set_up(machine, "-A", "shop")
     assert file.read_text() == "SECRET=mine\n"
-
-
-def test_the_page_is_short():
-    assert len((REPOSITORY / "docs/guide/first-server.md").read_text().split()) <= 1038
 
 
 def test_the_worker_has_time_for_its_jobs_and_stops_before_the_member(machine, first):

@@ -47,7 +47,7 @@ def test_no_job_starts_before_the_release(tmp_path, monkeypatch):
         assert not client.get("coord/steward/", prefix=True).kvs
         doctor = subprocess.run([*program, "doctor"], capture_output=True, text=True, check=False)
         assert "run `coord backup release`" in doctor.stdout
-        assert "workers that wait are not listed" in doctor.stdout
+        assert "waiting workers are not listed" in doctor.stdout
         assert not (tmp_path / "charged").exists()
         assert "released" in run("backup release")
         until((tmp_path / "charged").exists, log.read_text)

@@ -146,7 +146,7 @@ def test_only_schedules_that_will_start_a_job_are_unrunnable(coord_command: Any)
     ]
     workers = asyncio.run(living_workers(store.client, store.places))
     found = asyncio.run(find_unrunnable(store, workers, (), schedules))
-    assert {each.about: each.text.partition("each job of it ")[2] for each in found} == {
+    assert {each.about: each.text.partition("its jobs ")[2] for each in found} == {
         "schedule coming": "will wait",
         "schedule owing": "will wait",
         "schedule misfit": "will fail, or wait for a worker that accepts it",
