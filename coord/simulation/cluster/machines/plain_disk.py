@@ -230,6 +230,11 @@ class PlainStorage:
     def check(self) -> None:
         """Do nothing: there are no files."""
 
+    @property
+    def has_used_reserve(self) -> bool:
+        """Never: there is no reserve file."""
+        return False
+
     def free_bytes(self) -> int:
         """See Storage."""
         return 1 << 40
