@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 
 from msgspec.structs import replace
 
@@ -93,7 +94,19 @@ class Series:
         for record in reversed(self.ledger.latest.values()):
             if due in self.ledger.former_times[record.id] and not self.exists(due):
                 return record.due_unix_ms
-        return None
+        # A backfill may apply a later rule to the time before the first run.
+        identity = self._moved_by_slot.get(due)
+        if identity is None or self.exists(due):
+            return None
+        return self.ledger.due_of(identity)
+
+    @cached_property
+    def _moved_by_slot(self) -> dict[int, int]:
+        """The identities of individually moved occurrences, by their times under any rule."""
+        moves = (edit for edit in self.edits if edit.what == "move")
+        moved = {record.id for edit in moves for record in edit.occurrences}
+        records = (record for edit in self.edits for record in edit.occurrences)
+        return {record.slot_unix_ms: record.id for record in records if record.id in moved}
 
     def was_stopped(self, due: int) -> bool:
         """Tell whether a skip, a pause or an edit was meant to keep an occurrence from running."""

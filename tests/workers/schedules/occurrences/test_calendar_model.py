@@ -309,7 +309,7 @@ async def play(seed):
         await world.close()
 
 
-@pytest.mark.parametrize("seed", [*range(40), 149, 299])
+@pytest.mark.parametrize("seed", [*range(40), 149, 299, 548])
 def test_each_occurrence_succeeds_at_most_once_and_stays_listed(seed):
     asyncio.run(play(seed))
 
