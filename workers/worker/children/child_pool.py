@@ -358,7 +358,7 @@ class ChildPool:
             return
         self._start_has_ended.clear()
         await self._start_has_ended.wait()
-        if not self.is_ready and self.fault:
+        if self.fault:
             raise AppNotLoaded(self.fault)
 
     def resize(self, slots: int) -> None:
