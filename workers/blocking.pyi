@@ -256,7 +256,7 @@ class JobStore:
     def view(self, queue: str) -> QueueView:
         """Return a queue as it is now: its counts, its limit, and why it is closed, if it is."""
     def queues(self) -> Sequence[str]:
-        """Return the names of all queues that have any data, or that a living worker serves."""
+        """Return the names of all queues that have any data, or that a live worker serves."""
     def pause(self, queue: str, reason: str = ...) -> None:
         """Stop workers from claiming jobs of a queue until it is resumed; running jobs continue."""
     def resume(self, queue: str) -> bool:

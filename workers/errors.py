@@ -128,7 +128,7 @@ class NotEnded(DuplicateJob):
         super().__init__(cast(JobId, job_id))  # the id of a pipeline is a plain text
         kind = "job" if ":" in job_id else "pipeline"
         problem = f"schedule {name!r}: its previous {kind}, {job_id}, has not ended"
-        other = "run beside it with --overlap (overlap=True)"
+        other = "run concurrently with --overlap (overlap=True)"
         if is_same_due:
             other = "cancel it. It is for this due time, and has nothing to repair"
         self.args = (f"{problem}; wait for it, or {other}",)

@@ -1,4 +1,4 @@
-"""The registry of living workers, with their state and the job functions they know."""
+"""The registry of live workers, with their state and the job functions they know."""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -51,7 +51,7 @@ class CurrentJob(msgspec.Struct, frozen=True):
 
 
 class WorkerEntry(msgspec.Struct, frozen=True):
-    """The entry of a living worker, which it updates once a second.
+    """The entry of a live worker, which it updates once a second.
 
     Attributes:
         name: its name.
@@ -138,7 +138,7 @@ async def current_job(
 
 
 async def living_workers(client: KeyStore, places: Places) -> list[WorkerEntry]:
-    """Return all living workers, by name."""
+    """Return all live workers, by name."""
     found, _ = await read_all(client, places.workers, prefix=True)
     entries = (read_entry(kv.value) for _, kv in sorted(found.items()))
     return [entry for entry in entries if entry is not None]
@@ -148,7 +148,7 @@ async def send_command(client: KeyStore, places: Places, worker: str, order: Wor
     """Give an order to a worker; if it ends before it receives the order, that is deleted.
 
     Returns:
-        The revision of the order, or 0 if there is no such living worker; then nothing was written.
+        The revision of the order, or 0 if there is no such live worker; then nothing was written.
     """
     return await _send(client, places, worker, order.value)
 
@@ -194,7 +194,7 @@ def read_command(value: bytes) -> WorkerCommand | None:
 
 @frozen
 class WorkerFunctions:
-    """A living worker and its job functions; None if it does not publish them."""
+    """A live worker and its job functions; None if it does not publish them."""
 
     worker: WorkerEntry
     known: KnownFunctions | None
@@ -213,12 +213,12 @@ class WorkerFunctions:
 async def knowing_workers(
     client: KeyStore, places: Places, workers: Sequence[WorkerEntry] | None = None
 ) -> list[WorkerFunctions]:
-    """Return the living workers, by name, with their job functions.
+    """Return the live workers, by name, with their job functions.
 
     Args:
         client: connection to the store.
         places: the keys of the space.
-        workers: the living workers, if the caller has them.
+        workers: the live workers, if the caller has them.
     """
     living = await living_workers(client, places) if workers is None else workers
     known: dict[str, KnownFunctions | None] = {"": None}
@@ -237,7 +237,7 @@ def nobody_runs(living: Iterable[WorkerFunctions], queue: str, wanted: Wanted) -
 
 def unrun_text(name: str, why: str) -> str:
     """Return a message that no worker runs a function."""
-    return f"no living worker runs {name} ({why})"
+    return f"no live worker runs {name} ({why})"
 
 
 async def wanted_in(client: KeyStore, places: Places, queue: str) -> list[Wanted]:
@@ -261,7 +261,7 @@ async def left_as(client: KeyStore, places: Places, job_id: JobId, job: Job) -> 
 async def why_unrun(
     client: KeyStore, places: Places, queue: str, job: Job, left: Wanted | None = None
 ) -> str:
-    """Return why no living worker runs a job of a queue; "" if one does, or may.
+    """Return why no live worker runs a job of a queue; "" if one does, or may.
 
     Args:
         client: connection to the store.
@@ -273,7 +273,7 @@ async def why_unrun(
     living = await knowing_workers(client, places)
     serving = [each for each in living if each.worker.runs(queue)]
     if not serving:
-        return f"no living worker runs queue {queue}"
+        return f"no live worker runs queue {queue}"
     wanted = left or wanted_by(job)
     if not nobody_runs(serving, queue, wanted):
         return ""
@@ -283,7 +283,7 @@ async def why_unrun(
 async def unrun_in(
     client: KeyStore, places: Places, queue: str, living: Iterable[WorkerFunctions]
 ) -> list[Wanted]:
-    """Return the requirements of left jobs in a queue that no living worker meets."""
+    """Return the requirements of left jobs in a queue that no live worker meets."""
     kinds = await wanted_in(client, places, queue)
     return [wanted for wanted in kinds if nobody_runs(living, queue, wanted)]
 
@@ -291,7 +291,7 @@ async def unrun_in(
 async def left_unrun(
     client: KeyStore, places: Places, queue: str, living: Iterable[WorkerFunctions]
 ) -> list[tuple[Wanted, frozenset[str]]]:
-    """Return the left jobs of a queue that no living worker can run: requirements and first items.
+    """Return the left jobs of a queue that no live worker can run: requirements and first items.
 
     Args:
         client: connection to the store.

@@ -32,7 +32,7 @@ class JobSpaces:
 
     found: set[bytes] = attrs.Factory(set)
     sessions: dict[int, bytes] = attrs.Factory(dict)
-    """The space of each living worker, by its lease."""
+    """The space of each live worker, by its lease."""
 
     def look_at(self, kv: KeyValue) -> None:
         """Note the space of a key, if it shows one."""

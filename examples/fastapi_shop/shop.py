@@ -73,7 +73,7 @@ def refund(order: int, payment: str) -> None:
 
 @jobs.job(
     unique=Unique(key="{order}", policy="keep"),  # by which a request finds it
-    retry_for=timedelta(hours=6),  # outlasts an outage of the bank
+    retry_for=timedelta(hours=6),  # survives an outage of the bank
     no_retry_for=[bank.Declined],  # but a declined card is tried once
     undo_for=[],  # no error refunds the order; it waits for a fix
 )

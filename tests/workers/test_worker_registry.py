@@ -1,4 +1,4 @@
-"""The roll of living workers: entries, names, orders, stacks."""
+"""The roll of live workers: entries, names, orders, stacks."""
 
 import asyncio
 import os

@@ -275,7 +275,7 @@ class Catalog:
 async def read_catalog(
     client: KeyStore, places: Places, app: Application | None = None, *, checks: bool = True
 ) -> Catalog:
-    """Return the functions of living workers, and those that each application has last had."""
+    """Return the functions of live workers, and those that each application has last had."""
     last = None
     with if_permitted():
         living = await knowing_workers(client, places)

@@ -68,13 +68,13 @@ async def _unknown_names(
         if not best_match(patterns, queue) and not await _has_jobs(client, places, queue):
             similar = _similar(queue, served)
             if not any(each.worker.runs(queue) for each in living):
-                found.append(f"queue {queue!r} has no job and no living worker{similar}")
+                found.append(f"queue {queue!r} has no job and no live worker{similar}")
             elif similar:  # a worker for "*" also serves a misspelt name
                 found.append(f"queue {queue!r} has no job{similar}")
     functions = {name for each in living if each.known for name in each.known.functions}
     for leaf in about_queues:
         if isinstance(leaf, Arrived) and functions and leaf.function not in ("", *functions):
-            text = f"no living worker knows the function {leaf.function!r}"
+            text = f"no live worker knows the function {leaf.function!r}"
             found.append(text + _similar(leaf.function, functions))
     return found
 

@@ -80,12 +80,12 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     statistics/.last/expired/Q    the jobs that have expired                 value: Expired
     statistics/.last/snoozed/Q/NAME   a job that has only snoozed for a day  value: ITEM
     progress/ID                progress of a running job, under its worker's lease
-    worker/NAME                a living worker, under its lease
+    worker/NAME                a live worker, under its lease
     functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
     feature/level-N/NAME       a worker knows this level, under its lease; see `format_level`
     feature/@steward           producers may admit jobs while this holds   value: Compare
     hold/WHY                   no worker may enter while such a key exists; see `holds`
-    order/NAME                 an order to a living worker
+    order/NAME                 an order to a live worker
     stacks/NAME                the stacks of its jobs, written on request under its lease
     application/MODULE         the job functions of its last worker; see `functions`
     declared/KIND/NAME         a schedule, gate or limit as last declared; see `reconcile`
@@ -579,12 +579,12 @@ class Places:
 
     @property
     def workers(self) -> bytes:
-        """The prefix of living workers."""
+        """The prefix of live workers."""
         return self.space + b"worker/"
 
     @property
     def functions(self) -> bytes:
-        """The prefix of the job functions of living workers."""
+        """The prefix of the job functions of live workers."""
         return self.space + b"functions/"
 
     def functions_of(self, known: str, worker: str = "") -> bytes:
@@ -593,7 +593,7 @@ class Places:
 
     @property
     def features(self) -> bytes:
-        """The prefix of what living workers know."""
+        """The prefix of what live workers know."""
         return self.space + b"feature/"
 
     @property
@@ -612,7 +612,7 @@ class Places:
 
     @property
     def sessions(self) -> bytes:
-        """The prefix of the tombstones of living workers up to 0.6.0; nothing reads them."""
+        """The prefix of the tombstones of live workers up to 0.6.0; nothing reads them."""
         return self.features + b"@living/"
 
     @property

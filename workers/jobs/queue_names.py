@@ -25,7 +25,7 @@ async def stored_queues(client: KeyStore, places: Places) -> list[str]:
 
 
 async def served_queues(client: KeyStore, places: Places) -> set[str]:
-    """Return the queues that living workers serve, even empty ones; none if not permitted."""
+    """Return the queues that live workers serve, even empty ones; none if not permitted."""
     names: set[str] = set()
     with if_permitted():
         entries, _ = await read_all(client, places.workers, prefix=True)

@@ -397,7 +397,7 @@ class JobStore:
         return await queues.view(self.site, queue)
 
     async def queues(self) -> Sequence[str]:
-        """Return the names of all queues that have any data, or that a living worker serves."""
+        """Return the names of all queues that have any data, or that a live worker serves."""
         return await queues.queues(self.site)
 
     @recorded("queue", is_rare=True)

@@ -1,4 +1,4 @@
-"""Which release of an application stores its declarations: the newest that has a living worker.
+"""Which release of an application stores its declarations: the newest that has a live worker.
 
 A release is named by a digest of what it declares, and its workers have that name as a tag. It is
 newer than another if it was announced later for the first time. One that declares nothing is never

@@ -29,13 +29,13 @@ class JobNumbers:
         queues: all queues.
         waiting_s: for each queue, how long its oldest ready job has waited; 0 if there is none.
         limits: for each limit, the number of waiting jobs, and whether it currently admits none.
-        workers: number of living workers.
+        workers: number of live workers.
         schedules_late: number of schedules that are overdue by more than LATE_MS.
         runs: the health of schedules and pipelines.
         quotas: the quotas, with their usage.
         relays: the last report on each outbox.
         demand: for each queue, the jobs that run or could start now.
-        unrun: the jobs and schedules that no living worker can run.
+        unrun: the jobs and schedules that no live worker can run.
         problems: the errors and warnings that nobody has acknowledged.
         builds: the elected builds.
         functions_unix_ms, schedules_unix_ms: the last success of each.

@@ -63,7 +63,7 @@ class QueueFacts:
 
     Attributes:
         view: its state, as for `coord queue show`.
-        served_by: living workers that serve it and are not stopping.
+        served_by: live workers that serve it and are not stopping.
         oldest: the job that is claimed next; None if none is ready.
         dead: the first of its dead jobs.
         is_made_up: whether other runs have done the work of all its dead jobs.

@@ -161,7 +161,7 @@ def _queue(facts: Facts, queue: QueueFacts, told: set[str]) -> Iterator[Finding]
         yield warning(about, text)
     if about not in told and (view.shut or ((ready or parked) and not queue.served_by)):
         closed = f"is closed by {', '.join(sorted(view.shut))}"
-        how = closed if view.shut else "no living worker runs this queue"
+        how = closed if view.shut else "no live worker runs this queue"
         counts = f"{_jobs(ready)} ready" + (f", {parked} parked" if parked else "")
         yield Finding(Severity.NOTE, about, f"{how}; {counts}", view.shut.get(PAUSE.decode(), ""))
     if view.suspended and not facts.flows:  # which name them by cause, but quick facts lack

@@ -69,7 +69,7 @@ def head(overview: Overview) -> Iterator[tuple[str, bool]]:
     for unrun in overview.unrun[:UNRUN_TOLD]:
         yield f"{unrun.about}: {unrun.text}", True
     if more := len(overview.unrun[UNRUN_TOLD:]):
-        yield f"no living worker can run the jobs of {more} more; see coord doctor", True
+        yield f"no live worker can run the jobs of {more} more; see coord doctor", True
 
 
 def parts(overview: Overview, rates: Rates, now_unix_ms: int) -> Iterator[Part]:

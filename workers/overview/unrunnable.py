@@ -1,4 +1,4 @@
-"""Finds jobs that no living worker can run, and schedules and handlers that will have such jobs."""
+"""Finds jobs that no live worker can run, and schedules and handlers that will have such jobs."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
@@ -28,7 +28,7 @@ from coord.workers.worker_registry import (
 
 @frozen
 class Unrun:
-    """Jobs that no living worker can run.
+    """Jobs that no live worker can run.
 
     Attributes:
         about: where they are, or where they come from: "queue mail", "handler page".

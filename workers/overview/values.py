@@ -35,14 +35,14 @@ class Overview:
         steward: the name of the steward; "" for none.
         queues: all queues.
         queues_count: the number of all queues.
-        workers: the living workers.
+        workers: the live workers.
         progress: progress reports of running jobs, by id.
         pipelines: the oldest PIPELINES_MAX living pipelines.
         pipelines_count: number of keys of living pipelines, which is about their number.
         schedules: all schedules.
         schedules_count: the number of all schedules.
         listed: the members as known to the leader; empty if it does not answer.
-        unrun: jobs that no living worker can run.
+        unrun: jobs that no live worker can run.
         errors: dead and retrying jobs by their kind of error; see `error_groups`.
     """
 

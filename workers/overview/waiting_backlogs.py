@@ -188,7 +188,7 @@ class _Reader:
         if found.state is State.PARKED:
             backlog = evolve(backlog, awaits=("steward",))
         if not self._served_by[queue]:
-            why = f"no living worker runs this queue{', and none has so far' * is_new}"
+            why = f"no live worker runs this queue{', and none has so far' * is_new}"
             backlog = evolve(
                 backlog, why=why, advice=f"{FIX}worker start -Q {queue}", scope="unserved"
             )

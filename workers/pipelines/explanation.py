@@ -133,7 +133,7 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
         failed: the jobs that did not succeed, with the state of each; dead ones first.
         waits_for: what it waits for; None once it has opened.
         signals: the missing signals, and the approvals that are ready; () once it has opened.
-        unrun: why no living worker runs some of its jobs, as text.
+        unrun: why no live worker runs some of its jobs, as text.
         failures: number of jobs that did not succeed; a brief explanation may name fewer.
         errors: the first of them with function, arguments and error.
         partitions: for each partitioned queue in its gate, the partitions of this run.
@@ -292,7 +292,7 @@ async def _unrun(
     said = []
     for queue, jobs in (await open_by_queue(site, pipeline, stage)).items():
         if not any(each.worker.runs(queue) for each in living):
-            said.append(f"no living worker runs queue {queue}; {jobs} of its jobs wait")
+            said.append(f"no live worker runs queue {queue}; {jobs} of its jobs wait")
             continue
         kinds = await left_unrun(site.client, site.places, queue, living)
         if not kinds:

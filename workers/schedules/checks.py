@@ -267,7 +267,7 @@ def misleading_days(rule: Cron) -> Iterator[str]:
     days_off = rule.calendar is not None and (rule.calendar.working_days or rule.calendar.holidays)
     if days_off and weekday in ("*", "?") and re.fullmatch(r"(\d+|L)(,(\d+|L))*", day.upper()):
         yield (
-            f"if the calendar leaves out day {day} of a month, that run is dropped, and not moved "
+            f"if the calendar excludes day {day} of a month, that run is dropped, and not moved "
             "to the next working day; its time becomes part of the following interval"
         )
 

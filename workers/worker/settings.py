@@ -198,7 +198,7 @@ class WorkerSettings(_WorkerSettingsAliases):
     """Settings of a worker.
 
     Attributes:
-        name: its name, unique among living workers.
+        name: its name, unique among live workers.
         crew: settings of its child processes.
         queues: the queues it claims jobs from: at most 64 names, or patterns such as "mail.*" and
             "*", which also cover queues that appear later. A queue has the place of its name, or

@@ -238,7 +238,7 @@ class Worker:
             log.warning("the application has no job function", **about, hint=why)
 
     async def _log_unserved(self) -> None:
-        """Log once which queues of the application no living worker serves."""
+        """Log once which queues of the application no live worker serves."""
         queues, self._to_tell = self._to_tell, {}
         if not queues:
             return

@@ -57,7 +57,7 @@ def log_ins_to_keep(folder: Path, pieces: Iterable[bytes]) -> dict[bytes, bytes]
         kept = kept_in(read_folder(folder, salvage=True).store)
     if not _requires_log_ins(kept):
         return {}
-    click.echo(f"note: the backup requires no log-ins, so the users of {folder} stay", err=True)
+    click.echo(f"note: the backup requires no login, so the users of {folder} stay", err=True)
     return {kv.key: kv.value for kv in kept}
 
 
@@ -92,7 +92,7 @@ def check_alone(found: "OfflineMember", folder: Path) -> None:
     who = ", ".join(found.voters) or "others"
     raise Misuse(
         f"{folder} belongs to a cluster of {who}. If a majority of them can still be "
-        "started, start them: nothing is lost then. If they are lost for good, confirm "
+        "started, start them: nothing is lost then. If they are lost permanently, confirm "
         "it with --majority-lost",
         ErrorCode.INVALID_OPTION,
     )

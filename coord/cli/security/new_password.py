@@ -25,7 +25,7 @@ def new_password_options(command: Callable[..., Any]) -> Callable[..., Any]:
         "the terminal, else standard input.",
     )
     nothing = click.option(
-        "--no-password", is_flag=True, help="Allow log-ins only with a certificate."
+        "--no-password", is_flag=True, help="Allow logins only with a certificate."
     )
     generate = click.option(
         "--generate",

@@ -70,7 +70,7 @@ def _work_of(machine: Machine, unit: str) -> Iterator[None]:
     except CoordError as error:
         click.echo(last_log(machine, unit), err=True, nl=False)
         raise NotDone(
-            f"{unit} does not work: {error}. See journalctl -u {unit}, mend the cause, and repeat "
+            f"{unit} does not work: {error}. See journalctl -u {unit}, fix the cause, and repeat "
             "`coord server set-up` without --from"
         ) from error
 

@@ -112,7 +112,7 @@ def set_up(
     is_new = _needs_data(machine, wanted, unfinished)
     if source is not None and not is_new:
         raise Misuse(
-            f"{data} has data already. Leave out --from, or replace them: coord member restore"
+            f"{data} has data already. Omit --from, or replace the data: coord member restore"
         )
     if is_new:
         hint = "--host must be a name or an address of this machine, and --port chooses others"

@@ -108,7 +108,7 @@ def test_a_machines_own_store_enters_a_cluster_that_grows_and_shrinks(site: Site
     first.run("sh", "first-member.sh", CLUSTER=peers([first]))
     site.require_log_ins([first])
     said = first.run("sh", "restore.sh", FILE=saved, CLUSTER=peers([first]))
-    assert "the backup requires no log-ins" in said
+    assert "the backup requires no login" in said
     assert "the backup is from another cluster" in said
     assert "initial-cluster" not in first.settings.read_text()
     with site.connect([first]) as client:

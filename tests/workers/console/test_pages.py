@@ -45,7 +45,7 @@ def test_a_job_named_like_markup_is_shown_as_text(served: Served, page: Page) ->
 def test_a_dead_job_is_found_from_the_overview_and_retried(served: Served, page: Page) -> None:
     job_id = served.do(lambda jobs: jobs.enqueue("mail", Job("send")))
     page.open(served.address)
-    page.wait_for("#main", "no living worker runs this queue")
+    page.wait_for("#main", "no live worker runs this queue")
     served.do(lambda jobs: bury(jobs, "ConnectionError: the provider is down"))
     page.wait_for(".need", "1 job is dead")  # the page updates itself
     page.click(".totals a", "Dead")

@@ -181,7 +181,7 @@ def test_doubtful_conditions_are_reported(kit: Kit, caplog: pytest.LogCaptureFix
     assert caplog.text == ""
     app.gates.set(Gate("g", AllOf((QueueSize("load", 10), Drained("laod")))))
     unknown, beyond = app.gates.explain("g").warnings
-    assert unknown.startswith("queue 'laod' has no job and no living worker; similar names: load")
+    assert unknown.startswith("queue 'laod' has no job and no live worker; similar names: load")
     assert beyond.endswith("but quota queue.load allows 5")
     assert (unknown in caplog.text, beyond in caplog.text) == (True, True)
     kit.client.put(

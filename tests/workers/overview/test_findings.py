@@ -147,7 +147,7 @@ async def test_a_queue_nobody_runs_is_told_with_how_long_it_waits() -> None:
     patient = await _well()
     await ready(patient.store, queue="other", waited_ms=300_000)
     assert await patient.told() == [
-        "error queue other: 1 job has waited for 5 min: no living worker runs this queue, "
+        "error queue other: 1 job has waited for 5 min: no live worker runs this queue, "
         "and none has so far; to fix: coord worker start -Q other"
     ]
 
@@ -178,7 +178,7 @@ async def test_a_worker_that_is_told_to_end_runs_no_queue() -> None:
     )
     await ready(patient.store, queue="other", waited_ms=600_000)
     told = await patient.told()
-    assert "no living worker runs this queue" in told[0]
+    assert "no live worker runs this queue" in told[0]
     assert told[1] == "note worker v: was asked to drain; it holds 0 jobs"
 
 
@@ -345,5 +345,5 @@ async def test_parked_jobs_of_a_queue_that_is_closed_or_has_no_worker_are_told_a
         await patient.store.enqueue_many([NewJob(queue, Job("f", limits=("disk",)))])
     await patient.store.pause("q")
     unserved, paused = await patient.told()  # at once, as these jobs do not tell their age
-    assert unserved.startswith("error queue unserved: 1 job has waited for 0 s: no living worker")
+    assert unserved.startswith("error queue unserved: 1 job has waited for 0 s: no live worker")
     assert paused.startswith("warning queue q: 1 job has waited for 0 s: it is closed by pause")

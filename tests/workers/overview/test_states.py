@@ -223,7 +223,7 @@ async def no_worker_lives(shop):
         ("steward", ""),
         ("schedule morning", "steward"),
     ]
-    shop.says("no living worker", "to fix: coord worker start -Q mail")
+    shop.says("no live worker", "to fix: coord worker start -Q mail")
     await shop.kit.run()
     yield ()
 

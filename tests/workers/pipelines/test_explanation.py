@@ -56,7 +56,7 @@ async def test_each_stage_tells_its_jobs_or_what_it_waits_for() -> None:
             f"  job {dead.id} is dead",
             "    call  load {}",
             "    error broken",
-            "  no living worker runs queue default; 1 of its jobs wait",
+            "  no live worker runs queue default; 1 of its jobs wait",
             "stage send is waiting since 2023-11-14 22:13:20Z",
             "  it opens when",
             "    no  all of: 0 of 2",
@@ -82,7 +82,7 @@ async def test_a_job_tells_its_queue_its_gate_and_its_stage() -> None:
         f"job {job} is ready",
         "  queue default is closed by gate quiet",
         "    no  signal go was given",
-        "  no living worker runs queue default",
+        "  no live worker runs queue default",
         "it is of stage load of",
         f"  pipeline {made} (nightly) is running: 0 of 2 stages have succeeded",
     ]
@@ -97,7 +97,7 @@ async def test_a_job_behind_a_full_limit_also_tells_that_its_queue_has_no_worker
     await world.client.put(world.places.admitted("mail") + JobId("other", parked.item).encode())
     assert [reason.words for reason in (await explain_job(world.store, parked)).reasons] == [
         "limit mail (1 at once) is full: 1 admitted, 0 of its queue before it",
-        "no living worker runs queue q",
+        "no live worker runs queue q",
     ]
 
 
@@ -117,11 +117,11 @@ async def test_a_job_that_waits_tells_for_what() -> None:
     assert told[later] == ["it waits for 2023-11-14 22:13:21Z, now 2023-11-14 22:13:20Z"]
     assert told[parked] == [
         "limit mail (2 at once) has room: 0 admitted, 0 of its queue before it",
-        "no living worker runs queue q",
+        "no live worker runs queue q",
     ]
     assert told[second] == [
         "it waits for a worker, 1 jobs of its queue before it",
-        "no living worker runs queue q",
+        "no live worker runs queue q",
     ]
     worker = await world.worker()
     (held, _) = await worker.take("q")
@@ -152,7 +152,7 @@ async def test_a_job_and_its_stage_tell_that_no_living_worker_runs_it() -> None:
         move = leave(world.places, held.id, job, "w", token, 1, kind, START_UNIX_MS)
         told = announce_left(world.places, [("default", wanted)])
         await world.client.txn(move.compare, [*move.ops, *told])
-        said = "no living worker runs lode (no job function named 'lode')"
+        said = "no live worker runs lode (no job function named 'lode')"
         assert [each.words for each in (await explain_job(world.store, held.id)).reasons] == [said]
         assert f"  {said}; 1 of its jobs wait" in (await world.store.explain(made)).lines()
 

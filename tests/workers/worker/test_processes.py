@@ -289,7 +289,7 @@ def test_a_worker_for_a_pattern_runs_queues_that_appear_later(shop: Shop, endpoi
     assert "mail.*" in run("top").stdout
     assert run("queue", "pause", "mail.new", "--known").exit_code == 0
     doctor = run("doctor").stdout.splitlines()
-    [unserved] = [line for line in doctor if "no living worker runs this queue" in line]
+    [unserved] = [line for line in doctor if "no live worker runs this queue" in line]
     assert "queue other" in unserved
     worker.terminate()
     assert "3 done" in worker.communicate(timeout=60)[1]

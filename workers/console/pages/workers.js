@@ -1,4 +1,4 @@
-// The living workers.
+// The live workers.
 
 import { get } from "./api.js";
 import { h } from "./dom.js";

@@ -1,4 +1,4 @@
-"""The format level of a job space: the newest stored format that all its living workers know.
+"""The format level of a job space: the newest stored format that all its live workers know.
 
 Each release that stores something new has the next level. Two rules let it run beside the release
 before it:
@@ -51,7 +51,7 @@ class FormatLevel:
         self._trusted_ms: dict[int, range] = {}
 
     async def is_reached(self, level: int) -> bool:
-        """Tell whether every living worker knows a level; True if there is no worker."""
+        """Tell whether every live worker knows a level; True if there is no worker."""
         if level <= OLDEST_LEVEL:
             return True
         now_unix_ms = self._timer.now_unix_ms() if self._timer else 0
@@ -69,7 +69,7 @@ class FormatLevel:
         return True
 
     async def require(self, level: int, what: str) -> None:
-        """Check that every living worker knows a level.
+        """Check that every live worker knows a level.
 
         Args:
             level: the level.
@@ -86,7 +86,7 @@ class FormatLevel:
             )
 
     async def check(self, *records: msgspec.Struct) -> None:
-        """Check that every living worker knows all that is set in some records, at any depth.
+        """Check that every live worker knows all that is set in some records, at any depth.
 
         Raises:
             Refused: a worker of a lower level is running; the message names the field.

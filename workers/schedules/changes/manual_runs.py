@@ -218,10 +218,10 @@ async def plan_run(context: EditContext, name: str, options: RunOptions) -> list
     if decided.fire is not None:
         _check_free(decided.known, overlap=decided.overlap)
     if (retry := decided.retry) is not None:
-        how = "goes on by the current definition" if retry.is_corrected else "goes on"
+        how = "continues with the current definition" if retry.is_corrected else "continues"
         return [f"run {retry.pipeline} {how}", *retry.lines, *decided.warnings]
     if decided.fire and decided.fire.continues:
-        return [f"run {decided.fire.continues} goes on", *decided.warnings]
+        return [f"run {decided.fire.continues} continues", *decided.warnings]
     if options.due is None and decided.fire and (due := decided.fire.occurrence_unix_ms):
         when = iso(due, decided.known.schedule.rule.zone)
         line = RepairLine(f"the run is for the occurrence of {when}, which did not succeed")

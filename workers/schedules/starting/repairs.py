@@ -246,7 +246,7 @@ class Repairs:
         (_, first), *others = refused
         text = f"{first}. Nothing was started"
         if any(last.state == "done" for last, _ in refused):
-            text += "; --failed --missing leaves out the due times that have succeeded"
+            text += "; --failed --missing skips the due times that have succeeded"
         if others:
             text += f". Also refused: {', '.join(_named(it) for it, _ in others[:_NAMED_MAX])}"
         if more := others[_NAMED_MAX:]:
@@ -532,7 +532,7 @@ async def cancel_left(site: Site, children: Sequence[JobId]) -> None:
     try:
         await cancel_replaced(site, children)
     except CoordError as error:
-        log.warning("children of the old run may go on", first=children[0], error=str(error))
+        log.warning("children of the old run may continue", first=children[0], error=str(error))
 
 
 def under_way_text(last: IntervalRecord) -> str:

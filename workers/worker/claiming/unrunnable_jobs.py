@@ -70,7 +70,7 @@ log = structlog.get_logger("workers")
 # While two releases of an application are running, another worker may be able to run the job. It is
 # then left to that worker, and no attempt is counted. If there is no such worker yet, the job waits
 # for one, as when a program is deployed before its workers. The job has failed for good only if its
-# arguments were never checked against the function, and no living worker accepts them.
+# arguments were never checked against the function, and no live worker accepts them.
 class UnrunnableJobs:
     """Decides about the unrunnable jobs of one worker."""
 

@@ -86,7 +86,7 @@ class Registration:
         """The revision that created the entry, and one at which it existed."""
 
     async def enter(self) -> bool:
-        """Register; waits for a hold, a living worker of the same name, and one that is too old.
+        """Register; waits for a hold, a live worker of the same name, and one that is too old.
 
         Returns:
             True.

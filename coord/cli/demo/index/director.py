@@ -213,7 +213,7 @@ class Director:
         return Schedule(keys.SCHEDULE, Job("rebuild", args), rule, keys.QUEUE)
 
     async def _follow(self, client: aio.Client, mirror: Mirror, number: int) -> None:
-        """Follow the builds until every living worker has the index of one of them.
+        """Follow the builds until every live worker has the index of one of them.
 
         Raises:
             CoordError: the build cannot be completed; the message says why.
@@ -250,7 +250,7 @@ class Director:
             raise CoordError(view.trouble)
 
     def _is_over(self, view: View, number: int) -> bool:
-        """Whether a build has ended and every living worker has its index."""
+        """Whether a build has ended and every live worker has its index."""
         if len(view.builds) < number or view.published is None:
             return False
         build = view.builds[number - 1]

@@ -78,7 +78,7 @@ class Published(msgspec.Struct, frozen=True):
 
 
 class Member(msgspec.Struct, frozen=True):
-    """A living worker process; its key has the lease of its session."""
+    """A live worker process; its key has the lease of its session."""
 
     pid: int
 

@@ -69,7 +69,7 @@ class View:
     Attributes:
         builds: all builds, oldest first.
         builder: the elected builder; empty if there is none.
-        members: the living workers, by name.
+        members: the live workers, by name.
         held: number of jobs of the limited queue held by each worker.
         dead: the dead jobs.
         progress: progress reports, by job; that of the builder by its name.

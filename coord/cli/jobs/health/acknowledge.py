@@ -20,7 +20,7 @@ from coord.workers.overview.problems import ProblemStore
     "duration_ms",
     type=SECONDS,
     help="How long at most. Default: a year for dead jobs, failed pipelines and lost runs, "
-    "and a day for problems that go on.",
+    "and a day for ongoing problems.",
 )
 @click.option("--withdraw", is_flag=True, help="Let acknowledged problems count again.")
 @write_out()

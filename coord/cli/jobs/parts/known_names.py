@@ -86,7 +86,7 @@ def refuse_unknown_signal(found: JobStatus | None, name: str, *, only_known: boo
 
 
 async def known_queues(store: JobStore, name: str = "") -> set[str]:
-    """Return the queues that have jobs or a living worker; also `name` if it fits a pattern."""
+    """Return the queues that have jobs or a live worker; also `name` if it fits a pattern."""
     workers = await living_workers(store.client, store.places)
     known = {*await store.queues(), *(queue for worker in workers for queue in worker.queues)}
     # Every misspelt name fits "*".
@@ -118,10 +118,10 @@ def _fits(name: str, pattern: str) -> bool:
 async def warn_if_unrunnable(
     client: KeyStore, places: Places, queue: str, job: Job, *, only_known: bool = False
 ) -> None:
-    """Warn about a job that no living worker can run, and suggest similar functions.
+    """Warn about a job that no live worker can run, and suggest similar functions.
 
     Raises:
-        NotDone: no living worker can run it and `only_known` is set.
+        NotDone: no live worker can run it and `only_known` is set.
     """
     living = await knowing_workers(client, places)
     wanted = wanted_by(job)
@@ -129,9 +129,9 @@ async def warn_if_unrunnable(
     if any(not fault for fault in faults.values()):
         return
     serving = [each for each in living if each.worker.runs(queue)]
-    warning = f"no living worker runs queue {queue}"
+    warning = f"no live worker runs queue {queue}"
     if serving:
-        warning = f"no living worker of queue {queue} can run it: {faults[serving[0].worker.name]}"
+        warning = f"no live worker of queue {queue} can run it: {faults[serving[0].worker.name]}"
         known = {name for each in serving if each.known for name in each.known.functions}
         near = [name for name in difflib.get_close_matches(job.name, known) if name != job.name]
         warning += f"; similar names: {', '.join(near)}" if near else ""

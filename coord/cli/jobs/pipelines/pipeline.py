@@ -141,7 +141,7 @@ async def list_(
             for name, run in found:
                 click.echo(f"{name} {run.name} {run.state.value} {run.info or ''}".rstrip())
         if is_cut:
-            warn_cut(is_cut, limit, "pipelines", f"go on with --after {found[-1][0]}")
+            warn_cut(is_cut, limit, "pipelines", f"continue with --after {found[-1][0]}")
 
     prefix = pipelines.places.ended if ended else pipelines.places.live
     await shown(store.client, prefix, show_all, watch=watch)

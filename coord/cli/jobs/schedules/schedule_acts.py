@@ -229,7 +229,7 @@ async def remove(
             store.pause(name, stop_runs=True) if await store.get(name) else store.stop_runs(name)
         )
     elif runs := await store.unended(name):
-        warn(f"runs that have not ended go on: {' '.join(each.id for each in runs)}")
+        warn(f"unfinished runs continue: {' '.join(each.id for each in runs)}")
     count = await store.forget(name)
     if form is Format.JSON:
         print_json({"name": name, "edits": count})

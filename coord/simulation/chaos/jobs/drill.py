@@ -140,7 +140,7 @@ def main(count: int, kills: int, outages: int, outage: float, ttl: float, seed: 
         counts, wrong = drill.report()
         log = fleet.log.read_text(errors="replace")
         counts["leases confirmed after an outage"] = log.count("lease confirmed")
-        counts["sessions lost by living workers"] = log.count("session lost")
+        counts["sessions lost by live workers"] = log.count("session lost")
         counts["tracebacks of workers"] = log.count("Traceback")
     for what, number in sorted(counts.items()):
         click.echo(f"{number:7} {what}")

@@ -54,7 +54,7 @@ class Nemesis:
         serving: Container[str],
         say: Callable[[str], None],
     ) -> None:
-        """Prepare; `serving` always has the names of the living workers."""
+        """Prepare; `serving` always has the names of the live workers."""
         self.hits: Counter[Hit] = Counter()
         self.killed_s: dict[str, float] = {}
         """When workers were killed or stopped, by name, on the monotonic clock."""
@@ -127,7 +127,7 @@ class Nemesis:
             self._say(f"{hit.value}: {name}")
 
     def _any(self) -> Member | None:
-        """Return a random living worker, if at least two others remain."""
+        """Return a random live worker, if at least two others remain."""
         serving = self._able()
         return self._luck.choice(serving) if len(serving) > 2 else None
 

@@ -34,7 +34,7 @@ class Witness:
         self.paced: list[tuple[int, int]] = []
         """How many jobs the limit with a rate admitted, and when, by the steward's clock."""
         self.serving: set[str] = set()
-        """The names of the living workers."""
+        """The names of the live workers."""
         self._places = places
         self._ledger = places.ledger(paced_limit)
         self._admitted = places.admitted(paced_limit)

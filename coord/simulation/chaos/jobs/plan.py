@@ -35,7 +35,7 @@ class Plan:
         preload: whether workers fork their children.
         jobs_min: if given, a slow machine takes longer instead of testing less, by at most
             `settle_s`: so many jobs are enqueued, and each hit waits for its share of them and
-            for enough living workers.
+            for enough live workers.
     """
 
     seed: int = 1

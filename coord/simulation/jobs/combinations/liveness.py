@@ -40,7 +40,7 @@ from coord.workers.pipelines.store import PipelineStore
 
 _Reason = tuple[str, str]
 """What a job waits for, as in `Reason.what`, and the name of that limit or gate."""
-_NO_WORKER = "no living worker"
+_NO_WORKER = "no live worker"
 
 
 class Rest:

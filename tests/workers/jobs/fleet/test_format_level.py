@@ -1,4 +1,4 @@
-"""Nothing above the level of the oldest living worker is written."""
+"""Nothing above the level of the oldest live worker is written."""
 
 from typing import Annotated, ClassVar
 

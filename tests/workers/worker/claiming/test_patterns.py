@@ -92,7 +92,7 @@ async def test_queues_that_fit_are_run_whenever_they_appear(shop: Shop, store: J
             assert (await ended(store, NOTE, queue)).state is State.DONE
         entry = worker.entry()
         assert await why_unrun(store.client, store.places, "mail.new", NOTE) == ""
-        assert "no living worker" in await why_unrun(store.client, store.places, "mail", NOTE)
+        assert "no live worker" in await why_unrun(store.client, store.places, "mail", NOTE)
     assert entry.queues == ("mail.a", "mail.eu", "mail.eu.north", "mail.us")
     assert entry.queue_patterns == ("mail.*",)
     assert not set(others) & set(shop.ran)

@@ -89,7 +89,7 @@ def test_a_signal_that_no_condition_names_is_given_and_told(coord_command: Any) 
         (("send", "to=a", "--queue", "mail"), ""),
         (("sedn", "to=a", "--queue", "mail"), "no job function named 'sedn'; similar names: send"),
         (("send", "too=a", "--queue", "mail"), "missing a required argument: 'to'"),
-        (("send", "to=a"), "no living worker runs queue default"),
+        (("send", "to=a"), "no live worker runs queue default"),
     ],
 )
 def test_whoever_submits_a_job_that_nobody_runs_is_told(
@@ -127,7 +127,7 @@ def test_the_doctor_names_what_nobody_runs(coord_command: Any) -> None:
 
     asyncio.run(left())
     said = coord_command("doctor").stdout
-    assert "no living worker runs added (no job function named 'added'); 1 of them wait" in said
+    assert "no live worker runs added (no job function named 'added'); 1 of them wait" in said
 
 
 def test_only_schedules_that_will_start_a_job_are_unrunnable(coord_command: Any) -> None:
