@@ -57,7 +57,11 @@ class Encryption(Codec):
             check_whole("the version of a key", version, 1, 1_000_000)
         current = max(keys, default=1) if current is None else current
         if current not in keys:
-            raise Misuse(f"there is no key {current}", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                f"there is no encryption key with version {current}; add it to `keys`, or set "
+                "`current` to a version in `keys`",
+                ErrorCode.INVALID_OPTION,
+            )
         secrets = {version: _key(f"key {version}", key) for version, key in keys.items()}
         hashing = secrets[min(keys)] if unique_key is None else _key("unique_key", unique_key)
         self.name = f"{ENCRYPTED}{current}"

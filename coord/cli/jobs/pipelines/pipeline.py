@@ -263,9 +263,11 @@ async def retry(
     Retried jobs get their current options, and a scheduled run switches to the schedule's current
     definition. The command first prints what it will run.
 
-    --again also repeats the successful jobs of --stage and all later stages. Without --stage,
-    --again restarts durable functions whose journals were deleted by 0.4.0. In both cases, repeated
-    steps get new values of flow.key, so other systems cannot detect them as duplicates.
+    --again also repeats the successful jobs of --stage and all later stages. Repeated steps get new
+    values of flow.key, so other systems cannot detect them as duplicates.
+
+    If coord 0.4.0 stopped the pipeline, its durable functions have lost their saved progress. Use
+    --again without --stage to run them from the beginning, also with new values of flow.key.
 
     \b
     Example:

@@ -373,9 +373,9 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
 def start(**options: Any) -> int:
     """Start a worker that runs an application's jobs.
 
-    After TERM or Ctrl-C, running jobs have the grace period to finish; the others are interrupted,
-    clean up, and return to the queue. By default, the worker waits for jobs that cannot run again.
-    A second TERM, or QUIT, kills all jobs immediately.
+    After TERM or Ctrl-C, running jobs have the grace period to finish. Jobs that are still running
+    after that are interrupted, clean up, and return to the queue. By default, the worker waits for
+    jobs that cannot run again. A second TERM, or QUIT, kills all jobs immediately.
 
     \b
     Example:
