@@ -177,6 +177,13 @@ def test_examples_run_on_a_schedule(line, kit, shop, shell):
     if "signal" in line:
         gated = Stage("load", listed(shop.publish.call()), gate=Signal("north"))
         shop.app.schedule("nightly", "@daily", Pipeline("nightly", (gated,)))
+    if "occurrences move" in line:  # a daily schedule already has an occurrence on the new day
+        shell("schedule set report --cron '0 9 * * THU'", "schedule set nightly --cron @monthly")
+    if "--name lunch" in line:
+        shell("schedule set lunch --cron '30 11 * * *' --job send to=ann")
+    if "--outcome failed" in line:
+        shell("schedule set failing --cron '1 0 * * *' --job broken")
+        kit.advance(minutes=30)
     if "--cancel" in line:
         shell("queue pause default", "schedule backfill nightly --from 2026-11-01")
     shell(line)
