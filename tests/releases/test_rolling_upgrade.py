@@ -18,7 +18,12 @@ from tests.violations import guaranteed
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(900)]
 KEPT_LEVELS = {"member": ("--feature-level", "8"), "worker": ("--format-level", "3")}
-PLANTED = ('raise NameError("recipt")', 'raise ConnectionError("planted")', "raise NoRetry(")
+PLANTED = (
+    'raise NameError("recipt")',
+    'raise ConnectionError("planted")',
+    "raise NoRetry(",
+    'raise Retry("busy"',
+)
 NAMES = ("n1", "n2", "n3")
 USERS = ("root", "viewer", "enqueuer", "signaller", "operator", "worker")
 
