@@ -45,6 +45,7 @@ def test_a_plain_begin_on_mysql_swallows_no_later_job(server):
     pytest.importorskip("pymysql")
     program = f"""
         import pymysql
+        from coord.errors import Misuse
         pymysql.version_info = (2, 2, 1)  # Django asks for that of mysqlclient
         pymysql.install_as_MySQLdb()
         database = dict(ENGINE="django.db.backends.mysql", NAME="test", USER="root")
@@ -52,11 +53,14 @@ def test_a_plain_begin_on_mysql_swallows_no_later_job(server):
         settings.configure(DATABASES=dict(default=database))
         django.setup()
         for statement in ("CREATE TABLE sent (n INT)", "BEGIN", "INSERT INTO sent VALUES (7)"):
-            with job():
-                connection.cursor().execute(statement)
+            try:
+                with job():
+                    connection.cursor().execute(statement)
+            except Misuse:
+                print(statement, "has failed")
         connection.close()
         with connection.cursor() as cursor:
             cursor.execute("SELECT n FROM sent")
             print(*cursor.fetchall())
     """
-    assert printed(program) == "(7,)\n"
+    assert printed(program) == "BEGIN has failed\n(7,)\n"
