@@ -96,7 +96,7 @@ class Board(View):
         """Wait for a change since the previous call, or since the start of the block."""
 
 class Build:
-    """One build and its versions."""
+    """A versioned result, such as a search index, that one process computes and others load."""
     def __init__(
         self, client: Client | BlockingProxy, /, prefix: Text, *, blobs: BlobStore | None = ...
     ) -> None: ...
@@ -128,7 +128,7 @@ class Build:
         into: str | PathLike[str] | None = ...,
         load: Callable[[Path], Any] | None = ...,
     ) -> Built:
-        """Wait for a result without taking part, also through outages of the cluster."""
+        """Wait for a result without joining the election. Keeps waiting during cluster outages."""
     def take_part(
         self,
         session: Session | None,
@@ -139,20 +139,20 @@ class Build:
         into: str | PathLike[str] | None = ...,
         load: Callable[[Path], Any] | None = ...,
     ) -> Built:
-        """Return the result: computed here if this session is elected, else received."""
+        """Compute the result if this session is elected, or else wait for the leader's result."""
 
 class BuildView(View):
     """The newest version of a build, kept up to date. Created by `Build.follow`."""
     @property
     def current(self) -> Built | None:
-        """The version to use, or None before the first. It stays while `error` is set."""
+        """The loaded version, or None if there is none yet. It is usable even if `error` is set."""
     @property
     def error(self) -> CoordError | None:
         """Why `current` is missing or may be out of date, or None."""
     def wait(self) -> Built:
         """Return `current` as soon as there is one. Errors as for `until`."""
     def change(self) -> Built:
-        """Wait until `current` differs from the last result, or at first until there is one."""
+        """Return `current` once it exists and differs from what the previous call returned."""
 
 class Config(View):
     """The settings under one prefix. Use as `async with Config(client, "config/app/") as config`."""

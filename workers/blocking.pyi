@@ -148,7 +148,7 @@ class GateStore:
     def open(self, name: str, by: str = ..., *, one_batch: bool = ...) -> None:
         """Open a gate by hand; it then stays open until it is closed by hand or redefined."""
     def shut(self, name: str, by: str = ...) -> None:
-        """Close a gate; if its condition holds, it may open again at once."""
+        """Close a gate; if its condition holds, it may reopen immediately."""
     def remove(self, name: str) -> None:
         """Delete a gate with its history; it no longer keeps its queue closed."""
     def wait(
@@ -383,7 +383,7 @@ class PipelineStore:
         removed: Collection[str] | None = ...,
         definition: Pipeline | None = ...,
     ) -> None:
-        """Run the failed jobs of a pipeline again, and whatever has taken their data."""
+        """Retry a pipeline's failed jobs, and rerun the stages that used their data."""
     def mark_done(
         self,
         pipeline: str,
@@ -393,7 +393,7 @@ class PipelineStore:
         by: str = ...,
         removed: Collection[str] | None = ...,
     ) -> None:
-        """Let a stage count as done although it has failed or not run; those after it go on."""
+        """Mark a failed or waiting stage as done, so that later stages can run."""
     def open_gate(
         self,
         pipeline: str,
@@ -405,7 +405,7 @@ class PipelineStore:
     ) -> None:
         """Run a stage on the input that has arrived, without waiting for the rest of its gate."""
     def give_up(self, job: JobId | str, reason: str, *, by: str = ...) -> None:
-        """Let a pipeline do without a failed job, which is deleted and has no result."""
+        """Delete a failed job, and continue its pipeline without the job's result."""
     def remove(self, pipeline: str) -> None:
         """Delete an ended pipeline now, with all its results."""
     def results(self, pipeline: str, stage: str) -> Iterator[object]:
@@ -661,7 +661,7 @@ class ScheduleStore:
     def get_backfill(self, name: str) -> Backfill | None:
         """Return the backfill of a schedule with its progress; None if none is in progress."""
     def pause_backfill(self, name: str) -> None:
-        """Let the backfill of a schedule start no further run; those that have started continue."""
+        """Pause the backfill of a schedule. Runs that have started continue."""
     def resume_backfill(self, name: str) -> None:
         """Continue the backfill of a schedule where it was paused."""
     def cancel_backfill(self, name: str) -> int:
@@ -701,9 +701,9 @@ class ScheduleStore:
     def mark_done(
         self, name: str, first: Day, last: Day | None = ..., *, reason: str, by: str = ...
     ) -> tuple[datetime, ...]:
-        """Let failed and missing due times count as done; what waits for them goes on."""
+        """Mark failed and missing due times as done, so that dependent work can continue."""
     def stop_runs(self, name: str, *, by: str = ...) -> StoppedRuns:
-        """Cancel a schedule's unended runs and the jobs that they spawned; pause its backfill."""
+        """Cancel a schedule's unfinished runs and the jobs that they spawned; pause its backfill."""
     def runs(self, name: str, limit: int = ...) -> tuple[RunRecord, ...]:
         """Return the last `limit` runs of a schedule with their states, in the order of starting."""
     def intervals(
@@ -751,13 +751,13 @@ class ScheduleStore:
         next_period: bool = ...,
         warn: Callable[[str], object] | None = ...,
     ) -> int:
-        """Store what `change` makes of the current schedule, or of None; otherwise like `edit`."""
+        """Like `edit`, but store the result of `change(current)`; `current` may be None."""
     def duplicate(
         self, name: str, new_name: str, *, by: str = ..., why: str = ..., **settings: Any
     ) -> int:
         """Create a copy of a schedule, without its skips and runs; return its revision."""
     def preview(self, old: Schedule | None, new: Schedule, *, next_period: bool = ...) -> Preview:
-        """Return what `update` would make of a change to a valid schedule; nothing is changed."""
+        """Preview an `update` of a valid schedule, without changing anything."""
     def pause(
         self,
         name: str,
@@ -768,7 +768,7 @@ class ScheduleStore:
         stop_runs: bool = ...,
         warn: Callable[[str], object] | None = ...,
     ) -> int:
-        """Let a schedule start no further run until it is resumed."""
+        """Pause a schedule, so that it starts no new runs until it is resumed."""
     def resume(
         self,
         name: str,
@@ -781,9 +781,9 @@ class ScheduleStore:
     ) -> int:
         """End all pauses of a schedule. Their due times are skipped, except with queue_all."""
     def skip(self, name: str, *, due: Day | None = ..., by: str = ..., why: str = ...) -> int:
-        """Leave out the next due time, or the one given as a time or as the day that has only it."""
+        """Skip the next due time, or `due`: a time, or a day with exactly one due time."""
     def unskip(self, name: str, *, by: str = ..., why: str = ...) -> int:
-        """Take back the skips of all due times to come; return the current revision."""
+        """Remove all upcoming skips, and return the current revision."""
     def remove(
         self,
         name: str,

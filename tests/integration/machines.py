@@ -226,7 +226,7 @@ class Site:
 def _refuses_plain(machine: Machine) -> None:
     with closing(ZmtpDialer()) as dialer:
         channel = dialer.dial(machine.client.replace("tls:", "tcp:"))
-        until(lambda: not channel.link_events() and "requires TLS" in channel.fault, machine.log)
+        until(lambda: not channel.link_events() and "use tls:" in channel.fault, machine.log)
 
 
 @pytest.fixture

@@ -38,7 +38,7 @@ def test_no_wrong_price_goes_out_unless_the_question_says_so(endpoints, tmp_path
         page.open(f"{served.address}/schedules?view=import")
         choose_file(page, file.replace(b"0.39", b"2.50"))
         page.wait_for("#conflicts", "bob has edited it (price) since the export")
-        page.wait_for(".changes td .bad", "a run has not ended")
+        page.wait_for(".changes td .bad", "an unfinished run keeps its old arguments")
         page.click("[name=stop_runs]")
         page.run("document.querySelector('.changes').dataset.stale = ''")
         page.run("dispatchEvent(new PopStateEvent('popstate'))")  # drawn again, as after any news
