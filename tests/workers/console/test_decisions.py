@@ -122,12 +122,12 @@ def test_a_job_is_given_up_and_a_stage_and_a_day_are_marked_as_done(served, page
         )
         return await PipelineStore(jobs.client, jobs.places).start(Pipeline("orders", stages))
 
-    def decide(label):
+    def decide(label, message=""):
         page.click("button", label)
         page.click("dialog button", label)  # not without a reason
         page.type("dialog [name=reason]", "settled by phone")
         page.click("dialog button", label)
-        page.wait_for("#message", "done for")
+        page.wait_for("#message", message or f"{label}: done for")
 
     pipeline = served.do(start)
     with running_worker(served.endpoints, served.space):
@@ -140,7 +140,7 @@ def test_a_job_is_given_up_and_a_stage_and_a_day_are_marked_as_done(served, page
     due = datetime.fromtimestamp(served.do(lambda jobs: miss(jobs, "morning")) / 1000, UTC)
     page.open(f"{served.address}/schedules/morning")
     page.choose("[name=first]", f"{due:%Y-%m-%d}")
-    decide("Mark as done")
+    decide("Mark as done", "Marked as done for")
     (run,) = served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).runs("morning"))
     assert (run.state, "settled by phone" in run.error) == ("done", True)
 

@@ -325,9 +325,9 @@ async def give_up_job(request: Request, id: str, body: Decision) -> RetriedPipel
     console = console_of(request)
     if body.dry_run:
         plan = await plan_give_up(site := console.pipelines.site, JobId.parse(id), body.reason)
-        return RetriedPipeline(id, (*plan.lines, *await plan.warnings(site)))
+        return RetriedPipeline(str(id), (*plan.lines, *await plan.warnings(site)))
     await console.pipelines.give_up(id, body.reason, by=console.user)
-    return RetriedPipeline(id)
+    return RetriedPipeline(str(id))
 
 
 @operation("POST /pipelines/{id}/cancel", released=True, name="cancel_pipeline")
