@@ -113,7 +113,7 @@ class Guard:
         return self.policy.is_on and self.identity(route) == ANONYMOUS
 
     def challenge(
-        self, route: bytes, frame: LogIn, store: Store, time_ms: int | None = None
+        self, route: bytes, frame: LogIn, time_ms: int | None = None, store: Store | None = None
     ) -> Challenge | LogInRefused:
         """Start a log-in; unknown users get the same challenge as others.
 
@@ -138,8 +138,10 @@ class Guard:
             if found is None:
                 detail = "the token has expired, or the password was changed"
                 return LogInRefused(ErrorCode.LOG_IN_FAILED, detail)
-            lease = tokens.required_lease(frame.token, store.time_ms)
-            if lease and not store.lease_ttl_ms(lease):
+            lease = tokens.required_lease(
+                frame.token, store.time_ms if store is not None else time_ms
+            )
+            if lease and (store is None or not store.lease_ttl_ms(lease)):
                 return LogInRefused(ErrorCode.LOG_IN_FAILED, "the token's lease has ended")
             verifier = found
         nonce = f"{frame.nonce}{self._draw(0, 2**_NONCE_BITS - 1):032x}"

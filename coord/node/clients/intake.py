@@ -182,7 +182,7 @@ class Intake:
         elif type(frame) is WatchCancel:
             self._streams.cancel(route, frame.watch)
         elif type(frame) is LogIn:
-            challenge = self._guard.challenge(route, frame, store, self._time.reckon_ms(now_ms))
+            challenge = self._guard.challenge(route, frame, self._time.reckon_ms(now_ms), store)
             self._outbox.send(route, node_frames.encode(challenge))
         elif type(frame) is LogInProof:
             self._log_in(route, frame, now_ms)
