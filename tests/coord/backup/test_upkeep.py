@@ -143,14 +143,18 @@ def test_entries_without_a_time_keep_their_own_log(archive):
 
 
 def test_a_merged_log_is_limited_in_size_and_is_not_merged_again(cluster, archive, monkeypatch):
-    monkeypatch.setattr(catalog, "MERGED_BYTES", 400)
     before = set(archive.names())
+    # The logs contain the backup's path, so their sizes depend on the temporary folder.
+    limit = 2 * max(log.size_bytes for log in before if log.kind is catalog.Kind.LOG)
+    monkeypatch.setattr(catalog, "MERGED_BYTES", limit)
     cluster.follow(archive)
     once = set(archive.names())
     cluster.follow(archive)
     assert before - once
     assert once <= set(archive.names())
-    assert all(log.size_bytes <= 400 for log in once - before)
+    merged = [log for log in once - before if any(map(log.covers, before - once))]
+    assert merged
+    assert all(log.size_bytes <= limit for log in merged)
 
 
 def test_merged_logs_expire_with_their_snapshot(archive):
