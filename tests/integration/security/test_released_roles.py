@@ -188,7 +188,7 @@ def test_one_command_renews_all_roles(endpoints: str) -> None:
         return {each["role"] for each in found if each["was"] == "outdated"}
 
     assert run("root", "role renew --dry-run").exit_code == 1
-    assert outdated() == {"enqueuer", "extended", "marketing"}
+    assert outdated() == {"enqueuer", "enqueuer-mail", "extended", "isolated", "marketing"}
     assert "is outdated" in run("root", "doctor").stdout
     assert run("operator", "role renew").exit_code != 0
     assert "reduced: left alone" in must("root", "role renew")

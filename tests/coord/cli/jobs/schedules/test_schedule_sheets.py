@@ -17,7 +17,8 @@ def test_an_import_shows_its_changes_asks_and_can_be_edited_and_exported(coord):
     assert "undo --action" in coord("schedule", "import", "p.csv", "--yes")
     edit = ("schedule", "edit", "--search", "soup", "--replace", "9.99", "7.99", "time=13:00")
     assert "  args.text: 'Soup for 9.99' -> 'Soup for 7.99'" in coord(*edit, "--yes")
-    assert coord("schedule", "day", "tomorrow", "--zone", "Asia/Kolkata").splitlines() == [
+    lines = coord("schedule", "day", "tomorrow", "--zone", "Asia/Kolkata").splitlines()
+    assert [line.partition("  originally ")[0] for line in lines] == [
         "13:30  planned  b  Breakfast  Tea",
         "18:30  planned  a  Lunch  Soup for 7.99",
     ]
