@@ -5,6 +5,7 @@ answers. The leader checks writes when it proposes them (coord.node.clients.writ
 Without users, nothing is checked.
 """
 
+import sys
 from collections.abc import Callable, Collection
 from typing import TypeVar
 
@@ -117,7 +118,8 @@ class Guard:
     ) -> Challenge | LogInRefused:
         """Start a log-in; unknown users get the same challenge as others.
 
-        `time_ms` is the cluster time; without it, no temporary token is accepted.
+        `time_ms` is the cluster time; without it, no temporary token is accepted. Without `store`,
+        no token that is bound to a lease is accepted.
         """
         if not self.policy.exists:
             return LogInRefused(ErrorCode.NOT_SUPPORTED, "authentication is not enabled")
@@ -138,9 +140,8 @@ class Guard:
             if found is None:
                 detail = "the token has expired, or the password was changed"
                 return LogInRefused(ErrorCode.LOG_IN_FAILED, detail)
-            lease = tokens.required_lease(
-                frame.token, store.time_ms if store is not None else time_ms
-            )
+            applied_ms = store.time_ms if store is not None else sys.maxsize
+            lease = tokens.required_lease(frame.token, applied_ms)
             if lease and (store is None or not store.lease_ttl_ms(lease)):
                 return LogInRefused(ErrorCode.LOG_IN_FAILED, "the token's lease has ended")
             verifier = found
