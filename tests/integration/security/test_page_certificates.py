@@ -73,4 +73,11 @@ def test_a_page_is_named_in_a_hello_and_in_a_status_as_it_was() -> None:
     assert reply.exposed_pages == (golden["page"],)
     for value, released in ((sent, hello), (reply, status)):
         fields, before = map(msgspec.msgpack.decode, (msgspec.msgpack.encode(value), released))
-        assert fields[: len(before)] == before  # a later release may append fields
+        assert without_appended(fields, before) == before
+
+
+def without_appended(fields, before):
+    """Drop the fields that later releases have appended, also in nested structs."""
+    if not (isinstance(fields, list) and isinstance(before, list) and before):
+        return fields
+    return list(map(without_appended, fields, before))
