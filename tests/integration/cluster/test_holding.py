@@ -125,7 +125,7 @@ def test_trying_a_held_lock_ends_at_once_and_runs_nothing(
             ran = run_coord(cluster, "lock", "tried", *words, "touch", str(tmp_path / "ran"))
             _, errors = ran.communicate(timeout=30)
             assert ran.returncode == 4
-            assert errors.startswith("coord: Others held it")
+            assert errors.startswith("coord: The timeout expired while others held")
         assert not (tmp_path / "ran").exists()
         assert client.get("tried/", prefix=True).count == 1
 
