@@ -27,7 +27,7 @@ TOPICS = {
     "workers": ("worker", "steward"),
     "test kit": ("testing",),
 }
-_STORE_PARTS = ("reads", "edits", "runs", "backfills", "bulk")
+_STORE_PARTS = ("reads", "edits", "runs", "backfills", "bulk", "occurrences")
 _BLOCKING = "These are summaries. The asyncio classes in `{}` describe arguments and errors.\n"
 
 
