@@ -16,7 +16,7 @@ from tests import seeds
 
 ROOT = Path(__file__).parents[1]
 COSTS = ROOT / "tests/costs.json"
-LISTED_MIN_S = 0.05
+LISTED_MIN_S = 0.03
 
 
 def function_of(nodeid):

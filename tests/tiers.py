@@ -22,7 +22,7 @@ from tests.flaky import FailureRecorder
 from tests.violations import guaranteed
 
 HERE = Path(__file__).parent
-BUDGET_S = 0.05
+BUDGET_S = 0.03
 GUARANTEE_BUDGET_S = 0.5
 SMOKE_BUDGET_S = 600.0
 COSTLY_FILE_S = 15.0
