@@ -90,16 +90,19 @@ def commands(path: str = "coord", group: click.Group = main) -> Iterator[tuple[s
             yield from commands(f"{path} {name}", command)
 
 
+def visible_flags(options: list[click.Option]) -> list[str]:
+    """Return the flags that the help shows, including the second one of `--on/--off`."""
+    visible = [option for option in options if not option.hidden]
+    return sorted(flag for option in visible for flag in (*option.opts, *option.secondary_opts))
+
+
 def public_lines() -> list[str]:
     """Return the list of all that is public."""
     options = {
         path: [each for each in command.params if isinstance(each, click.Option)]
         for path, command in commands()
     }
-    flags = [
-        " ".join(("command", path, *sorted(f for o in found if not o.hidden for f in o.opts)))
-        for path, found in options.items()
-    ]
+    flags = [" ".join(("command", path, *visible_flags(found))) for path, found in options.items()]
     variables = {
         f"setting {variable}"
         for path, command in commands()
