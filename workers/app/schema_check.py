@@ -54,20 +54,28 @@ def ignored_fields(schema: object, value: object) -> Iterator[str]:
                 yield from (f"{name}.{path}" for path in within)
 
 
+class _WrongType(str):
+    """A type mismatch. For a union, any other error is more helpful, and is reported first."""
+
+    __slots__ = ()
+
+
 def _faults(schema: Schema, value: object) -> Iterator[str]:
     if choices := schema.get("anyOf") or schema.get("oneOf"):
         faults = [schema_fault(each, value) for each in choices]
         if all(faults):
-            yield next((each for each in faults if not each.startswith("expected ")), faults[0])
+            yield next((fault for fault in faults if not isinstance(fault, _WrongType)), faults[0])
     kind = schema.get("type")
     # Dates, durations and the like are texts in a schema, and can be given as numbers too.
     if isinstance(kind, str) and "format" not in schema and not isinstance(value, _KINDS[kind]):
-        yield f"expected {kind}, got {'null' if value is None else type(value).__name__}"
+        yield _WrongType(
+            f"expected {kind}, got {'null' if value is None else type(value).__name__}"
+        )
     if kind in ("integer", "number") and isinstance(value, str):
         try:
             value = int(value) if value.isdecimal() else float(value)
         except ValueError:
-            yield f"expected {kind}, got text"
+            yield _WrongType(f"expected {kind}, got text")
     allowed = [schema["const"]] if "const" in schema else schema.get("enum")
     if allowed is not None and isinstance(value, int | float | str) and value not in allowed:
         yield f"must be one of {', '.join(map(repr, allowed)):.300}"

@@ -216,7 +216,7 @@ def _shape(texts: tuple[str, ...]) -> str:
 def _detail(finding: Finding, queue: QueueView | None) -> str:
     if by := finding.acknowledged_by:
         return f"Acknowledged by {by}" + (f": {finding.detail}" if finding.detail else "")
-    is_paused = queue and "pause" in queue.shut and "is closed by" in finding.text
+    is_paused = queue and "pause" in queue.shut and finding.scope == "paused"
     return _pause_text(queue) if queue and is_paused else finding.detail
 
 

@@ -48,7 +48,13 @@ from coord.workers.overview.declared_waits import DeclaredWaits, line_of, pause_
 from coord.workers.overview.run_health import RunHealth
 from coord.workers.overview.successes import Successes
 from coord.workers.overview.values import Overview
-from coord.workers.pipelines.job_explanation import GATE, Reason, reasons_of
+from coord.workers.pipelines.job_explanation import (
+    FIRST_JOB_DEAD,
+    GATE,
+    LIMIT_FULL,
+    Reason,
+    reasons_of,
+)
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.worker_registry import CurrentJob, unrun_text
 
@@ -435,9 +441,9 @@ def _remedies(
 ) -> Iterator[str]:
     for reason in reasons:
         if reason.what == "order":
-            is_dead = reason.words.endswith("retry or delete it")
+            is_dead = reason.code == FIRST_JOB_DEAD
             yield f"{FIX}job retry {reason.name}" if is_dead else f"{SEE}job show {reason.name}"
-        elif reason.what == "limit" and ") is full" in reason.words:
+        elif reason.code == LIMIT_FULL:
             if rule := rules.get(reason.name):
                 yield f"{FIX}limit set {shlex.quote(reason.name)}{_options(rule)}"
         elif reason.what == "worker" and found.state is State.READY:

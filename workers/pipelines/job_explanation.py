@@ -36,6 +36,8 @@ from coord.workers.pipelines.store import PipelineStore
 from coord.workers.worker_registry import left_as, why_unrun
 
 GATE = "gate-"
+FIRST_JOB_DEAD = "first_job_dead"
+LIMIT_FULL = "limit_full"
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -48,6 +50,8 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
         target: the value that it has to reach.
         name: the name of the limit, gate or worker; for an order key, the id of its first job.
         details: what that in turn waits for.
+        code: "first_job_dead" if a dead job blocks the order key, "limit_full" if the limit is
+            full and not paused, otherwise "".
     """
 
     what: str
@@ -56,6 +60,7 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
     target: int = 0
     name: str = ""
     details: tuple[str, ...] = ()
+    code: str = ""
 
 
 class JobExplanation(msgspec.Struct, frozen=True):
@@ -190,6 +195,7 @@ async def order_reason(site: Site, found: JobStatus) -> Reason | None:
         words += f"; the first, {first_id}, is {first.state.label if first else 'gone'}"
         if first is not None and first.state is State.DEAD:
             words += ": retry or delete it"
+            return Reason("order", words, before, name=first_id, code=FIRST_JOB_DEAD)
     return Reason("order", words, before, name=first_id)
 
 
@@ -217,7 +223,8 @@ def _limit(standing: LimitStatus) -> Reason:
     words = f"limit {limit.name} ({rule}) {full}: {standing.counts_text}"
     words += f", {standing.ahead} of its queue before it"
     used = limit.admitted if limit.units is None else limit.units
-    return Reason("limit", words, used, target, limit.name)
+    code = LIMIT_FULL if standing.is_full and not limit.is_paused else ""
+    return Reason("limit", words, used, target, limit.name, code=code)
 
 
 async def _queue(store: PipelineStore, found: JobStatus) -> AsyncIterator[Reason]:
