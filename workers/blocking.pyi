@@ -360,6 +360,7 @@ class PipelineStore:
         *,
         allow_unknown: bool = ...,
         if_retries: int | None = ...,
+        allow_outdated: bool = ...,
     ) -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends."""
     def plan_retry(
@@ -696,7 +697,17 @@ class ScheduleStore:
         repair: bool = ...,
     ) -> tuple[str, ...]:
         """Return lines that say what `run` would run and repeat, or refuse as it would."""
-    def signal(self, name: str, signal: str, due: Day, message: str = ..., by: str = ...) -> None:
+    def signal(
+        self,
+        name: str,
+        signal: str,
+        due: Day,
+        message: str = ...,
+        by: str = ...,
+        *,
+        if_retries: int | None = ...,
+        allow_outdated: bool = ...,
+    ) -> None:
         """Give a signal to the runs of one day, whether they have started or not."""
     def mark_done(
         self, name: str, first: Day, last: Day | None = ..., *, reason: str, by: str = ...

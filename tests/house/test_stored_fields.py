@@ -27,7 +27,7 @@ NOT_STORED = (
     "jobs.calls.new_job", "jobs.operations.enqueue",
     # Parts of records, which are only read.
     "overview.celery_backlogs", "pipelines.repair._Stops", "pipelines.run._Outline",
-    "gates.condition_reads", "schedules.lists.due_times",
+    "gates.condition_reads", "schedules.lists.due_times", "pipelines.gating.outdated",
     "pipelines.retries", "gates.run_reads", "pipelines.dependents", "schedules.changes.long_waits",
 )  # fmt: skip
 """Packages, modules and structs below `coord.workers`."""

@@ -7,7 +7,7 @@ from attrs import frozen
 
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.site import Site
-from coord.workers.schedules.starting.outdated import OutdatedSearch
+from coord.workers.pipelines.gating.outdated import OutdatedSearch
 from coord.workers.schedules.starting.runs import read_runs
 from coord.workers.schedules.store import Listed
 from coord.workers.timetable.intervals import last_runs, read_fired

@@ -41,7 +41,7 @@ from coord.workers.pipelines import explanation, start
 from coord.workers.pipelines import results as reading
 from coord.workers.pipelines.cleanup import clear, removal, tombstone
 from coord.workers.pipelines.explanation import PipelineExplanation
-from coord.workers.pipelines.gating.approvals import approve
+from coord.workers.pipelines.gating.approve import approve
 from coord.workers.pipelines.job_repair import give_up
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.repair import carry_out, check_alone, decision, stop_warnings
@@ -263,6 +263,7 @@ class PipelineStore:
         *,
         allow_unknown: bool = False,
         if_retries: int | None = None,
+        allow_outdated: bool = False,
     ) -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends.
 
@@ -276,13 +277,15 @@ class PipelineStore:
             allow_unknown: store it even if no gate waits for it.
             if_retries: the value of `Run.retries` from before you read the results. If a repair
                 has changed that number since, the signal is rejected. None skips this check.
+            allow_outdated: approve the results even if the run's input has changed since.
 
         Raises:
             PipelineEnded: it has already ended.
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: the name is invalid, or no gate of the pipeline has it.
             Refused: it is an approval and the earlier stages have not ended, or `if_retries` does
-                not match. Nothing was stored.
+                not match. An approval, or a signal with `if_retries`, is also rejected if the run
+                is outdated. Nothing was stored.
         """
         check_name("signal", name)
         spec = await self.spec(pipeline)
@@ -294,7 +297,9 @@ class PipelineStore:
         user = await user_of(self.site.client)
         given = SignalRecord(self.site.timer.now_unix_ms(), by, message, user)
         if name in spec.approvals or if_retries is not None:
-            await approve(self.site, pipeline, name, given, if_retries)
+            await approve(
+                self.site, pipeline, name, given, if_retries, allow_outdated=allow_outdated
+            )
             return
         key = self.places.signal(pipeline, name)
         await self._write_if_running(pipeline, ops.put(key, encode_given(given)))

@@ -17,13 +17,18 @@ from coord.workers import (
     ProblemStore,
     QueueSize,
     RunDone,
+    ScheduleStore,
     Signal,
     Skip,
     Stage,
+    State,
     all_done,
     listed,
     template,
 )
+from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.lifecycle.partition_records import record_end
+from coord.workers.pipelines.gating.outdated import OutdatedSearch
 from coord.workers.pipelines.run import StageRun, StageState
 from tests.workers.pipelines.sales import BAD, march
 from tests.workers.pipelines.shop import Shop
@@ -159,15 +164,62 @@ def test_results_that_were_recomputed_after_the_review_are_not_approved(sales, c
     assert sales.published == [(1, 130)]
 
 
-@pytest.mark.parametrize("is_corrected", [False, True])
-def test_approving_an_outdated_day_warns(sales, caplog, is_corrected):
+@pytest.mark.parametrize("given_to", ["day", "pipeline"])
+@pytest.mark.parametrize("stage", ["scan", "renamed"])
+@pytest.mark.parametrize(("decision", "total"), [("recompute", 130), ("allow", 30)])
+def test_an_outdated_run_is_approved_only_on_request(sales, given_to, stage, decision, total):
+    def approve(**options):
+        if given_to == "day":
+            sales.app.schedules.signal("nightly", "release", due=march(1), **options)
+        else:
+            sales.app.pipelines.signal(sales.last_run.id, "release", **options)
+
     sales.release(approval=Approval("release"))
     sales.send(1, north=10, south=20)
     sales.kit.advance(hours=4)
-    if is_corrected:
-        sales.send(1, south=120)
-    sales.app.schedules.signal("nightly", "release", due=march(1))
-    assert ("is outdated: partition 2026-03-01/south" in caplog.text) == is_corrected
+    sales.release(approval=Approval("release"), name=stage)
+    sales.send(1, south=120)
+    with pytest.raises(Refused, match="is outdated: partition 2026-03-01/south"):
+        approve()
+    if decision == "recompute":
+        sales.rerun()
+        with pytest.raises(Refused, match="retried since"):
+            approve(if_retries=0, allow_outdated=True)
+    approve(allow_outdated=decision == "allow")
+    sales.kit.run()
+    assert sales.published == [(1, total)]
+    assert sales.outdated() == ([1] if decision == "allow" else [])
+
+
+@pytest.mark.parametrize("late_input", ["upload", "signal"])
+def test_upstream_input_that_arrives_during_an_approval_rejects_it(sales, monkeypatch, late_input):
+    app = sales.app
+    sales.release(AllOf((all_done("uploads", 2), Signal("rates"))))
+    bill = PipelineBuilder("bill")
+    total = bill.stage(app.job_type("count"), gate=RunDone("nightly", same_day=False))(1)
+    bill.stage(app.job_type("publish"), gate=Approval("ok"))(total.results())
+    app.schedule("bill", "0 8 3 * *", bill.build())
+    for day in (1, 2):
+        sales.send(day, north=10, south=20)
+        app.schedules.signal("nightly", "rates", due=march(day))
+    sales.kit.advance(hours=37)
+    store = app.wait(app.store())
+    check = OutdatedSearch.of_unfinished
+
+    async def check_and_change(search, run):
+        stale = await check(search, run)
+        if late_input == "signal":
+            schedules = ScheduleStore(store.client, store.places, store.site.timer)
+            await schedules.signal("nightly", "rates", march(1))
+        else:
+            job = Job("upload", partition="2026-03-01/south")
+            end = record_end(store.places, JobId("uploads", "5" * 21), job, State.DONE)
+            await store.client.txn(success=[end])
+        return stale
+
+    monkeypatch.setattr(OutdatedSearch, "of_unfinished", check_and_change)
+    with pytest.raises(Refused, match="backfill nightly --from 2026-03-01"):
+        app.schedules.signal("bill", "ok", due=march(3))
 
 
 def test_schedules_that_are_declared_together_may_wait_for_each_other(caplog):

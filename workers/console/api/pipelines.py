@@ -28,11 +28,11 @@ from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.receipts import created_id
 from coord.workers.jobs.run_info import local_time
+from coord.workers.pipelines.gating.outdated import why_outdated
 from coord.workers.pipelines.job_repair import plan_give_up
 from coord.workers.pipelines.repair import warnings_of
 from coord.workers.pipelines.run import RUN_ENDED, RunState, StageState
 from coord.workers.pipelines.store import PipelineStore, plan_mark_done, plan_open_gate
-from coord.workers.schedules.starting.outdated import why_outdated
 from coord.workers.timetable.times import find_zone, parse_time
 from coord.workers.views.pipeline_text import explanation_json, run_json
 from coord.workers.views.redaction import redacted_pipeline
@@ -89,12 +89,14 @@ class PipelineSignal(Body, frozen=True):
     """A signal for the gates of a pipeline, with a human-readable message.
 
     `if_retries` is the `retries` of the pipeline's details from before you read its results. If a
-    repair has changed that number since, the signal is rejected.
+    repair has changed that number since, the signal is rejected. An approval, or a signal with
+    `if_retries`, is also rejected if the run is outdated, unless `allow_outdated` is true.
     """
 
     name: str
     message: str = ""
     if_retries: int | None = None
+    allow_outdated: bool = False
 
 
 class CancelPipeline(Body, frozen=True):
@@ -259,7 +261,14 @@ async def signal_pipeline(
     console = console_of(request)
 
     async def send(store: PipelineStore) -> None:
-        await store.signal(id, body.name, body.message, console.user, if_retries=body.if_retries)
+        await store.signal(
+            id,
+            body.name,
+            body.message,
+            console.user,
+            if_retries=body.if_retries,
+            allow_outdated=body.allow_outdated,
+        )
 
     effect = console.pipelines.places.signal(id, body.name)
     await _change(request, body, idempotency_key, effect, send)

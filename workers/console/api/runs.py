@@ -54,11 +54,16 @@ class Period(Body, frozen=True):
 
 
 class DaySignal(Body, frozen=True):
-    """A signal for the runs of the day or time `due`, with a human-readable message."""
+    """A signal for the runs of the day or time `due`, with a human-readable message.
+
+    `if_retries` and `allow_outdated` are for an approval, as in a signal to a pipeline.
+    """
 
     name: str
     due: Annotated[str, msgspec.Meta(examples=["2026-01-01"])]
     message: str = ""
+    if_retries: int | None = None
+    allow_outdated: bool = False
 
 
 class DoneDays(Body, frozen=True):
@@ -97,6 +102,24 @@ class StartedBackfill(msgspec.Struct):
     """The number of runs; with 0, no backfill was started. `warnings` are messages to display."""
 
     total: int
+    warnings: list[str]
+
+
+class OutdatedBackfill(Body, frozen=True):
+    """The outdated runs from the day or time `first` on.
+
+    `again` also repeats the recorded steps of durable functions. `dry_run` starts nothing.
+    """
+
+    first: Annotated[str, msgspec.Meta(examples=["2026-01-01"])]
+    again: bool = False
+    dry_run: bool = False
+
+
+class BackfillChain(msgspec.Struct):
+    """The scheduled times that run again, by schedule. `warnings` are messages to display."""
+
+    dues: dict[str, tuple[datetime, ...]]
     warnings: list[str]
 
 
@@ -152,7 +175,15 @@ async def show_grid(
 async def signal_day(request: Request, name: Name, body: DaySignal) -> JsonObject:
     """Send a signal to the runs of one day, whether they have started or not."""
     console = console_of(request)
-    await console.schedules.signal(name, body.name, body.due, body.message, console.user)
+    await console.schedules.signal(
+        name,
+        body.name,
+        body.due,
+        body.message,
+        console.user,
+        if_retries=body.if_retries,
+        allow_outdated=body.allow_outdated,
+    )
     return {"name": name}
 
 
@@ -218,6 +249,21 @@ def _total(backfill: bytes) -> bytes:
     found = decode_backfill(backfill)
     assert found is not None
     return b"%d" % found.total
+
+
+@operation("POST /schedules/{name}/backfill/outdated")
+async def backfill_outdated(request: Request, name: Name, body: OutdatedBackfill) -> BackfillChain:
+    """Rerun the outdated runs of a schedule and of all schedules that depend on it."""
+    warnings: list[str] = []
+    dues = await schedules_with_app(request).backfill_outdated(
+        name,
+        body.first,
+        again=body.again,
+        dry_run=body.dry_run,
+        by=console_of(request).user,
+        warn=warnings.append,
+    )
+    return BackfillChain(dues, warnings)
 
 
 @operation("POST /schedules/{name}/backfill/pause", released=True, answer={"name": str})

@@ -53,7 +53,14 @@ export async function load({ name, query }) {
 /** Requested only before an approval, because the check reads the history of all upstream runs. */
 async function outdatedWarning(path) {
   const { outdated_by: reason } = await get(`${path}/details?brief=true&outdated=true`);
-  return reason ? h("p", { class: "bad" }, `These results are outdated: ${reason}.`) : null;
+  if (!reason) return null;
+  const consent = h("input", { type: "checkbox", name: "allow_outdated", required: true });
+  return h(
+    "div",
+    null,
+    h("p", { class: "bad" }, `These results are outdated: ${reason}.`),
+    h("label", null, consent, " Approve the outdated results anyway"),
+  );
 }
 
 export function view(data, _route, { refresh, draw }) {

@@ -4,5 +4,7 @@ run_gates          reads the conditions of stages that are outside their pipelin
 stage_observation  the result of that read, and what to store when the wait ends
 stage_partitions   reports a stage's partitions, and finds those that arrived too late
 approvals          ties an approval to the results that were approved
+approve            checks and stores an approval
+outdated           finds the runs whose input has changed since they used it
 legacy_counts      frozen: guesses the run of a job that has no partition
 """

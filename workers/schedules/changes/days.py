@@ -13,7 +13,7 @@ from coord.workers.gates.conditions import SignalRecord, encode_given
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.run_info import RunInfo, RunOutcome, local_time
 from coord.workers.jobs.site import TRIES_MAX
-from coord.workers.pipelines.gating.approvals import approve
+from coord.workers.pipelines.gating.approve import approve
 from coord.workers.pipelines.gating.run_gates import signal_prefixes
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.repair import decision
@@ -29,7 +29,6 @@ from coord.workers.schedules.schedule import encode
 from coord.workers.schedules.starting.firing import ScheduleSnapshot, unchanged
 from coord.workers.schedules.starting.intervals import IntervalRecord
 from coord.workers.schedules.starting.misses import making_up
-from coord.workers.schedules.starting.outdated import warn_if_outdated
 from coord.workers.schedules.starting.stored_form import encode_state
 from coord.workers.timetable.intervals import KEPT_MS, NO_PIPELINE, Cause, Interval, read_fired
 from coord.workers.timetable.times import dues, iso, next_due, unpaused
@@ -38,7 +37,15 @@ MARKED_AT_ONCE = 128  # each takes seven operations
 
 
 async def signal(
-    context: EditContext, name: str, due: Day, given: str, message: str, by: str
+    context: EditContext,
+    name: str,
+    due: Day,
+    given: str,
+    message: str,
+    by: str,
+    *,
+    if_retries: int | None = None,
+    allow_outdated: bool = False,
 ) -> None:
     """Give a signal to the runs of a day or due time; see `ScheduleStore.signal`."""
     known, now_unix_ms = await known_schedule(context, name), context.timer.now_unix_ms()
@@ -61,9 +68,12 @@ async def signal(
     record = SignalRecord(now_unix_ms, by, message, await user_of(context.client))
     if schedule.pipeline and given in schedule.pipeline.approvals:
         pipeline = await _run_to_approve(context, name, due, range(first, last + 1))
-        await warn_if_outdated(site_of(context), pipeline)
-        await approve(site_of(context), pipeline, given, record)
+        await approve(
+            site_of(context), pipeline, given, record, if_retries, allow_outdated=allow_outdated
+        )
         return
+    if if_retries is not None:
+        raise _invalid(f"if_retries needs an Approval, but {given!r} is a Signal. Nothing was sent")
     oldest = local_time(max(min(now_unix_ms, first) - KEPT_MS, 0), "UTC").date()
     signals = space.day_signals(name)
     steps: list[TxnOp] = [

@@ -41,6 +41,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.pipelines.gating.outdated import OutdatedSearch
 from coord.workers.pipelines.repair import carry_out, warnings_of
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
@@ -81,7 +82,7 @@ from coord.workers.schedules.starting.intervals import (
     read_intervals,
 )
 from coord.workers.schedules.starting.misses import Missed, decode_missed
-from coord.workers.schedules.starting.outdated import OutdatedSearch, with_outdated
+from coord.workers.schedules.starting.outdated import with_outdated
 from coord.workers.schedules.starting.pending_intervals import requested
 from coord.workers.schedules.starting.repairs import (
     UNDER_WAY,

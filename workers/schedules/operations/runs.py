@@ -141,7 +141,15 @@ class ScheduleRuns(ScheduleReads):
 
     @recorded("schedule")
     async def signal(
-        self, name: str, signal: str, due: Day, message: str = "", by: str = ""
+        self,
+        name: str,
+        signal: str,
+        due: Day,
+        message: str = "",
+        by: str = "",
+        *,
+        if_retries: int | None = None,
+        allow_outdated: bool = False,
     ) -> None:
         """Give a signal to the runs of one day, whether they have started or not.
 
@@ -150,16 +158,29 @@ class ScheduleRuns(ScheduleReads):
 
         Args:
             name: the name of the schedule.
-            signal: the name of a `Signal` in its pipeline.
+            signal: the name of a `Signal` or `Approval` in its pipeline. An approval applies only
+                to the current results of the day's unfinished run.
             due: the day, which is `ctx.run.day` of its runs; or one due time.
             message: a message for people.
             by: who gives it.
+            if_retries, allow_outdated: for an approval; see `PipelineStore.signal`.
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
             Misuse: no stage waits for this signal, or the schedule is not due then.
+            Refused: the results to approve are not ready, have been recomputed or are outdated.
+                Nothing was stored.
         """
-        await days.signal(self._context, name, due, signal, message, by)
+        await days.signal(
+            self._context,
+            name,
+            due,
+            signal,
+            message,
+            by,
+            if_retries=if_retries,
+            allow_outdated=allow_outdated,
+        )
 
     @recorded("schedule", "mark done", is_rare=True)
     async def mark_done(

@@ -6,6 +6,7 @@ from typing import Any
 import click
 
 from coord.cli.jobs.parts.application import check_option, named_codecs, using_catalog
+from coord.cli.jobs.parts.approval_options import ALLOW_OUTDATED, IF_RETRIES
 from coord.cli.jobs.parts.confirmation import REASON, YES, announce, confirm
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.pipeline_source import find_pipeline
@@ -29,7 +30,6 @@ from coord.workers.pipelines.store import (
     plan_mark_done,
     plan_open_gate,
 )
-from coord.workers.schedules.starting.outdated import warn_if_outdated
 from coord.workers.timetable.times import find_zone, parse_time
 from coord.workers.views.pipeline_text import (
     COLUMNS,
@@ -180,12 +180,8 @@ async def explain(store: JobStore, form: Format, job: JobId) -> None:
     default=True,
     help="Reject a signal that no stage waits for (the default).",
 )
-@click.option(
-    "--if-retries",
-    type=click.IntRange(0),
-    metavar="N",
-    help="Reject the signal unless `retries` in `coord pipeline show -w json` is still N.",
-)
+@IF_RETRIES
+@ALLOW_OUTDATED
 @with_job_store
 async def signal(
     store: JobStore,
@@ -195,19 +191,26 @@ async def signal(
     by: str,
     only_known: bool,
     if_retries: int | None,
+    allow_outdated: bool,
 ) -> None:
     """Send a signal or an approval to a pipeline.
 
     A signal remains set until the pipeline ends. An approval is accepted only when the earlier
-    stages have ended, and must be given again if a repair recomputes their results.
+    stages have ended and the run is not outdated. It must be given again if a repair recomputes
+    their results.
 
     \b
     Example:
         coord pipeline signal ID release --message "tested by ann"
     """
-    await warn_if_outdated(store.site, id_)
     await _pipelines(store).signal(
-        id_, name, message, by, allow_unknown=not only_known, if_retries=if_retries
+        id_,
+        name,
+        message,
+        by,
+        allow_unknown=not only_known,
+        if_retries=if_retries,
+        allow_outdated=allow_outdated,
     )
     click.echo(f"signal {name} is set")
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from coord.cli.jobs.parts.approval_options import ALLOW_OUTDATED, IF_RETRIES
 from coord.cli.jobs.parts.confirmation import REASON, YES, announce, confirm
 from coord.cli.jobs.parts.removed_options import removed_options, removed_stages
 from coord.cli.jobs.parts.run_params import param_option, parse_params
@@ -229,20 +230,38 @@ async def backfill(
 @click.argument("signal_name", metavar="SIGNAL")
 @click.option("--due", metavar="DAY", required=True, help="The day of the runs, or one due time.")
 @click.option("--message", default="", help="A comment.")
+@IF_RETRIES
+@ALLOW_OUTDATED
 @write_out()
 @with_schedules
 async def signal(
-    store: ScheduleStore, form: Format, name: str, signal_name: str, due: str, message: str
+    store: ScheduleStore,
+    form: Format,
+    name: str,
+    signal_name: str,
+    due: str,
+    message: str,
+    if_retries: int | None,
+    allow_outdated: bool,
 ) -> None:
     """Send SIGNAL to a schedule's runs for one day.
 
-    The stages of those runs receive it, whether or not the runs have started.
+    The stages of those runs receive it, whether or not the runs have started. An approval
+    applies only to the current results of the day's unfinished run.
 
     \b
     Example:
         coord schedule signal nightly north --due 2026-11-20
     """
-    await store.signal(name, signal_name, due, message, by=this_person())
+    await store.signal(
+        name,
+        signal_name,
+        due,
+        message,
+        by=this_person(),
+        if_retries=if_retries,
+        allow_outdated=allow_outdated,
+    )
     if form is Format.JSON:
         print_json({"name": name, "signal": signal_name, "due": due})
     else:

@@ -7,7 +7,7 @@ every step, without exemptions:
 - A successful run has the figures of a plain sum, or is listed as outdated.
 - A day is first scanned with all its files, unless the operator has opened its gate.
 - A day does not wait if it has all its files, or if it was scanned before.
-- Only approved figures are published.
+- Only approved figures are published, and outdated ones are approved only on explicit request.
 
 In the end, one backfill command must repair all outdated runs of both schedules.
 """
@@ -18,6 +18,7 @@ from datetime import date, datetime, time, timedelta
 from random import Random
 from zoneinfo import ZoneInfo
 
+from coord.errors import Refused
 from coord.simulation.cluster.campaign import Outcome
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.mortal_kit import run_story
@@ -239,9 +240,7 @@ class _Story:
             if self._random.random() >= diligence:
                 continue
             if scan is StageState.DONE:
-                self._note("approvals", day, self._totals[day])
-                self._approved[day] = self._totals[day]
-                self.app.pipelines.signal(pipeline, "release")
+                self._approve(day, pipeline)
             elif self._is_complete(day):
                 self._note("repairs", day)
                 self.app.schedules.run("nightly", due=day + self._lag, overlap=True)
@@ -250,6 +249,22 @@ class _Story:
                 self._opened_by_hand.add(day)
                 self.app.pipelines.open_gate(pipeline, "scan", "a shop was closed")
         return bool(nights)
+
+    def _approve(self, day: date, pipeline: str) -> None:
+        self._note("approvals", day, self._totals[day])
+        self._approved[day] = self._totals[day]
+        is_wrong = self._totals[day] != sum(self._files[day].values())
+        try:
+            self.app.pipelines.signal(pipeline, "release")
+        except Refused as error:
+            due = day + self._lag
+            if not self.app.schedules.intervals("nightly", due, due, outdated=True):
+                raise Violation(f"{day} is current, but was not approved: {error}") from error
+            self._note("rejected approvals", day)
+            self.app.pipelines.signal(pipeline, "release", allow_outdated=True)
+        else:
+            if is_wrong:
+                raise Violation(f"nightly of {day} was approved, although it is outdated")
 
     def _is_complete(self, day: date) -> bool:
         has_all = len(self._files[day]) >= len(self._shops) and not self._rejected[day]

@@ -5,7 +5,7 @@ import pytest
 from coord.simulation.jobs.combinations.partitioned_nights import run_partitioned
 from coord.workers.gates import partitions
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
-from coord.workers.schedules.starting import outdated
+from coord.workers.pipelines.gating import outdated
 
 pytestmark = pytest.mark.long
 

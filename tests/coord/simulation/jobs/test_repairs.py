@@ -17,8 +17,9 @@ from coord.workers.gates import condition_reads, evaluation, windows
 from coord.workers.jobs.lifecycle import durable, transitions
 from coord.workers.overview.findings import findings
 from coord.workers.pipelines import corrections, journals, retry_plan
+from coord.workers.pipelines.gating import outdated
 from coord.workers.schedules.schedule import Cause
-from coord.workers.schedules.starting import firing, outdated, plan, repairs
+from coord.workers.schedules.starting import firing, plan, repairs
 
 pytestmark = pytest.mark.long
 _SEEDS = 600  # searched if the known seed of a mistake no longer finds it

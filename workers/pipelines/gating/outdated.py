@@ -1,0 +1,401 @@
+"""Finds outdated runs.
+
+The rule: a run is outdated if something that one of its stages waited for changed after that stage
+opened, or is itself outdated. Nothing is stored for this; it follows from the revisions of the
+openings and of the inputs.
+"""
+
+import logging
+from collections.abc import Mapping, Sequence
+from typing import TypeAlias
+
+import msgspec
+from attrs import define, field, frozen
+from msgspec.structs import replace
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare
+from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.paging import read_each
+from coord.workers.gates.conditions import Leaf, QueueSize, RunDone, Signal, leaves
+from coord.workers.gates.partition_reads import partitioned_queues, succeeded_after
+from coord.workers.gates.partitions import Window, partition_leaves
+from coord.workers.gates.run_reads import AwaitedRun, RuleVersions, RunHistory, read_schedule_as
+from coord.workers.gates.run_states import due_of
+from coord.workers.gates.windows import Opening, decode_opening, opening_key
+from coord.workers.jobs.fields.unknown_fields import decode_as
+from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
+from coord.workers.jobs.lifecycle.transitions import unchanged_since
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.run_info import RunInfo, RunOutcome
+from coord.workers.jobs.site import Site
+from coord.workers.pipelines.gating.legacy_counts import has_further_success
+from coord.workers.pipelines.gating.run_gates import signal_prefixes
+from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.retry_plan import takers
+from coord.workers.pipelines.run import STAGE_ENDED_WELL, STALE, Run, decode_run
+from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.timetable.intervals import NO_PIPELINE, Fired, last_runs, read_fired
+from coord.workers.timetable.rules import Rule
+from coord.workers.timetable.times import interval_start
+
+log = logging.getLogger("coord.workers")
+
+WHOLE_RUN = ""  # in place of a stage's name
+
+RunKey: TypeAlias = tuple[str, int]
+"""The name of a schedule, and a due time in Unix milliseconds."""
+
+
+@frozen
+class Staleness:
+    """Why a stage is outdated.
+
+    Attributes:
+        reason: a text for people.
+        origin: the run in which a repair has to start. It may be an upstream run.
+    """
+
+    reason: str
+    origin: RunInfo
+
+
+class _Scheduled(msgspec.Struct, frozen=True):
+    name: str
+    rule: Rule
+    pipeline: Pipeline
+
+
+@frozen
+class _Dependency:
+    """An upstream run that a stage has waited for, and the revision at which the stage opened."""
+
+    stage: str
+    opened_revision: int
+    leaf: RunDone
+    awaited: AwaitedRun
+
+    @property
+    def key(self) -> RunKey:
+        return self.leaf.schedule, self.awaited.due_unix_ms
+
+
+@define
+class _CheckedRun:
+    """A due time with its openings and its outdated stages. `unchecked` may add more of those."""
+
+    info: RunInfo
+    pipeline: Pipeline
+    openings: Mapping[str, Opening]
+    stale: dict[str, Staleness] = field(factory=dict)
+    unchecked: list[_Dependency] = field(factory=list)
+    opened_as: dict[str, list[str]] = field(factory=dict)
+    """For each gated stage, the names of the openings that may be its own."""
+
+    def note(self, stage: str, reason: str, origin: RunInfo | None = None) -> None:
+        if reason:
+            self.stale.setdefault(stage, Staleness(reason, origin or self.info))
+
+    def inherit(self, dependency: _Dependency, upstream: "_CheckedRun") -> None:
+        """Mark a stage as outdated if the upstream work that it used is, or is being replaced."""
+        used = {*upstream.pipeline.positions}
+        if dependency.leaf.stage in used:
+            used = upstream.pipeline.earlier_than(dependency.leaf.stage)
+        name = f"{upstream.info.schedule} of {due_of(self.info, upstream.info.due_unix_ms)}"
+        if upstream.info.schedule == self.info.schedule:
+            name = "the run before it"
+        for stage, staleness in upstream.stale.items():
+            if stage in used or stage == WHOLE_RUN:
+                self.note(dependency.stage, f"{name} is outdated", staleness.origin)
+        has_reopened = any(
+            stage in used and opening.opened_revision > dependency.opened_revision
+            for stage, opening in upstream.openings.items()
+        )
+        if has_reopened and not dependency.awaited.is_done:
+            self.note(dependency.stage, f"{name} has taken newer input")
+
+
+async def why_outdated(site: Site, pipeline: str) -> str:
+    """Return why an unfinished run is outdated; "" if it is not, or the user's role cannot tell."""
+    with if_permitted():
+        kv = only(await site.client.get(PipelinePlaces(site.places).run(pipeline)))
+        run = decode_run(kv.value) if kv else None
+        if run:
+            return first_reason(await OutdatedSearch(site).of_unfinished(run))
+    return ""
+
+
+async def warn_if_outdated(site: Site, pipeline: str) -> None:
+    """Tell somebody who inspects an unfinished run that its input has changed."""
+    if reason := await why_outdated(site, pipeline):
+        log.warning(
+            "pipeline %s is outdated: %s. `coord doctor` shows how to recompute it",
+            pipeline,
+            reason,
+        )
+
+
+def first_reason(stale: Mapping[str, Staleness]) -> str:
+    """Return why the first of some stages is outdated; "" if there is none."""
+    return next((staleness.reason for staleness in stale.values()), "")
+
+
+class OutdatedSearch:
+    """Checks runs and their upstream runs, each only once. Use a new instance for each request."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._rules = RuleVersions(site.client, site.places)
+        self._schedules: dict[str, _ScheduleInputs | None] = {}
+        self._runs: dict[RunKey, _CheckedRun | None] = {}
+
+    @property
+    def checked_count(self) -> int:
+        """The number of runs that it has looked at so far."""
+        return len(self._runs)
+
+    async def stale_stages(
+        self, schedule: str, due_unix_ms: int, state: str, pipeline: str | None
+    ) -> dict[str, Staleness]:
+        """Return the outdated stages of a run. A failed run has none: it needs a repair anyway."""
+        if pipeline is None or state not in ("done", "waiting", "running"):
+            return {}
+        checked = await self._with_upstream((schedule, due_unix_ms))
+        stale = checked.stale if checked else {}
+        if state == "done" or not stale:
+            return stale
+        kv = only(await self._site.client.get(PipelinePlaces(self._site.places).run(pipeline)))
+        run = decode_run(kv.value) if kv else None
+        return await self.of_unfinished(run) if run else stale
+
+    async def of_unfinished(self, run: Run) -> dict[str, Staleness]:
+        """Return the outdated stages of an unfinished run, by the names that it uses for them."""
+        if run.info is None or not run.schedule:
+            return {}
+        checked = await self._with_upstream((run.schedule, run.info.due_unix_ms))
+        if checked is None:
+            return {}
+        stale = {}
+        for name, staleness in checked.stale.items():
+            for own_name in [name] if name in run.stages else checked.opened_as.get(name, ()):
+                at = run.stages.get(own_name)
+                # The opening of any other stage is that of an earlier run for the same due time.
+                if at and (at.opened_unix_ms or at.state in STAGE_ENDED_WELL):
+                    stale[own_name] = staleness
+        return stale
+
+    def unchanged_since(self, revision: int) -> list[Compare]:
+        """Return the conditions that no checked run has become outdated after a revision.
+
+        They cover whole schedules, so that their number does not grow with a chain of runs.
+        """
+        places = self._site.places
+        guards = []
+        for name, inputs in self._schedules.items():
+            prefixes = (places.run_outcomes(name), places.openings(name), places.day_signals(name))
+            guards += [unchanged_since(prefix, revision) for prefix in prefixes]
+            for low, high in inputs.read_ranges.values() if inputs else ():
+                guards.append(replace(unchanged_since(low, revision), range_end=high))
+        return guards
+
+    async def _with_upstream(self, key: RunKey) -> _CheckedRun | None:
+        # Not recursive, because a schedule that waits for itself has a chain of thousands of runs.
+        stack = [] if key in self._runs else [await self._check(key)]
+        while stack:
+            run = stack[-1]
+            if run is None or not run.unchecked:
+                stack.pop()
+            elif run.unchecked[-1].key not in self._runs:
+                stack.append(await self._check(run.unchecked[-1].key))
+            else:
+                dependency = run.unchecked.pop()
+                upstream = self._runs[dependency.key]
+                if upstream is not None:
+                    run.inherit(dependency, upstream)
+        return self._runs[key]
+
+    async def _check(self, key: RunKey) -> _CheckedRun | None:
+        name, due_unix_ms = key
+        if name not in self._schedules:
+            self._schedules[name] = await self._read_schedule(name)
+        inputs = self._schedules[name]
+        self._runs[key] = await inputs.check(due_unix_ms) if inputs else None
+        return self._runs[key]
+
+    async def _read_schedule(self, name: str) -> "_ScheduleInputs | None":
+        site = self._site
+        schedule = await read_schedule_as(site.client, site.places, name, _Scheduled)
+        if schedule is None:
+            return None
+        gates = (stage.gate for stage in schedule.pipeline.stages)
+        queues = (leaf.queue for gate in gates for leaf in partition_leaves(gate))
+        partitioned = await partitioned_queues(site.client, site.places, queues)
+        firings = await read_fired(site.client, site.places, name)
+        return _ScheduleInputs(site, schedule, firings, partitioned, self._rules)
+
+
+class _ScheduleInputs:
+    """Compares the openings of one schedule's stages with their direct inputs."""
+
+    def __init__(
+        self,
+        site: Site,
+        schedule: _Scheduled,
+        firings: Sequence[Fired],
+        partitioned: set[str],
+        rules: RuleVersions,
+    ) -> None:
+        self.read_ranges: dict[bytes, tuple[bytes, bytes]] = {}
+        """By prefix, one key range that covers all records of jobs on which a check has relied."""
+        self._site = site
+        self._schedule = schedule.name
+        self._rule = schedule.rule
+        self._pipeline = schedule.pipeline
+        self._partitioned = partitioned
+        self._decisive = last_runs(firings)
+        self._last: dict[int, dict[str, Fired]] = {}
+        """By due time, the last run of each stage alone, and under "" that of all."""
+        for run in firings:
+            if not run.firing.is_for_now:
+                self._last.setdefault(run.firing.due_unix_ms, {})[run.firing.stage] = run
+        self._gated = {stage.name: stage for stage in schedule.pipeline.stages if stage.gate}
+        self._histories = {
+            leaf.schedule: RunHistory(site.client, site.places, leaf.schedule, rules)
+            for leaf in schedule.pipeline.store_leaves
+            if isinstance(leaf, RunDone)
+        }
+
+    async def check(self, due_unix_ms: int) -> _CheckedRun | None:
+        """Return what has changed since a due time ran; None if it has no run."""
+        fired = self._decisive.get(due_unix_ms)
+        if fired is None:
+            return None
+        start_unix_ms = fired.firing.previous_unix_ms or interval_start(self._rule, due_unix_ms)
+        info = RunInfo(due_unix_ms, start_unix_ms, self._rule.zone, schedule=self._schedule)
+        places = self._site.places
+        end_key = places.run_outcome(self._schedule, fired.number)
+        prefixes = (
+            opening_key(places, self._schedule, due_unix_ms),
+            *signal_prefixes(places, info),
+        )
+        reads = [ops.get(end_key), *(ops.get(prefix, prefix=True) for prefix in prefixes)]
+        ended, opened, of_day, of_time = await read_each(self._site.client, reads)
+        openings = {_name(kv): opening for kv in opened.kvs if (opening := decode_opening(kv))}
+        signals = (*of_day.kvs, *of_time.kvs)
+        run = _CheckedRun(info, self._pipeline, openings)
+        end = only(ended)
+        outcome = decode_as(end.value, RunOutcome) if end else None
+        if outcome and outcome.stale_stage:
+            run.note(outcome.stale_stage, f"stage {outcome.stale_stage}: {STALE}")
+        run.note(WHOLE_RUN, await self._left_by_lone_stages(due_unix_ms))
+        # A stage without an opening may have had one under its former name.
+        former = [name for name in openings if name not in self._pipeline.positions]
+        for stage in self._gated.values():
+            run.opened_as[stage.name] = [stage.name] if stage.name in openings else former
+            for name in run.opened_as[stage.name]:
+                if change := await self._change_since(run, stage, name, signals):
+                    run.note(stage.name, f"{change} after stage {stage.name} began")
+        if end and fired.job_id == NO_PIPELINE:
+            change = await self._change_since_mark(info, signals, end.mod_revision)
+            run.note(WHOLE_RUN, change and f"{change} after it was marked as done")
+        run.unchecked.reverse()  # the earliest one is checked first, and becomes the origin
+        return run
+
+    async def _change_since(
+        self, run: _CheckedRun, stage: Stage, opened_as: str, signals: Sequence[KeyValue]
+    ) -> str:
+        """Return what has changed since a stage opened; "" for nothing."""
+        opening = run.openings[opened_as]
+        revision = opening.opened_revision
+        gate: tuple[Leaf, ...] = leaves(stage.gate)
+        for kv in signals:
+            if Signal(_name(kv)) in gate and opening.has_missed(_name(kv), kv, revision):
+                return f"the signal {_name(kv)} was given"
+        for leaf in gate:
+            match leaf:
+                case QueueSize(queue=queue, place="done") if queue not in self._partitioned:
+                    if opening.ends_unix_ms:
+                        successes = self._site.places.successes(queue)
+                        self._note_range(successes, ops.prefix_end(successes))
+                    if await has_further_success(self._site, leaf, run.info, opened_as, opening):
+                        return f"a further job of queue {queue} has succeeded"
+                case RunDone():
+                    history = self._histories[leaf.schedule]
+                    upstream = await history.awaited(run.info, leaf.stage, same_day=leaf.same_day)
+                    for awaited in upstream or ():
+                        if await _is_newer(history, leaf, awaited, opening.unix_ms, revision):
+                            due = due_of(run.info, awaited.due_unix_ms)
+                            return f"{leaf.schedule} of {due} has succeeded"
+                        run.unchecked.append(_Dependency(stage.name, revision, leaf, awaited))
+        return await self._late_partition(run.info, stage, revision)
+
+    async def _late_partition(self, run: RunInfo, stage: Stage, revision: int) -> str:
+        queues = {leaf.queue for leaf in partition_leaves(stage.gate)}
+        for queue in sorted(queues & self._partitioned):
+            keys = PartitionKeys.of(self._site.places, queue)
+            window = Window.of(run, stage.partition_days_ago)
+            for low, high in window.ranges(keys):
+                self._note_range(low, high)
+            if partition := await succeeded_after(self._site.client, keys, window, revision):
+                return f"partition {partition} of queue {queue} succeeded"
+        return ""
+
+    def _note_range(self, low: bytes, high: bytes) -> None:
+        prefix = low.rpartition(b"/")[0]
+        known_low, known_high = self.read_ranges.get(prefix, (low, high))
+        self.read_ranges[prefix] = min(low, known_low), max(high, known_high)
+
+    async def _change_since_mark(
+        self, run: RunInfo, signals: Sequence[KeyValue], revision: int
+    ) -> str:
+        """Return what has arrived for a due time since it was marked as done; "" for nothing."""
+        for kv in signals:
+            if kv.mod_revision > revision:
+                return f"the signal {_name(kv)} was given"
+        for stage in self._gated.values():
+            if change := await self._late_partition(run, stage, revision):
+                return change
+        return ""
+
+    async def _left_by_lone_stages(self, due_unix_ms: int) -> str:
+        """Return what stages have left undone that have run in pipelines of their own.
+
+        They have replaced their openings, which therefore no longer tell of it.
+        """
+        last = self._last.get(due_unix_ms, {})
+        for stage, run in last.items():
+            if run.firing.is_decisive or "" not in last:
+                continue
+            whole, end = await self._end_of(last[""]), await self._end_of(run)
+            if not (whole and end) or end.mod_revision < whole.mod_revision:
+                continue
+            if (outcome := decode_as(end.value, RunOutcome)) and outcome.state == "done":
+                if taking := takers(self._pipeline, {stage}):
+                    return f"stage {taking[0]}: {STALE}"
+            elif stage in self._gated:
+                return f"stage {stage} has run again alone, and has not succeeded"
+        return ""
+
+    async def _end_of(self, run: Fired) -> KeyValue | None:
+        key = self._site.places.run_outcome(self._schedule, run.number)
+        return only(await self._site.client.get(key))
+
+
+def _name(kv: KeyValue) -> str:
+    return kv.key.rpartition(b"/")[2].decode(errors="replace")
+
+
+async def _is_newer(
+    history: RunHistory, leaf: RunDone, run: AwaitedRun, unix_ms: int, revision: int
+) -> bool:
+    if run.run is None:
+        return False
+    if await history.has_stage_run_since(run.run, leaf.stage, revision):
+        return True
+    if not run.is_done or run.run.job_id == NO_PIPELINE:  # marking it as done changes no data
+        return False
+    if not leaf.stage:
+        return run.revision > revision
+    # The rest of that run may end later; of a deleted one, only its start is known.
+    return (run.stage_unix_ms or run.run.firing.fired_unix_ms) > unix_ms
