@@ -1,8 +1,8 @@
 """The standard spellings of arguments: `timeout` for `timeout_ms`, and `max_attempts`.
 
 Inside coord and in stored data, a duration is a number whose name ends in its unit. Programs may
-use the name without the unit, and pass a `timedelta` or a number of seconds. `alias_of` is the rule
-for the names; the rest applies it:
+use the name without the unit, and pass a `timedelta` or a number of seconds. `alias_of` is the
+naming rule. Use these helpers to apply it:
 
     to_ms, to_seconds        in a function that declares both arguments
     warns_of_bare_ms         to such a function, if it takes milliseconds by position
@@ -342,7 +342,7 @@ def field_name(written: object) -> str:
 
 def _seconds_in(name: str, text: str) -> float:
     if (ms := parse_ms(f"{text}s" if text.isdecimal() else text)) is None:
-        detail = f"{name} {text!r:.100}: write a duration such as 90s, 5m, 2h or 1d"
+        detail = f"invalid {name} {text!r:.100}: write a duration such as 90s, 5m, 2h or 1d"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     warn_of_months(text)
     return ms / 1000

@@ -202,7 +202,7 @@ def parse_initial_cluster(text: str) -> dict[str, str]:
         else:
             members[name] = address
     if not members and not faults:
-        faults.append("no member given; allowed: n1=tcp://host:port,n2=tcp://host:port,...")
+        faults.append("no member given; expected n1=tcp://host:port,n2=tcp://host:port,...")
     if faults:
         raise Misuse("initial cluster: " + "; ".join(faults), ErrorCode.INVALID_OPTION)
     return members

@@ -1,4 +1,4 @@
-"""Writes durations for people, and reads theirs."""
+"""Formats and parses human-readable durations."""
 
 import re
 

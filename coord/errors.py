@@ -1,15 +1,15 @@
 """The error hierarchy. Each branch says whether the request took effect.
 
     CoordError
-    +-- NotDone            it did not happen; asking again is safe
+    +-- NotDone            the request had no effect; retrying is safe
     |   +-- Unavailable    no leader, overloaded, out of space, shutting down
-    |   +-- Refused        the store said no: compacted, lease not found, ...
-    +-- MaybeDone          the answer was lost; look before you repeat
-    +-- Misuse             the request can never succeed as it stands
-    +-- ProtocolError      bytes that are not what they should be
-    +-- Corruption         a file that is not what was written
+    |   +-- Refused        the store rejected it: compacted, lease not found, ...
+    +-- MaybeDone          the response was lost; check before you retry
+    +-- Misuse             the request is invalid and can never succeed
+    +-- ProtocolError      a message is malformed
+    +-- Corruption         a file is damaged
 
-Texts shared with etcd are etcd's, word for word, so that people and tools find what they know.
+Errors that etcd also has use etcd's exact messages, so that people and tools recognise them.
 """
 
 from enum import IntEnum

@@ -1,7 +1,7 @@
-"""Warns of durations whose unit is not the one that it seems to be.
+"""Warns about durations whose unit is easy to misread.
 
-`Every(3600)` reads as an hour, but means milliseconds by its position, and "1M" may be meant as a
-month. Programs rely on these meanings, which therefore stay.
+`Every(3600)` looks like an hour, but a positional number means milliseconds. "1M" may be intended
+as a month, but means a minute. These meanings cannot change, because programs rely on them.
 """
 
 import logging

@@ -1,4 +1,4 @@
-"""Write a key, read it back, and only change what nobody else has changed."""
+"""Write a key, read it back, and update it only if nobody else has changed it."""
 
 import coord
 from coord import ops

@@ -1,4 +1,4 @@
-"""A configuration centre: read once, then follow; nothing is missed in between."""
+"""Read configuration keys once, then watch them without missing a change."""
 
 import coord
 

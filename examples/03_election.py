@@ -1,4 +1,4 @@
-"""Two candidates, one office: the second leads when the first is gone, and only then."""
+"""Leader election: the second candidate becomes the leader only after the first has left."""
 
 import asyncio
 

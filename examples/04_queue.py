@@ -1,4 +1,4 @@
-"""A queue that loses nothing: a worker dies with an item in its hands, another completes it."""
+"""A reliable queue: a worker dies while it holds an item, and another worker completes it."""
 
 import asyncio
 

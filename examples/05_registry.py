@@ -1,4 +1,4 @@
-"""Services found by name: balanced over the living, and never over the dead."""
+"""Service discovery: find instances by name, and balance calls over the live ones."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Settings changed at run time, as values of the right type; a bad one changes nothing."""
+"""Typed settings that change at run time. An invalid value is ignored."""
 
 import asyncio
 

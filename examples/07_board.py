@@ -1,4 +1,4 @@
-"""A console changes schedules; two push clients act, one of them after a nap."""
+"""A notice board: two clients receive schedule changes, and one catches up after a pause."""
 
 import asyncio
 

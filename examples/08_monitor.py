@@ -1,4 +1,4 @@
-"""Who comes, who leaves, who vanishes: told at once, or when the heart-beats stop."""
+"""Monitor services as they start, stop, or fail to renew their leases."""
 
 import asyncio
 

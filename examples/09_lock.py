@@ -1,4 +1,4 @@
-"""A lock: held in order of arrival, fenced, free when its holder dies; only its holder lets go."""
+"""A fair lock with fencing tokens, which is released automatically if its holder dies."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""A queue held shut until enough has come, a task among it, and a program gives its word."""
+"""A gated queue, which opens once it has enough items, a specific item, and a signal."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Sub-tasks report how far they are; a manager sees it live, and sees who fell silent."""
+"""Workers report their progress. A manager follows it live, and notices when a worker dies."""
 
 import asyncio
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Log collectors share an application's machines; only what moves stops when either changes."""
+"""Divide machines among log collectors. Rebalancing interrupts only the machines that move."""
 
 import asyncio
 from collections import Counter

@@ -1,4 +1,4 @@
-"""One elected searcher builds the index, all receive it; one lost half-way is replaced."""
+"""An elected server builds a search index for all servers. If it dies, another takes over."""
 
 import asyncio
 

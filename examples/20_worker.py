@@ -1,4 +1,4 @@
-"""A worker: an application of job functions, a process that runs them, and a program that asks."""
+"""Define job functions, start a worker that runs them, and enqueue jobs from a program."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""A console: a program that edits a schedule while workers run, sees it act, and takes it back."""
+"""Edit a schedule while workers run, see the edit take effect, and undo it."""
 
 import asyncio
 import sys

@@ -1,6 +1,6 @@
-"""A batch in stages: one job per file found, one that joins all results, a person's word, the end.
+"""A batch pipeline: run one job per file, combine the results, and wait for an approval.
 
-The steward, one of the workers, moves it on as soon as something it waits for has come.
+One elected worker, the steward, starts each stage as soon as its conditions are met.
 """
 
 import asyncio

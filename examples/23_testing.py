@@ -1,4 +1,4 @@
-"""Jobs tested without a cluster: the kit runs them here, and time passes when the test says so."""
+"""Test jobs without a cluster. The test kit runs them in this process, on a manual clock."""
 
 import logging
 from datetime import timedelta

@@ -1,6 +1,6 @@
 """Ten durable functions: they survive crashes, sleep for days, wait for people and undo their work.
 
-Run as a program, it plays them in the test kit, where days pass at once. For real workers:
+This program runs them in the test kit, whose virtual clock skips the waits. To use real workers:
 
     cd examples && coord worker start -A 24_durable_functions:app
 """
@@ -30,7 +30,7 @@ class Booking:
 
 @dataclass
 class Answer:
-    """What a model says, or the tools that it wants to use first."""
+    """A language model's reply, or the tools that it wants to call first."""
 
     text: str = ""
     tools: list[str] = field(default_factory=list)
@@ -50,7 +50,7 @@ class Month:
 
     @property
     def end(self) -> datetime:
-        """When it is over."""
+        """The time at which the month ends."""
         return datetime(self.next.year, self.next.number, 1, tzinfo=UTC)
 
 
@@ -64,7 +64,7 @@ def book(what: str, price: int) -> Booking:
 
 
 class Declined(NoRetry):
-    """The bank refuses a card."""
+    """The bank declined the card."""
 
 
 def charge(who: object, amount: int) -> Booking:
@@ -136,7 +136,7 @@ def parse(file: str) -> int:
 
 @app.job
 def nightly(flow: Flow, day: date) -> int:
-    """4. A job for each of many items, and their results."""
+    """4. Fan out: start one job per item, and collect the results."""
     handles = app.enqueue_many(parse.call(file) for file in flow.step(list_files, day))
     return sum(each.result() for each in app.results(handles) if each.error is None)
 
@@ -149,7 +149,7 @@ def poll(flow: Flow, state: str) -> str | Done[None]:
 
 @app.job
 def follow(flow: Flow) -> None:
-    """5. Asking another system until it is done."""
+    """5. Poll another system until it has finished."""
     flow.repeat(poll, "new")
 
 
@@ -161,7 +161,7 @@ async def turn(flow: AsyncFlow, talk: list[str]) -> list[str] | Done[str]:
 
 @app.job
 async def agent(flow: AsyncFlow, task: str) -> str:
-    """6. A model that uses tools, several at once."""
+    """6. An agent: a language model that calls several tools concurrently."""
     return await flow.repeat(turn, [task])
 
 
@@ -198,7 +198,7 @@ def bill(flow: Flow, tenant: str, month: Month) -> None:
 
 
 async def buy(order: int) -> str:
-    """10. The handler of a web framework: a second click gets the same job."""
+    """10. A web request handler: a second click gets the same job."""
     return await (await fulfil.enqueue_async(order)).result(timeout=20)
 
 

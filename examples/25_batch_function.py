@@ -1,4 +1,4 @@
-"""A batch function: jobs are enqueued singly, run many in one call, and end each in its own way."""
+"""A batch function: one call processes many jobs, and each job gets its own outcome."""
 
 import logging
 from dataclasses import dataclass

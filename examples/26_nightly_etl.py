@@ -1,6 +1,6 @@
-"""A nightly ETL over files: a late night, a failed night, and a week that is backfilled.
+"""A nightly ETL over files, with a late run, a failed run and a backfill of one week.
 
-The test kit lets two nights pass in a moment. With `coord worker start`, the jobs are the same.
+The test kit simulates two nights on a virtual clock. `coord worker start` runs the same jobs.
 """
 
 import contextlib
@@ -102,7 +102,7 @@ def last_week(kit: Kit) -> None:
 
 
 def sales(day: date) -> str:
-    """Return the file of a shop that sells one item in every hour. 29 March has only 23."""
+    """Return a sales file with one sale per hour. 29 March has only 23 hours."""
     hours = (datetime(2026, 3, 24, tzinfo=UTC) + timedelta(hours=n) for n in range(240))
     rows = (f"{at.isoformat()},1\n" for at in hours if at.astimezone(ZONE).date() == day)
     return "at,sold\n" + "".join(rows)

@@ -1,8 +1,10 @@
-"""A nightly application: five schedules that wait for uploads, for each other, and for yesterday.
+"""Five schedules that depend on uploads, on each other, and on the previous day's run.
 
-Shops upload their sales at uneven times. A load waits for them, web orders are loaded every working
-hour, and a report waits for both. A balance runs on from day to day, and each month ends with
-invoices. `main` plays a few nights in the test kit; `coord worker start` runs the same jobs.
+Shops upload their sales at irregular times, and a nightly load waits for the uploads. Web orders
+are loaded every working hour, and a report waits for both loads. A balance carries over from day to
+day, and invoices are sent for each month.
+
+`main` simulates a few nights in the test kit. `coord worker start` runs the same jobs.
 """
 
 import contextlib
@@ -30,7 +32,7 @@ app = App(strict=True)
 
 
 def write(name: str, value: object) -> None:
-    """Each job replaces a file that is named after its run, so a repetition does no harm."""
+    """Write a file that is named after the run, so that repeating a job is safe."""
     draft = Path(f"{name}.draft")
     draft.write_text(str(value))
     draft.replace(name)

@@ -1,6 +1,6 @@
-"""What any language can do with ZeroMQ and msgpack alone: a key, a watch, a job. No coord here.
+"""Write a key, watch it and run a job using only ZeroMQ and msgpack, as any language can.
 
-The messages are those of docs/reference/protocol.md.
+This program does not import coord. docs/reference/protocol.md describes the messages.
 """
 
 import json
@@ -38,7 +38,7 @@ def receive(kind: int) -> list[Any]:
 
 
 def write(*op: Any) -> Any:
-    """Ask for one write under the next number: sent again with it, it would still happen once."""
+    """Send a write with the next number. Resending that number would not apply it twice."""
     global number
     send(2, WRITER, number, number, [op])
     number += 1

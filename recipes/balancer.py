@@ -1,12 +1,12 @@
-"""Balancer: chooses the instance for the next call: in turn, the least busy, or by weight.
+"""Balancer: picks an instance for each call by round robin, lowest load or weight.
 
 Guarantee: only listed instances are chosen. Once this process knows that an instance has stopped or
 lost its lease, no call goes to it. An instance that failed a call is paused until it registers
-again or the pause is over. If all are paused, they are used nevertheless. While the list is
-unchanged, turns are distributed evenly or, with weights, in proportion to them.
+again or the pause is over. If all are paused, they are used anyway. While the list is
+unchanged, calls are distributed evenly or, with weights, in proportion to them.
 
 What breaks it: an instance that has just died may still be chosen before its time to live is over,
-so calls must be able to fail. Balancers do not share what they know of failures and load.
+so callers must handle failed calls. Balancers do not share failure or load information.
 
 Cost: choosing needs no request. The list costs one read and one watch.
 """

@@ -1,18 +1,19 @@
 """Barriers: wait until a barrier is opened; or enter together and leave together.
 
-Guarantee: `Barrier.wait` returns once the barrier was seen open. `DoubleBarrier.enter` returns for
-all N participants or for none: once N were inside at the same revision. `leave` returns once all
-that entered together have left or died. Whoever comes to a full barrier is refused. After all have
-left, it can be entered again.
+Guarantee: `Barrier.wait` returns once it has seen the barrier open. `DoubleBarrier.enter` returns
+for all N participants or for none. It returns when all N are inside at the same revision. `leave`
+returns once all of them have left or died. A full barrier rejects further participants. After all
+have left, the barrier can be used again.
 
 What breaks it: a barrier may be closed again before a waiter acts on its opening. A participant
 that dies between `enter` and `leave`, or is cancelled just as the last one arrives, counts as
 having left.
 
-Cost: barrier: one round trip to close it, open it or pass an open one; one read and one watch to
-wait. Double barrier: two round trips and one watch each to enter and to leave. Each of N
-participants watches all N, so it is meant for tens, not thousands. Not for: waiting until a number
-of things are done; use a gate.
+Cost: closing a barrier, opening it or passing an open one takes one round trip. Waiting takes one
+read and one watch. Entering or leaving a double barrier takes two round trips and one watch. Each
+participant watches all the others, so use it for tens of participants, not thousands.
+
+Not for: waiting until a number of tasks have finished; use a gate.
 """
 
 from collections.abc import Iterable, Mapping
@@ -227,7 +228,7 @@ class Inside:
         """The revision at which all were inside. The same for all, and larger in each round."""
 
     async def leave(self) -> None:
-        """Leave, and wait until all that entered together have left.
+        """Leave the barrier, and wait until all other participants have left.
 
         Raises:
             NotHolder: already left.

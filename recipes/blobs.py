@@ -1,11 +1,11 @@
 """Blob store: values too large for the cluster, in a shared folder or an object store.
 
-Guarantee: a blob is durable before `put` returns, and is read only if it has the size and the
-SHA-256 of its reference. Files pass through in chunks, so their size does not matter for memory.
+Guarantee: a blob is durable before `put` returns, and reads verify its size and SHA-256 against its
+reference. Files are streamed in chunks, so memory use does not depend on their size.
 
 What breaks it: whoever stores a blob must also delete it; the cluster only keeps references.
 
-Cost: every method waits for a disk or a network, so coroutines call them in a thread.
+Cost: every method waits for a disk or a network, so async code should call it in a thread.
 """
 
 import errno

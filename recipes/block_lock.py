@@ -1,4 +1,4 @@
-"""The lock of `client.lock`: a hold that belongs to its block, under a lease of its own."""
+"""Implements `client.lock`: a lock that is held inside a `with` block, under its own lease."""
 
 import asyncio
 import logging
@@ -98,7 +98,10 @@ class _BlockLock:
         """Leave a block. Return it if it has to be released now."""
         owner, blocks = _caller(), self._open[::-1]
         if not blocks:
-            raise Misuse("this lock was not entered", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                "this lock was not entered; use it in a `with` or `async with` block",
+                ErrorCode.INVALID_OPTION,
+            )
         block = next((each for each in blocks if each.owner == owner), blocks[-1])
         self._open.remove(block)
         block.depth -= 1

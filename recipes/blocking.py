@@ -1,8 +1,8 @@
-"""The recipes for programs that use threads; see `face` for how they work.
+"""Blocking recipes, for programs that use threads. `blocking_proxy` explains how they work.
 
 `blocking.Lock(client, ...)` takes the blocking client and creates a blocking `Lock`. Programs with
-an event loop use the recipes themselves. Type checkers and editors read `blocking.pyi`, which `make
-api` generates.
+an event loop use `coord.recipes` directly. Type checkers and editors read `blocking.pyi`, which
+`make api` generates.
 """
 
 from coord.lazy_names import public_dir

@@ -74,7 +74,7 @@ class BatchGate(Gate):
         also: Callable[[Opening], Sequence[TxnOp]] = ...,
     ) -> None: ...
     def guard(self) -> Compare:
-        """Return the condition that makes a transaction fail once another batch was let through."""
+        """Return the condition that makes a transaction fail once another batch is released."""
     def claiming(self, claim: Claim) -> TxnOp:
         """Return a claim of the batch's first item, which takes nothing if the batch is used up."""
     def empty(self, source: bytes) -> Compare:
@@ -82,7 +82,7 @@ class BatchGate(Gate):
     def wait(self) -> Opening:
         """Wait for an opening later than the last one this object has seen."""
     def arrival(self, arrival: Callable[[], Awaitable[None]]) -> None:
-        """Return when the batch may have grown by `arrival`, or another batch was let through."""
+        """Wait until `arrival` may have added to the batch, or another batch is released."""
 
 class Board(View):
     """A live view of the progress of all tasks under a prefix."""
@@ -303,7 +303,7 @@ class Gate:
     def knows_items(self) -> bool:
         """Whether `claiming` has the IDs of named items, which `wait` and `passed` look up."""
     def claiming(self, claim: Claim) -> TxnOp:
-        """Return a claim that prefers the items this gate waited for to those of `claim`."""
+        """Return a claim that takes the items this gate waited for first, then uses `claim`."""
     def empty(self, source: bytes) -> Compare:
         """Return the condition that `source` has nothing to claim."""
     def guard(self) -> Compare:
@@ -319,7 +319,7 @@ class Gate:
     def force(self, by: str) -> Opening:
         """Open the gate regardless of its condition. `by` says who did so."""
     def remove(self) -> None:
-        """Delete the gate. Later, it counts as closed and undeclared."""
+        """Delete the gate. Afterwards, it is treated as closed and undeclared."""
 
 class Group(View):
     """A group whose live members can be listed and watched."""
@@ -369,11 +369,11 @@ class Hold:
     def guard(self) -> Compare:
         """Return the condition that makes a transaction fail once this hold has ended."""
     def release(self) -> None:
-        """Release it. If several tasks share it, it stays held until the last one releases it."""
+        """Release the hold. If tasks share it, it stays held until the last one releases it."""
     def abandon(self) -> None:
         """Release it without reporting the outcome, and retry in the background if necessary."""
     def ended(self) -> None:
-        """Return when the hold has ended, for whatever reason."""
+        """Wait until the hold has ended, for any reason."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
 
@@ -399,17 +399,17 @@ class Inside:
     @property
     def together_since(self) -> int: ...
     def leave(self) -> None:
-        """Leave, and wait until all that entered together have left."""
+        """Leave the barrier, and wait until all other participants have left."""
 
 class Instances(View):
-    """The living instances of one service, kept up to date. Created by `Registry.follow`."""
+    """The live instances of one service, kept up to date. Created by `Registry.follow`."""
     @property
     def living(self) -> tuple[Instance, ...]:
-        """The instances at `revision`, by address."""
+        """The live instances at `revision`, sorted by address."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
     def change(self) -> tuple[Instance, ...]:
-        """Wait until the list differs from the last result, or at first from that on entering."""
+        """Wait until the list differs from the result of the previous call."""
 
 class Latch(View):
     """Takes part in a leader election in the background."""
@@ -428,9 +428,9 @@ class Latch(View):
     ) -> None: ...
     @property
     def leadership(self) -> Leadership | None:
-        """The leadership, if this latch leads as far as this process can know, else None."""
+        """The current leadership, or None if this latch is not known to be the leader."""
     def wait(self) -> Leadership:
-        """Wait until this latch leads."""
+        """Wait until this latch is the leader."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
 
@@ -449,7 +449,7 @@ class Leadership:
     def resign(self) -> None:
         """End the leadership, so that the next candidate leads. Does nothing if it has ended."""
     def ended(self) -> None:
-        """Return when the leadership has ended, for whatever reason."""
+        """Wait until the leadership has ended, for any reason."""
 
 class Live(View):
     """A local copy of keys that is updated in the background."""
@@ -639,7 +639,7 @@ class Queue:
         """The prefix of dead items, with their bodies. The causes are under `tries`."""
     @property
     def idle(self) -> bytes:
-        """The prefix of the line of idle consumers."""
+        """The prefix of the wait queue of idle consumers."""
     def tries(self, item: str) -> bytes:
         """Return the prefix of the causes of an item's failed attempts: tries/ID/ATTEMPT."""
     def putting(self, body: Text, *, first: bool = ...) -> Put:
@@ -701,7 +701,7 @@ class Registry:
     ) -> Presence:
         """Create a registration for `async with`, which lasts while the instance serves."""
     def lookup(self, service: str) -> tuple[Instance, ...]:
-        """Return the live instances, by address."""
+        """Return the live instances, sorted by address."""
     def services(self) -> dict[str, tuple[Instance, ...]]:
         """Return the instances of every service that has any, by name."""
     def follow(self, service: str) -> Instances:
@@ -780,7 +780,7 @@ class SignalGate:
     def shut(self) -> None:
         """Close the gate."""
     def is_open(self) -> bool:
-        """Tell whether the gate is open now."""
+        """Return whether the gate is open now."""
     def wait(self) -> KeyValue:
         """Wait until the gate is open."""
 

@@ -1,11 +1,12 @@
 """Blocking versions of asyncio objects, for programs that use threads.
 
-A face stands for one object that lives on the client's event loop, which has a thread of its own.
-Calling a coroutine method of the face waits for its result. Arguments that are blocking clients,
-sessions or faces are replaced by the objects they stand for. A result that has coroutine methods,
-such as a hold or a leadership, gets a face too. `with` stands for `async with`, and `for` for
-`async for`. Guarantees and costs are those of the asyncio object; in addition, a wait blocks the
-calling thread.
+A proxy wraps one object that runs on the client's event loop, in a background thread. Calling a
+coroutine method through the proxy waits for its result. Arguments that are blocking clients,
+sessions or proxies are unwrapped. A result that has coroutine methods, such as a hold or a
+leadership, is wrapped in a proxy too.
+
+Use `with` instead of `async with`, and `for` instead of `async for`. Guarantees and costs are the
+same as for the asyncio object, except that waiting blocks the calling thread.
 
 What breaks it: callbacks run on the client's thread, so they must be short and must not call the
 client. They may read attributes.

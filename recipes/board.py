@@ -2,15 +2,16 @@
 
 Guarantee: a reader gets every change after its bookmark once, in the order of revisions and in
 whole revisions, across reconnects and leader changes. Each appended notice has its own key, so a
-reader misses none that still exists. If a subject is written repeatedly and compaction overtakes a
-reader, the reader gets only the newest notice, marked `caught_up`.
-A reader that follows during a restore gets the notices that this takes back.
+reader misses none that still exists. If a subject is written repeatedly and history that a reader
+still needs is compacted, the reader gets only the newest notice, marked `caught_up`. If the cluster
+is restored from a backup, active readers receive the notices that the restore reverted.
 
 What breaks it: a reader that acts on a change and dies before it stores its bookmark gets the
 change again. To prevent this, store the bookmark in the transaction of the action. A reader never
-learns of a notice that was deleted while the reader was away, if that was compacted since.
+learns of a notice that was deleted while the reader was away, if the deletion has been compacted.
 
-Cost: a put to write. A read and a watch for each reader; a read if compaction overtakes it.
+Cost: a put to write. A read and a watch for each reader; another read if history that it needs is
+compacted.
 """
 
 from collections.abc import AsyncGenerator

@@ -241,5 +241,8 @@ class Build:
 def _target(into: str | PathLike[str] | None, load: Callable[[Path], Any] | None) -> Path | None:
     check_callback("load", load)
     if into is None and load is not None:
-        raise Misuse("load needs into", ErrorCode.INVALID_OPTION)
+        raise Misuse(
+            "`load` requires `into`, the path at which the result is stored",
+            ErrorCode.INVALID_OPTION,
+        )
     return None if into is None else checked_target(into)

@@ -1,15 +1,18 @@
 """Configuration: typed settings that are read once and then follow every change.
 
-Guarantee: the value of a setting is the last valid one that this process has seen in the store,
-also if a restore has taken that back. It is read once at the start and then watched from that
-revision on, across reconnects, leader changes and compaction (after which it is read again). If a
-value does not have the declared type, a warning and `problem` say so, and the last valid one stays.
-Handlers are called for each change in order; after compaction, only for the newest.
+Guarantee: a setting has the last valid value that this process has seen in the store, even if a
+restore has reverted it to an older one. Settings are read at the start, and then watched across
+reconnects and leader changes. They are read again if required history has been compacted.
+
+If a value does not have the declared type, the setting keeps its last valid value, logs a warning
+and sets `problem`. Handlers are called for each change in order. After compaction, they are called
+only for the newest value.
 
 What breaks it: for a moment, two processes may see different values. If something must change
-everywhere at once, the processes have to agree on a revision for it.
+everywhere simultaneously, the processes have to agree on a revision for it.
 
-Cost: one read at the start and one watch. Reading a setting needs no request, writing one a put.
+Cost: one read at the start and one watch. Reading a setting needs no request. Writing a setting
+takes one put.
 """
 
 import asyncio
@@ -163,9 +166,9 @@ class Config(View):
     ) -> None:
         """Call `handler` on the event loop for each change of a name, or of a prefix.
 
-        It gets all changes after the start, also invalid values. An exception from it goes to the
-        loop's exception handler and affects nothing else. Calls to an async handler run one at a
-        time.
+        The handler receives all changes after the start, including invalid values. An exception
+        from a handler goes to the loop's exception handler and affects nothing else. Calls to an
+        async handler run one at a time.
         """
         check_callback("handler", handler, may_be_async=True)
         self._handlers.append((name, prefix, handler))

@@ -1,7 +1,8 @@
 """Consumer: takes items from a queue under one session. `coord.recipes.queue` has the guarantee.
 
-If an answer is lost, the consumer looks up what happened. It finds a claim under its own prefix,
-and the end of an attempt by a marker that only this attempt can have written.
+If a response is lost, the consumer reads the store to find out what happened. A successful claim
+appears under the consumer's own prefix. A finished attempt leaves a marker key that only this
+attempt can have written.
 """
 
 import contextlib

@@ -5,14 +5,16 @@ replaced. Any number of sessions can call `Counter.add` without lost or duplicat
 
 What breaks it: `MaybeDone`. The change may have happened, so read the value before you repeat it.
 
-Cost: one read at first, then one round trip for each attempt. Both classes remember the last value
-seen, so a single user needs one attempt. Tasks that share an object take turns. If other processes
-add to a counter too, each addition also contains the results for the values it is likely to find.
-So it seldom needs a second attempt, however many processes add, and they are served in the order in
-which they ask. If the value cannot be predicted (with very different amounts, and for every
-`AtomicValue.update`), each write of others in between costs another attempt, after a short pause.
-Not for: unique numbers alone. `put(..., sequence=True)` numbers keys in one round trip and is never
-refused.
+Cost: one initial read, then one round trip per attempt. Both classes cache the last value, so a
+single writer needs one attempt. Tasks that share an object take turns.
+
+If several processes add to a counter, each request includes the results for the values that the
+counter is likely to have by then. It therefore rarely needs a second attempt, and requests are
+served in order of arrival. This does not work for very different amounts or for
+`AtomicValue.update`. There, each conflicting write costs a short pause and another attempt.
+
+Not for: generating unique numbers. `put(..., sequence=True)` numbers keys in one round trip and
+never conflicts.
 """
 
 import asyncio

@@ -9,10 +9,11 @@ What breaks it: without a running mover, no item becomes ready. If a mover's clo
 become ready too early by the same amount.
 
 Cost: one round trip to put. Moving takes one transaction for up to 128 due items, then a timer and
-one watch for items that are due earlier. Idle movers watch the one ahead of them.
+one watch for items that are due earlier. Each standby mover watches its predecessor in the
+election.
 
-Keys in addition to the queue's: later/ID, mover/. An ID is the due time (16 hexadecimal digits) and
-the number.
+Keys in addition to the queue's: later/ID, mover/. An ID is the due time (16 hexadecimal digits)
+followed by a sequence number.
 """
 
 from collections.abc import Sequence

@@ -4,9 +4,9 @@ Guarantee: candidates are ordered by the revision at which they entered, and the
 transaction with `Leadership.guard()` is refused once the leadership has ended. `token` grows from
 leader to leader, so that systems outside the store can refuse an old leader too.
 
-What breaks it: acting without guard or token, only because `campaign` has returned, after a pause
-longer than the session's time to live. The old leader may not know yet that it was replaced; only
-the guard is certain.
+What breaks it: writing without the guard or the token. A leader that was paused for longer than its
+session's time to live may not know yet that it has been replaced. Only the guard detects this
+reliably.
 
 Cost: one round trip to enter, and one to check who is ahead. Each candidate watches only its
 predecessor (see `coord.recipes.parts.line`), so a resignation wakes one candidate. Proclaiming and
@@ -95,7 +95,7 @@ class Leadership:
         self._is_over = True
 
     async def ended(self) -> None:
-        """Return when the leadership has ended, for whatever reason."""
+        """Wait until the leadership has ended, for any reason."""
         with contextlib.suppress(SessionLost):
             await while_kept(
                 self._session, until_gone(self._client, self.key, self.token, self.token)
@@ -132,8 +132,8 @@ class Election:
     async def hold(self, session: KeptLease, value: Text = b"") -> Hold:
         """Campaign for a leadership that ends when the last task that holds it has released it.
 
-        Otherwise like `campaign`. If the session has already won a leadership with `campaign`, that
-        one remains.
+        In other respects, this works like `campaign`. If the session has already won with
+        `campaign`, releasing the hold does not end that leadership.
         """
         encoded = ops.text_bytes(value)
 

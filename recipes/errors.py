@@ -1,4 +1,4 @@
-"""The exceptions of recipes, besides those of the client. Each says that nothing was done."""
+"""Exceptions raised by recipes. Each means that the operation had no effect."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -67,9 +67,9 @@ class StorageUnavailable(Unavailable):
 
 
 class StorageMisconfigured(StorageUnavailable):
-    """The storage denies access, lacks the bucket, or refuses its options; waiting will not help.
+    """The storage denied access, has no such bucket, or rejected its options.
 
-    Nothing was enqueued or published; the attempt of a job fails.
+    Retrying will not help. Nothing was enqueued or published. Inside a job, the attempt fails.
     """
 
 

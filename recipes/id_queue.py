@@ -1,4 +1,4 @@
-"""ID queue: a queue whose items have names of your own, each at most once in the queue.
+"""ID queue: a queue in which each item has a unique name that you choose.
 
 Guarantee: as for `coord.recipes.queue`, in order of arrival. An item whose name is already in the
 queue (waiting, held or dead) is refused. With `replace`, its body instead replaces that of the

@@ -1,12 +1,12 @@
 """Leader latch: takes part in an election while the program runs, and reports each change.
 
 Guarantee: as for `coord.recipes.election`, at most one latch of a prefix leads, in order of
-arrival. After a lost session, an outage or a withdrawn permission, it takes part again under a
-new session. `leadership` becomes None as soon as this process can know that it no longer leads.
+arrival. After a lost session, an outage or a revoked permission, it takes part again under a new
+session. `leadership` becomes None as soon as this process detects that it is no longer the leader.
 
 What breaks it: acting on a callback, or on a `leadership` read earlier, without `guard()` or token.
 Callbacks run on the event loop, so they must not block. After an exception from `on_leading`, the
-latch gives way to the next in line.
+latch resigns, and the next candidate takes over.
 
 Cost: as for an election, with one session and one watch for each latch. Not for: leading only once;
 use `Election.campaign`.
@@ -88,13 +88,13 @@ class Latch(View):
 
     @property
     def leadership(self) -> Leadership | None:
-        """The leadership, if this latch leads as far as this process can know, else None."""
+        """The current leadership, or None if this latch is not known to be the leader."""
         self._notice_fork()
         leadership = self._leadership
         return None if leadership is None or leadership.has_ended() else leadership
 
     async def wait(self) -> Leadership:
-        """Wait until this latch leads.
+        """Wait until this latch is the leader.
 
         Raises:
             Misuse: the latch was not entered, or is closed.

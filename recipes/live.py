@@ -1,8 +1,8 @@
-"""Live: a mirror that is kept up to date in the background, for code that reads it when needed.
+"""Live: a local copy of keys that is updated in the background.
 
-Guarantee: as for `Mirror`. In addition, it continues after an outage, an error of its callback and,
-with a blocking client, a fork. It is current, or `error` is set and a warning was logged. `until`
-misses no state that lasts.
+Guarantee: the same as for `Mirror`. It also survives outages, exceptions from its callback and,
+with a blocking client, forks. If the copy is out of date, `error` is set and a warning is logged.
+`until` can miss a brief state, but never one that persists.
 
 What breaks it: treating the copy as current while `error` is set.
 

@@ -5,11 +5,11 @@ take their locks in the order of the names, so they cannot deadlock each other. 
 all `guards()` is refused once any of the holds has ended.
 
 What breaks it: taking a single lock while a multi-lock of the same session is waiting. This can
-cause a deadlock that nobody detects. Also acting without guards, as with any lock.
+cause a deadlock that is not detected. As with any lock, writing without the guards is also unsafe.
 
 Cost: one round trip for each lock, and one to release it. It waits at the first lock that is not
-free, and holds those before it meanwhile. Not for: many locks for a single change of keys; a
-transaction or `transact` holds nothing while it waits.
+free, and keeps the locks that it has already acquired. Not for: many locks for a single change of
+keys; a transaction or `transact` holds nothing while it waits.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ class MultiLock:
         """Wait until all locks are held. If cancelled, none is held.
 
         Raises:
-            StillHeld: others held one for `timeout`; none is held.
+            StillHeld: a lock did not become free within `timeout`; no locks are held.
             Unavailable: no member answered for `timeout`; none is held.
             SessionLost: the session ended; none is held.
         """

@@ -1,7 +1,7 @@
-"""The objects behind a URL of fsspec, for the blob store.
+"""Accesses an object store through fsspec, for the blob store.
 
-An error is never an empty answer. So nothing here uses `find`, `exists` or `rm` of fsspec, which
-pass over errors. Only FileNotFoundError means that something is not there.
+An error must never look like an empty result. This module therefore avoids fsspec's `find`,
+`exists` and `rm`, which ignore errors. Only FileNotFoundError means that an object does not exist.
 """
 
 import os
@@ -23,7 +23,10 @@ class ObjectStore:
         try:
             self._open_system()
         except (ImportError, ValueError) as error:
-            detail = f"{url}: {error}; URLs need fsspec, and s3:// the extra `s3`: pip install s3fs"
+            detail = (
+                f"{url}: {error}; URLs need fsspec, and s3:// needs the extra `s3`: pip install "
+                "s3fs"
+            )
             raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
 
     def _open_system(self) -> None:

@@ -5,8 +5,9 @@ under its lease, before it starts the work, and deletes the key after the work h
 items and members no longer change, each item is held by one member, and no member has more than an
 even share, rounded up. Items that do not move are never interrupted.
 
-What breaks it: a member that was paused for longer than its time to live does not know yet that
-others have its items. What its work writes must include `Share.guard()`, so that it is refused.
+What breaks it: a member that was paused for longer than its time to live does not know yet that its
+items were reassigned. Include `Share.guard()` in every write, so that such late writes are
+rejected.
 
 Cost: a transaction to take an item, and one to give it up. Each member follows all keys with one
 watch, and computes the division itself after each change of items or members. There is no leader.

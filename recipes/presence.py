@@ -1,13 +1,14 @@
 """Presence: a key that exists while its owner lives, and is created again after a loss.
 
-Guarantee: while the owner lives and reaches the cluster, the key exists under a renewed lease. If
-the lease is lost, the key is written again under a new one; if the key is deleted, under the same.
-When the owner stops, the key is deleted at once; when it dies, within the time to live. With
-`exclusive`, the key never has two owners: a later one waits until the key is free.
+Guarantee: the key exists under a renewed lease while its owner is running and can reach the
+cluster. If the lease is lost, the key is written again under a new lease. If the key is deleted, it
+is written again under the same lease. The key is deleted immediately when the owner stops, and
+within the time to live if the owner dies. With `exclusive`, a second owner waits until the key is
+free.
 
-What breaks it: the key of an owner that is paused, or whose event loop is blocked, for longer than
-the time to live is missing until the owner continues. Without `exclusive`, the last owner to write
-has the key. An owner that may not read its key does not notice a deletion.
+What breaks it: if the owner is paused or its event loop is blocked for longer than the time to
+live, the key is missing until the owner continues. Without `exclusive`, the last writer owns the
+key. An owner without permission to read its key does not notice a deletion.
 
 Cost: a lease, a put and a watch at the start, and a renewal every third of the time to live.
 """

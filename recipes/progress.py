@@ -1,12 +1,12 @@
 """Progress of tasks, stored under a lease, so that it disappears with its reporter.
 
-Guarantee: a board shows only reports of sessions that live, or that died less than their time to
-live ago. The last report of a task arrives, or the reporter's `error` and the log say why not.
-Earlier ones may be skipped in favour of a newer one, so frequent reports are cheap: each reporter
-has one put in flight.
+Guarantee: a board shows only reports from live sessions. If a reporter dies, its reports disappear
+within the time to live. The last report of a task is always stored, or else the reporter sets
+`error` and logs the reason. Earlier reports may be skipped in favour of a newer one, so frequent
+reports are cheap: each reporter has one put in flight.
 
-What breaks it: nothing is kept. Data that must outlive the reporter belongs in a key without a
-lease.
+What breaks it: reports are not permanent. Data that must outlive the reporter belongs in a key
+without a lease.
 
 Cost: one put for all reports made while the last one was in flight. A board costs one read and one
 watch.

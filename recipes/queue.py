@@ -2,8 +2,8 @@
 
 Guarantee: `put` keeps the strict order of arrival. `take` moves the first items to the consumer,
 under its session's lease, in a single operation. When the session ends, they return to their old
-places in the queue. `complete` is one transaction guarded by the claim's token, so exactly one of
-all consumers that ever held an item completes it. Delivery is at least once.
+places in the queue. `complete` is one transaction guarded by the claim's token, so only one
+consumer can complete an item, even if several have held it. Delivery is at least once.
 
 What breaks it: effects outside the store before `complete`, because they may happen again. With
 more than one consumer, or after an item has returned, items are not processed in strict order.
@@ -177,7 +177,7 @@ class Queue:
 
     @property
     def idle(self) -> bytes:
-        """The prefix of the line of idle consumers."""
+        """The prefix of the wait queue of idle consumers."""
         return self.prefix + b"idle/"
 
     def tries(self, item: str) -> bytes:

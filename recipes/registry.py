@@ -1,13 +1,13 @@
-"""Registry: the living instances of services, with their addresses and properties.
+"""Registry: the live instances of services, with their addresses and properties.
 
-Guarantee: an instance is listed while it lives and reaches the cluster. It is registered under a
-renewed lease, and again if that is lost or the entry is deleted. It is removed at once when it
-stops properly, and within its time to live after a crash. Addresses to which nobody could connect
-are refused. `follow` shows each change as it happens, across outages. A lookup sees every
-registration that was acknowledged before it.
+Guarantee: an instance is listed while it is running and can reach the cluster. It is registered
+under a renewed lease, and registers again if the lease is lost or the entry is deleted. It is
+removed immediately when it stops cleanly, and within its time to live after a crash. Addresses to
+which nobody could connect are refused. `follow` shows each change as it happens, across outages. A
+lookup sees every registration that was acknowledged before it.
 
 What breaks it: an instance can die right after a lookup, so expect connections to be refused. Two
-processes with the same address are one instance: the last to register has it.
+processes with the same address are one instance: the later registration replaces the earlier one.
 
 Cost: a lease, a put and a watch to register, one read to look up, a read and a watch to follow.
 """
@@ -77,7 +77,7 @@ class Registry:
         return Presence(self._client, key, value, ttl_ms=ttl_ms)
 
     async def lookup(self, service: str) -> tuple[Instance, ...]:
-        """Return the live instances, by address."""
+        """Return the live instances, sorted by address."""
         found, _ = await read_all(self._client, self._service(service), prefix=True)
         return _instances(found)
 
@@ -109,7 +109,7 @@ class Registry:
 
 
 class Instances(View):
-    """The living instances of one service, kept up to date. Created by `Registry.follow`."""
+    """The live instances of one service, kept up to date. Created by `Registry.follow`."""
 
     def __init__(self, client: KeyStore, prefix: bytes) -> None:
         self._listing: Listing[Instance] = Listing(decode)
@@ -118,7 +118,7 @@ class Instances(View):
 
     @property
     def living(self) -> tuple[Instance, ...]:
-        """The instances at `revision`, by address."""
+        """The live instances at `revision`, sorted by address."""
         self._notice_fork()
         return self._listing.items
 
@@ -128,7 +128,10 @@ class Instances(View):
         return self
 
     async def change(self) -> tuple[Instance, ...]:
-        """Wait until the list differs from the last result, or at first from that on entering."""
+        """Wait until the list differs from the result of the previous call.
+
+        The first call compares with the list at the start of the `async with` block.
+        """
         await self.until(lambda: self.living != self._reported)
         self._reported = self.living
         return self.living

@@ -1,16 +1,17 @@
 """Semaphore: at most N permits are held at the same time, in order of arrival.
 
-Guarantee: at any revision, the first N places in line have the permits, and the others wait. A
-permit is returned when it is released or its session ends. Whoever finds the line empty stores its
-N, and while it is not empty, users with another number are refused. `Hold.guard()` makes the writes
-of a former holder fail.
+Guarantee: at any revision, the first N entries in the wait queue hold the permits, and the others
+wait. A permit is returned when it is released or its session ends. The first client stores its
+limit N. Clients with a different limit are rejected until there are no holders or waiters.
+`Hold.guard()` makes the writes of a former holder fail.
 
 What breaks it: acting without the guard after a pause longer than the session's time to live. Each
 `acquire` takes a permit of its own, even under the same session.
 
 Cost: one round trip for a free permit, one more at the first use of an object, and one to release.
-The first in line watches the holders, everybody else only the place ahead. So a release wakes two
-waiters, however many there are. Not for: N = 1, for which a lock is cheaper; limits on a rate.
+The first waiter watches the holders, and every other waiter watches only its predecessor. So a
+release wakes two waiters, however many there are. Not for: N = 1, for which a lock is cheaper; rate
+limits.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Sharded queue: several queues side by side, whose consumers also help each other.
+"""Sharded queue: a queue split into shards, with work stealing between consumers.
 
 Guarantee: as for `coord.recipes.queue`, with order of arrival within a shard. `put` uses the shards
 in turn, or the shard determined by a `key`, so that items with the same key stay in order. A

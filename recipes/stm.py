@@ -1,14 +1,15 @@
 """Software transactional memory: a function reads and writes keys as if it ran alone.
 
-Guarantee: what the function has read and written is committed only if the condition of its
-`Isolation` holds. Otherwise, the function runs again.
+Guarantee: the function's writes are committed only if the condition of its `Isolation` level holds.
+Otherwise, the function runs again.
 
-What breaks it: side effects of the function outside the transaction, since they are repeated.
-Waiting for people inside it: the longer it takes, the likelier it runs again. After `MaybeDone`, it
-may have been committed, once. There are no range reads, so a new key under a prefix is not noticed.
+What breaks it: side effects outside the transaction are repeated on each run. The longer the
+function takes, the more likely it has to run again, so do not wait for user input in it. After
+`MaybeDone`, the transaction may have been committed, but at most once. There are no range reads, so
+a new key under a prefix is not detected.
 
-Cost: a round trip for each key read, and one to commit. If the function runs again, the refusal
-already contains the keys it read last time. A function that only reads from one revision has
+Cost: a round trip for each key read, and one to commit. A failed commit returns the keys that were
+read, so the next run need not fetch them again. A function that only reads from one revision has
 nothing to commit. Not for: what a single transaction with compares can express; keys that are
 written all the time.
 """

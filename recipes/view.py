@@ -1,13 +1,14 @@
-"""View: the one mechanism under every local copy that is kept up to date in the background.
+"""View: the base class of all local copies that are updated in the background.
 
-The invariant: a view is current, or its `error` says why not and the log has said so. Nothing but
-the end of its client stops it: no outage, no value, no callback and no fork. Following the keys is
-its first duty; a kind of view may add others, which run on the same loop
+The invariant: either a view is up to date, or its `error` is set and has been logged. A view
+survives outages, invalid values, failing callbacks and forks, and stops when its client is closed.
+Its main background task follows the keys. Subclasses can add tasks, which run on the same loop
 (`parts/background_loop.py`).
 
-In a forked child, every view of a blocking client follows again at once. It stands for election
-there only from its first use, because most children, such as those of a pool, must never lead. A
-fork of a build's computation is a part of it: its views wait for their first use, and never stand.
+In a forked child, the views of a blocking client resume immediately. They join an election only
+when they are first used there, because most children, such as pool processes, must never become the
+leader. A process forked by a build's computation counts as part of that computation. Its views
+resume only when first used, and never join an election.
 """
 
 import asyncio

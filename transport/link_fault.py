@@ -6,6 +6,10 @@ from collections.abc import Callable
 from coord.old_names.renamed import add_old_names
 from coord.transport.zmtp_connection import ConnectionEnded
 
+# The operating system accepted the connection, but the process did not respond. Diagnostics look
+# for this constant in a client's error.
+ACCEPTED_ONLY = "connected, but no answer"
+
 
 class LinkFault:
     """The latest reason. A name can have several addresses with different errors."""

@@ -30,7 +30,7 @@ _TLS_BEGINS = (21, 22)  # an alert, a handshake
 _ONLY_TLS = "this port requires TLS: use tls:// instead of tcp://"
 _NO_TLS_THERE = "that port does not use TLS: use tcp:// instead of tls://"
 _NOT_FOR_MEMBERS = "the certificate lacks the extended key usage serverAuth, which members need"
-_NO_MEMBER_THERE = "its certificate is for a web page or a gateway, not for a member"
+_NO_MEMBER_THERE = "its certificate is for a console or a gateway, not for a member"
 
 
 class Incomplete(BlockingIOError):

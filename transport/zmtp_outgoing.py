@@ -11,7 +11,7 @@ from typing import Any
 
 from coord.old_names.renamed import add_old_names
 from coord.transport.addresses import Address, begin_to_connect, local_target, parse, reason_of
-from coord.transport.link_fault import LinkFault
+from coord.transport.link_fault import ACCEPTED_ONLY, LinkFault
 from coord.transport.settings import LinkSettings
 from coord.transport.tcp_counts import TcpCounts
 from coord.transport.tls import SCRATCH_BYTES, TlsStream
@@ -400,7 +400,7 @@ class Outgoing:
 
 def _unanswered(connection: Connection, waited_ms: float) -> str:
     # The other system accepts connections also for a process that is frozen or has too many.
-    what = "connected, but no answer" if connection.has_sent else "no answer"
+    what = ACCEPTED_ONLY if connection.has_sent else "no answer"
     return f"{what} within {waited_ms:.0f} ms"
 
 

@@ -183,7 +183,9 @@ class Decoder:
             raise ZmtpError("did not send READY first")
         start, end = _extent(data, 0)
         if end - start > _COMMAND_BYTES_MAX:
-            raise ZmtpError(f"sent a command of {end - start} bytes; at most {_COMMAND_BYTES_MAX}")
+            raise ZmtpError(
+                f"sent a command of {end - start} bytes; the maximum is {_COMMAND_BYTES_MAX}"
+            )
         if len(data) < end:
             return data
         socket_type = _socket_type(data[start:end])
@@ -241,8 +243,8 @@ class Decoder:
         self._total_bytes += size_bytes
         if self._total_bytes > self._cut_bytes:
             raise ZmtpError(
-                f"sent a message of {self._total_bytes} bytes or more; "
-                f"at most {self._message_bytes_max}"
+                f"sent a message of {self._total_bytes} bytes or more; the maximum is "
+                f"{self._message_bytes_max}"
             )
         if not flags & _MORE:
             found.append(SkippedMessage(self._total_bytes, self._parts))

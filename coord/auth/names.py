@@ -25,7 +25,7 @@ def normal_name(what: str, name: object) -> str:
     if not normal:
         raise error_from(ErrorCode.INVALID_OPTION, f"{what} name is empty")
     if len(normal) > limits.USER_NAME_MAX:
-        detail = f"{what} name of {len(normal)} characters; {limits.USER_NAME_MAX} are allowed"
+        detail = f"{what} name has {len(normal)} characters; the maximum is {limits.USER_NAME_MAX}"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     if any(unicodedata.category(each) in _UNSEEN for each in normal):
         detail = f"{what} name {normal!r}: control characters are not allowed"

@@ -2,7 +2,7 @@
 
 Requests without a rule are allowed only for root.
 
-A rule returns the missing permission as text, such as "read of 'app/x'", or an empty text. The
+A rule returns the missing permission, such as "read access to 'app/x'", or an empty string. The
 check applies to the request as it would be executed: see places.narrowed.
 """
 
@@ -149,7 +149,7 @@ def _lease(rights: Rights, lease: int, keys_of: KeysOf) -> str:
     for key in keys_of(lease):
         if lacking := _write(rights, key):
             if _read(rights, key, b""):  # the request did not name it, so the refusal must not
-                return "write of all keys of the lease"
+                return "write access to all keys of the lease"
             return f"{lacking}, which is attached to the same lease"
     return ""
 
@@ -162,7 +162,7 @@ def _time_to_live(rights: Rights, op: LeaseTimeToLive, keys_of: KeysOf) -> str:
     if op.keys and not rights.is_root:
         for key in keys_of(op.lease):
             if _read(rights, key, b""):
-                return "read of all keys of the lease"
+                return "read access to all keys of the lease"
     return _anything(rights, op, keys_of)
 
 
@@ -171,7 +171,7 @@ def _anything(rights: Rights, _op: object, _keys_of: KeysOf) -> str:
 
 
 def _all_keys(rights: Rights, _op: object, _keys_of: KeysOf) -> str:
-    return "" if rights.may_read(b"", SYSTEM) else "read of all keys"
+    return "" if rights.may_read(b"", SYSTEM) else "read access to all keys"
 
 
 def _root(rights: Rights, op: object, _keys_of: KeysOf) -> str:
@@ -254,12 +254,12 @@ def _end(prefix: bytes) -> bytes:
 
 def _lacks(verb: str, key: bytes, range_end: bytes = b"") -> str:
     if is_system(key):
-        return f"the role root, for {verb} of users and roles"
+        return f"the role root, to {verb} users and roles"
     if not range_end:
-        return f"{verb} of {_shown(key)}"
+        return f"{verb} access to {_shown(key)}"
     if range_end == _end(key):
-        return f"{verb} of what begins with {_shown(key)}"
-    return f"{verb} of all from {_shown(key)} to {_shown(range_end)}"
+        return f"{verb} access to the prefix {_shown(key)}"
+    return f"{verb} access to the range from {_shown(key)} to {_shown(range_end)}"
 
 
 def _shown(key: bytes) -> str:

@@ -292,5 +292,8 @@ class Broker:
         await self._client.put(self._keys.users(queue) + consumer.connection, lease=consumer.lease)
 
     def _report_lost(self) -> None:
-        why = "the lease of this connection has ended, and its messages returned to their queues"
+        why = (
+            "the lease of this connection has ended, so its unacknowledged messages have "
+            "returned to their queues"
+        )
         self._fail(error_from(ErrorCode.LEASE_NOT_FOUND, why))

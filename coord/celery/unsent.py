@@ -82,7 +82,11 @@ class UnsentMessages:
                 for (key, reference), portion in zip(stored.items(), portions, strict=True):
                     await self._send(key, reference, portion)
             except CoordError as error:
-                log.warning("some tasks are stored, and a worker will send them later: %s", error)
+                log.warning(
+                    "some tasks could not be sent now; they are stored, and a worker will send "
+                    "them later: %s",
+                    error,
+                )
         return reply
 
     async def take_over(self, session: KeptLease) -> None:

@@ -53,7 +53,7 @@ def read_certificate(pem: bytes) -> Certificate:
             ends=found.not_valid_after_utc,
         )
     except ValueError:
-        raise Misuse("no certificate in PEM form", ErrorCode.INVALID_OPTION) from None
+        raise Misuse("no certificate in PEM format", ErrorCode.INVALID_OPTION) from None
 
 
 def fingerprint(pem: bytes) -> str:

@@ -89,11 +89,11 @@ class PortTls:
             given, missing = ("cert-file", "key-file")[:: 1 if self.cert_file else -1]
             yield f"{prefix}{given} is given without {prefix}{missing}; both are required"
         elif self.trusted_ca_file and not self.cert_file:
-            yield f"{prefix}trusted-ca-file needs {needs}, too"
+            yield f"{prefix}trusted-ca-file also needs {needs}"
         elif self.cert_file and (fault := _file_fault(self.files())):
             yield fault
         if self.client_cert_auth and not self.trusted_ca_file:
-            yield f"{prefix}client-cert-auth needs {prefix}trusted-ca-file, too"
+            yield f"{prefix}client-cert-auth also needs {prefix}trusted-ca-file"
         if self.allow_plain and not self.is_on:
             yield f"{prefix}allow-plain is for a port with TLS; give {needs}, or {prefix}auto-tls"
         if not self.is_on and not self.key_file:

@@ -2,8 +2,8 @@
 
 main, commands, exits          the command `coord`, its table of subcommands, and exit codes
 jobs/, dev, celery             the commands for jobs, workers, schedules and pipelines
-keys/, recipes/                those for keys and leases; for locks, elections and queues
-nodes/, members/               run and inspect members; change who is a member
+keys/, recipes/                keys and leases; locks, elections and item queues
+nodes/, members/               run and inspect members; add and remove them
 servers/, backups/             prepare a machine for production; save and restore its data
 security/                      users, roles, tokens and certificates
 load/, demo/, version          `coord bench`, `coord demo` and `coord version`
@@ -12,7 +12,7 @@ embedded_warning               warns when a command changes the embedded store
 arguments, moments             parameter types for keys, leases and times
 settings, settings_file        options from the environment and from a file
 output, rich_console           plain lines, JSON and tables
-option_help, etcdctl_aliases   help that leads with the usual options; etcdctl's names
+option_help, etcdctl_aliases   lists common options first; etcdctl's command names
 """
 
 from coord.cli.main import main

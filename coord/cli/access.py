@@ -187,7 +187,9 @@ def _log_in(endpoints: str | None, as_user: str | None, password_file: str | Non
     user, is_given = known.user, password or known.password or known.password_file or known.token
     if as_user and ":" in as_user and not is_given and _is_typed("as_user"):
         # It is probably etcdctl's NAME:PASSWORD, which a prompt or an error would print.
-        _refuse_secret(f"--user takes only the name (one with a colon needs {_WITH_COLON})")
+        _refuse_secret(
+            f"--user takes only the name (a name that contains a colon needs {_WITH_COLON})"
+        )
     if user and not is_given and _is_at_terminal() and endpoints_from(endpoints, os.environ):
         password = click.prompt(f"Password of {user}", hide_input=True, err=True)
     if password_file and (file := lasting_path(password_file)):

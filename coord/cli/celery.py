@@ -11,7 +11,7 @@ from coord.cli.recipes.connection import with_aio_client
 from coord.recipes.parts.interfaces import SessionStore
 
 _space = click.option(
-    "--space", help="Only this space: the name after the address in the URL. Default: all."
+    "--space", help="Show only this space (the path in the broker URL). Default: all."
 )
 
 
@@ -48,9 +48,7 @@ async def queues(client: SessionStore, form: Format, space: str | None) -> None:
 
 @celery.command(name="tasks")
 @click.argument("queue", default="celery")
-@click.option(
-    "--space", default="", help="The space: the name after the address in the URL. Default: none."
-)
+@click.option("--space", default="", help="The space (the path in the broker URL). Default: none.")
 @click.option(
     "--limit",
     type=click.IntRange(1, 10_000),

@@ -14,7 +14,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
         "console": ("jobs.console:console", "Serve the web console."),
         "doctor": ("jobs.health.doctor:doctor", "Find problems and suggest fixes."),
     },
-    "More for jobs": {
+    "Advanced job features": {
         "pipeline": (
             "jobs.pipelines.pipeline:pipeline",
             "Run stages of jobs that wait for each other.",
@@ -28,26 +28,26 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
         "quota": ("jobs.queues.quota:quota", "Limit how many jobs a queue or a space holds."),
         "apply": (
             "jobs.declarations.apply:apply",
-            "Set schedules, gates, limits and quotas as declared.",
+            "Apply declared schedules, gates, limits and quotas.",
         ),
         "diff": ("jobs.declarations.apply:diff", "Show what `apply` would change."),
         "export": (
             "jobs.declarations.apply:export",
-            "Write schedules, gates, limits and quotas for `apply`.",
+            "Export schedules, gates, limits and quotas.",
         ),
         "subscription": (
             "jobs.declarations.subscription:subscription",
             "List and remove event handlers.",
         ),
-        "outbox": ("jobs.outbox:outbox", "Enqueue the jobs that a database has committed."),
+        "outbox": ("jobs.outbox:outbox", "Enqueue jobs from a database's outbox table."),
         "celery": ("celery:celery", "Show the queues and tasks of Celery applications."),
     },
-    "See what happens": {
+    "Monitor and diagnose": {
         "acknowledge": ("jobs.health.acknowledge:acknowledge", "Mark a problem as known."),
         "activity": ("jobs.health.activity:activity", "List who has changed what."),
         "top": ("jobs.health.top:top", "Follow members, queues and workers in the terminal."),
         "status": ("nodes.status:status", "Show the state of every member."),
-        "health": ("nodes.health:health", "Check whether members can serve, for probes."),
+        "health": ("nodes.health:health", "Check the health of members, for probes."),
         "bench": ("load.bench:bench", "Measure a cluster under load."),
         "version": ("version:version", "Print the installed version."),
     },
@@ -89,7 +89,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
     },
     "Coordinate programs": {
         "lock": ("recipes.lock:lock", "Hold a lock while a command runs."),
-        "elect": ("recipes.elect:elect", "Run a command as the leader, or show who leads."),
+        "elect": ("recipes.elect:elect", "Run a command as the leader, or show the leader."),
         "items": ("recipes.items:items", "Put and take the items of a plain queue."),
         "config": (
             "recipes.config:config",

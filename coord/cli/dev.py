@@ -29,10 +29,12 @@ _OF_WORKER = ("app", "include", "slots", "log_level")
 )
 @click.option("--no-console", is_flag=True, help="Run only the worker.")
 def dev(listen: str | None, no_console: bool, **given: Any) -> int:
-    """Run a worker for all queues and the console, on the embedded store, until Ctrl-C.
+    """Run a worker and the console for development.
 
-    The worker imports the application again when a Python file in this folder changes. At the end,
-    the store is stopped too, unless it was running before. Its data are kept.
+    The worker serves all queues and uses the embedded store. Press Ctrl-C to stop.
+
+    The worker reloads the application when a Python file in this folder changes. On exit, the
+    embedded store is stopped too, unless it was already running. Its data is kept.
 
     \b
     Example:
@@ -73,8 +75,9 @@ def dev(listen: str | None, no_console: bool, **given: Any) -> int:
 def _refuse_cluster(endpoints: str | None, app: str) -> None:
     if endpoints is not None:
         raise click.UsageError(
-            f"coord dev is for the embedded store, but {app} or {ENDPOINTS_VARIABLE} names "
-            f"{endpoints}; for that, run: coord worker start -A {app} -Q '*' --reload"
+            f"coord dev only works with the embedded store, but {app} or {ENDPOINTS_VARIABLE} "
+            f"specifies {endpoints}; to use that cluster, run: coord worker start -A {app} -Q '*' "
+            "--reload"
         )
 
 
@@ -82,7 +85,7 @@ def _has_console() -> bool:
     try:
         check_installed()
     except Misuse as error:
-        click.echo(f"coord: {error}; going on without it", err=True)
+        click.echo(f"coord: {error}; continuing without the console", err=True)
         return False
     return True
 

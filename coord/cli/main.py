@@ -31,13 +31,13 @@ EXTENSIONS = "coord.commands"
 _HINTS: dict[tuple[str | None, str], str] = {
     (command, option): hint
     for commands, options, hint in (
-        ("coord", "-A --app", "options follow the command: coord worker start -A shop"),
+        ("coord", "-A --app", "put options after the command: coord worker start -A shop"),
         ("worker", "-A --app -Q --queues -c", "write coord worker start -A shop"),
         ("start dev", "--concurrency --workers -w --threads", "write -c or --slots"),
         ("start dev", "--loglevel -l", "write --log-level"),
         ("start dev", "--queue -q", "write -Q or --queues"),
         ("start", "--burst", "write --until-empty"),
-        ("start", "--beat -B --with-scheduler", "every worker runs schedules; leave it out"),
+        ("start", "--beat -B --with-scheduler", "omit it, because every worker runs schedules"),
     )
     for command in commands.split()
     for option in options.split()
@@ -174,7 +174,7 @@ def _complain(message: str) -> None:
 @click.command(cls=CommandLine, name="coord", epilog=HELP)
 @click.version_option(VERSION, prog_name="coord")
 def main() -> None:
-    """Run background jobs, and the cluster that keeps them.
+    """Run background jobs, and the cluster that stores them.
 
     With an App in shop.py, start a worker and the console, and send a job from another terminal:
 

@@ -20,12 +20,12 @@ def moment(text: str, option: str) -> datetime:
         found = datetime.fromisoformat(text)
     except ValueError:
         raise click.UsageError(
-            f"{option} {text!r}: write 2026-12-31T23:00 or with +01:00"
+            f"{option} {text!r}: expected a time such as 2026-12-31T23:00 or 2026-12-31T23:00+01:00"
         ) from None
     try:
         return found if found.tzinfo else found.astimezone()
     except (OverflowError, ValueError):
-        raise click.UsageError(f"{option} {text!r}: too far from now") from None
+        raise click.UsageError(f"{option} {text!r}: too far in the past or future") from None
 
 
 def past_moment(given: str, option: str) -> datetime:
@@ -38,7 +38,7 @@ def past_moment(given: str, option: str) -> datetime:
     typed = datetime.fromisoformat(text)
     if typed.tzinfo is None and (other := typed.replace(fold=1).astimezone()) != found:
         raise click.UsageError(
-            f"{option} {given!r}: the clocks change then; write {found.isoformat()} or "
-            f"{other.isoformat()}"
+            f"{option} {given!r}: this local time is ambiguous because the clocks change; write "
+            f"{found.isoformat()} or {other.isoformat()}"
         )
     return found

@@ -56,7 +56,7 @@ def print_json(value: object) -> None:
 def warn_cut(is_cut: bool, limit: int, what: str, advice: str = "raise --limit") -> None:
     """Say on stderr that a list has left something out, if it has."""
     if is_cut:
-        click.echo(f"coord: there are more than these {limit} {what}; {advice}", err=True)
+        click.echo(f"coord: showing only {limit} {what}, but there are more; {advice}", err=True)
 
 
 def print_table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> None:

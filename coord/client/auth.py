@@ -95,7 +95,7 @@ class Transactions(Protocol):
 
 @attrs.frozen
 class AuthStatus:
-    """Whether requests need a log-in, and the revision of the last change of users and roles."""
+    """Whether login is required, and the revision of the last change to users and roles."""
 
     enabled: bool
     revision: int
@@ -111,7 +111,11 @@ class UserInfo:
 
 @attrs.frozen
 class RoleInfo:
-    """A role and its permissions; `root` permits everything. A ready-made one has a recipe."""
+    """A role and its permissions.
+
+    The role `root` permits everything. For a built-in role, `recipe` records how its permissions
+    were generated.
+    """
 
     name: str
     permissions: tuple[Permission, ...]
@@ -141,18 +145,19 @@ class _Seen:
 
 
 class Auth:
-    """Users and roles of a cluster; reached as `client.auth`.
+    """Manages the users and roles of a cluster. Available as `client.auth`.
 
-    Names of users and roles have 1 to 128 characters; there are up to 10,000 of both together.
-    While log-ins are on, changes and lists need the role root; everybody may see their own user.
-    Changes take effect at once, also on open connections and watches.
+    User and role names have 1 to 128 characters. A cluster can have up to 10,000 users and roles in
+    total. While authentication is enabled, you need the role root to change or list them, but every
+    user can read their own record. Changes take effect immediately, including on open connections
+    and watches.
 
-    Every change raises
+    Any change can raise:
 
-    * Refused: USER_NOT_FOUND, ROLE_NOT_FOUND and their like; PERMISSION_DENIED without the role
+    * Refused: USER_NOT_FOUND, ROLE_NOT_FOUND and similar codes; PERMISSION_DENIED without the role
       root,
     * Misuse: an invalid name,
-    * MaybeDone, if the answer was lost: check before repeating.
+    * MaybeDone, if the answer was lost: check before you retry.
     """
 
     def __init__(self, client: Transactions, prove: Callable[[], Awaitable[str]]) -> None:
@@ -188,10 +193,13 @@ class Auth:
         await self._change([*_COUNTS, Range(user_key(name)), *map(_role_read, given)], added)
 
     async def set_password(self, name: str, password: str | None) -> None:
-        """Change a password; None allows only certificates. Existing log-ins end.
+        """Change a user's password, and log the user out.
+
+        With None, the user can log in only with a certificate.
 
         Raises:
-            Refused: USER_NOT_FOUND; LOCK_OUT for root without a password while log-ins are on.
+            Refused: USER_NOT_FOUND; LOCK_OUT if you remove root's password while authentication is
+                enabled.
         """
         name = normal_name("user", name)
         edits = await _password_edits(name, password)
@@ -207,10 +215,10 @@ class Auth:
         await self._change([Range(user_key(name))], changed)
 
     async def remove_user(self, name: str) -> None:
-        """Delete a user and end its log-ins.
+        """Delete a user and log it out.
 
         Raises:
-            Refused: USER_NOT_FOUND; LOCK_OUT for root while log-ins are on.
+            Refused: USER_NOT_FOUND; LOCK_OUT for root while authentication is enabled.
         """
         name = normal_name("user", name)
 
@@ -245,7 +253,8 @@ class Auth:
         """Revoke a role from a user.
 
         Raises:
-            Refused: USER_NOT_FOUND, ROLE_NOT_GRANTED; LOCK_OUT for root's while log-ins are on.
+            Refused: USER_NOT_FOUND, ROLE_NOT_GRANTED; LOCK_OUT if you revoke the role root from the
+                user root while authentication is enabled.
         """
         user, role = normal_name("user", user), normal_name("role", role)
 
@@ -263,7 +272,7 @@ class Auth:
         await self._change([Range(user_key(user))], revoked)
 
     async def users(self) -> tuple[UserInfo, ...]:
-        """Return all users, by name."""
+        """Return all users, sorted by name."""
         (reply,) = await self._read([ops.get(USERS, prefix=True)])
         return tuple(
             UserInfo(kv.key.removeprefix(USERS).decode(), users.decode(kv.value).roles)
@@ -271,7 +280,10 @@ class Auth:
         )
 
     async def user(self, name: str) -> UserInfo:
-        """Return one user. Refused: USER_NOT_FOUND."""
+        """Return one user.
+
+        Raises Refused (USER_NOT_FOUND) if the user does not exist.
+        """
         name = normal_name("user", name)
         reply = await self._client.get(user_key(name))
         return UserInfo(name, _user(name, reply.kvs[0] if reply.kvs else None).roles)
@@ -304,7 +316,7 @@ class Auth:
         return token.text
 
     async def revoke_token(self, name: str) -> None:
-        """Delete a named token, and end the log-ins that were made with it.
+        """Delete a named token, and log out the clients that use it.
 
         Raises:
             Refused: there is no token of this name.
@@ -319,7 +331,7 @@ class Auth:
         await self._change([Range(token_key(name))], revoked)
 
     async def tokens(self) -> tuple[TokenInfo, ...]:
-        """Return all named tokens by name, without their secrets."""
+        """Return all named tokens sorted by name, without their secrets."""
         stored, owners = await self._read([ops.get(at, prefix=True) for at in (TOKENS, USERS)])
         editions = {kv.key: users.decode(kv.value).edition for kv in owners.kvs}
         found = {kv.key.removeprefix(TOKENS): named_tokens.decode(kv.value) for kv in stored.kvs}
@@ -344,7 +356,7 @@ class Auth:
             name: 1 to 128 characters.
             permissions: initial permissions; see `permission`.
             replace: if the role exists, give it exactly these permissions; its users keep it.
-            recipe: what the permissions were made from, for `coord role renew`.
+            recipe: how the permissions were generated; used by `coord role renew`.
 
         Raises:
             Refused: ROLE_EXISTS.
@@ -386,7 +398,7 @@ class Auth:
         last.
 
         Raises:
-            Refused: ROLE_NOT_FOUND; LOCK_OUT for root while log-ins are on.
+            Refused: ROLE_NOT_FOUND; LOCK_OUT for root while authentication is enabled.
         """
         name = normal_name("role", name)
         left = True
@@ -425,11 +437,11 @@ class Auth:
             role: its name.
             access: "read", "write" or "readwrite".
             key: the key, or the start of the range; see `coord.aio.Client.get`.
-            range_end: as there.
-            prefix: as there.
-            from_key: as there.
+            range_end: as in `get`.
+            prefix: as in `get`.
+            from_key: as in `get`.
             pattern: allow only requests for single keys of the range that match it as a whole;
-                `*` stands for any bytes but `/`.
+                `*` matches any bytes except `/`.
 
         Raises:
             Refused: ROLE_NOT_FOUND.
@@ -473,19 +485,22 @@ class Auth:
         await self._change([_role_read(role)], revoked)
 
     async def roles(self) -> tuple[RoleInfo, ...]:
-        """Return all roles by name, including root, which always exists."""
+        """Return all roles sorted by name, including root, which always exists."""
         (reply,) = await self._read([ops.get(ROLES, prefix=True)])
         found = {kv.key.removeprefix(ROLES).decode(): kv for kv in reply.kvs}
         return tuple(_info(name, kv) for name, kv in found.items())
 
     async def role(self, name: str) -> RoleInfo:
-        """Return one role. Refused: ROLE_NOT_FOUND."""
+        """Return one role. Raises Refused (ROLE_NOT_FOUND) if it does not exist."""
         name = normal_name("role", name)
         reply = await self._client.get(role_key(name))
         return _info(name, reply.kvs[0] if reply.kvs else None)
 
     async def permissions(self, user: str) -> tuple[Permission, ...]:
-        """Return the permissions of all roles of a user. Refused: USER_NOT_FOUND."""
+        """Return the permissions of all roles of a user.
+
+        Raises Refused (USER_NOT_FOUND) if the user does not exist.
+        """
         found: list[Permission] = []
         for name in (await self.user(user)).roles:
             kvs = (await self._client.get(role_key(name))).kvs
@@ -528,11 +543,11 @@ class Auth:
             raise error_from(ErrorCode.LOCK_OUT, f"{_PROVE}: {how}") from None
 
     async def disable(self) -> None:
-        """Stop requiring log-ins: everybody may do everything. Users and roles are kept."""
+        """Stop requiring login, which gives every client full access. Users and roles are kept."""
         await self._change([], lambda seen: [] if seen.stamp.enabled else None, Stamp(False))
 
     async def status(self) -> AuthStatus:
-        """Return whether requests need a log-in."""
+        """Return whether login is required."""
         reply = await self._client.get(STAMP)
         if not reply.kvs:
             return AuthStatus(False, 0)

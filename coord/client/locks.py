@@ -8,7 +8,7 @@ from coord.protocol.requests import Compare
 
 
 class Held(Protocol):
-    """A lock inside its block. None of this needs a request."""
+    """A lock that is held inside its `with` block. Using this object sends no requests."""
 
     @property
     def token(self) -> int:
@@ -17,7 +17,10 @@ class Held(Protocol):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lease has ended or is in doubt. Only the guard proves the opposite."""
+        """Whether the lease has ended or may have ended.
+
+        False does not prove that the lock is still held; use `guard` for that.
+        """
         ...
 
     def guard(self) -> Compare:

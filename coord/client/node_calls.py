@@ -48,7 +48,7 @@ def _reachable(address: str) -> str:
 
 
 class NodeCalls:
-    """The methods of `coord.aio.Client` that ask nodes about themselves."""
+    """The methods of `coord.aio.Client` that inspect and manage cluster members."""
 
     _driver: Driver
 

@@ -117,6 +117,8 @@ def open_claim(client: object, sources: Sources, lease: int, target: bytes) -> W
         TypeError: the client is neither a connected one of coord nor that of a local store.
     """
     if not isinstance(client, _CarriesClaims):
-        raise TypeError(f"a {type(client).__name__} cannot wait for jobs; use a client of coord")
+        raise TypeError(
+            f"a {type(client).__name__} cannot wait for jobs; use a client from `coord.aio.connect`"
+        )
     encoded = msgspec.msgpack.encode(sources)
     return WaitingClaim(partial(client._carry_claims, encoded, lease, target))

@@ -24,6 +24,7 @@ from coord.protocol.member_warnings import (
     member_warnings,
 )
 from coord.protocol.requests import Caller, MemberState, MemberStatus, StatusReply
+from coord.transport.link_fault import ACCEPTED_ONLY
 from coord.version import VERSION
 
 LAG_ENTRIES = 10_000
@@ -32,7 +33,6 @@ SLOW_TURN_MS = 1_000.0
 WAITS_MS = 60_000  # for a new member to start, to get its vote, or to be admitted
 CALLED_MS = 60_000  # ignore attempts to join that are older
 CLOCK_MS = 2_000.0
-ACCEPTED_ONLY = "connected, but no answer"  # in the error of a client: only the system answers
 _DISK_WARNING_BYTES = 256 * 2**20  # before the alarm; twice what a snapshot of a full log needs
 FULL_SOON_S = 4 * 3_600
 
@@ -412,7 +412,7 @@ def _clocks(clocks: Mapping[str, ClockReading]) -> Iterator[Finding]:
     usual_ms = min(times_ms, key=lambda ms: (sum(abs(ms - each) for each in times_ms), abs(ms)))
     within_ms = max((reading.within_ms for reading in clocks.values()), default=0)
     if abs(usual_ms) > CLOCK_MS + within_ms:
-        yield warning("this machine", f"its clock is {off_text(-usual_ms)} those of the members")
+        yield warning("this machine", f"its clock is {off_text(-usual_ms)} the members' clocks")
     for name, reading in clocks.items():
         off_ms = reading.ahead_ms - usual_ms
         if abs(off_ms) > CLOCK_MS + reading.within_ms:

@@ -15,19 +15,20 @@ class Severity(Enum):
 
 @frozen
 class Finding:
-    """A finding.
+    """A problem or note reported by `coord doctor`.
 
     Attributes:
         severity: its severity.
         about: what it is about: "member n1", "queue mail".
         text: the finding as text, without user data.
         detail: more text, which may contain user data; "" for none.
-        problem: its kind, such as "dead", by which alerts and acknowledgements know it; "" for one
-            that cannot be acknowledged.
+        problem: its kind, such as "dead", which identifies it in alerts and acknowledgements; "" if
+            it cannot be acknowledged.
         extent: numbers that grow when the problem gets worse or happens again.
-        acknowledged_by: who has acknowledged it, which has made it a note; "" for nobody.
-        cause: the subject of the finding that explains it, and that it follows; "" for none.
-        scope: tells apart problems of one kind and subject, which are acknowledged separately.
+        acknowledged_by: who acknowledged the finding, which turns it into a note; "" if nobody did.
+        cause: the subject of the finding that explains this one and is listed before it; "" for
+            none.
+        scope: distinguishes problems of one kind and subject, which are acknowledged separately.
             For a function in a queue, it begins with the function's name: "charge/failing".
     """
 

@@ -107,7 +107,7 @@ class Links:
         if node == self.leader:
             return f"{name} leads" + (f", and {hears}" if hears else "")
         if hears:
-            return f"{name} runs, as {hears}"
+            return f"{name} is running, because {hears}"
         if silent_ms is None:
             return f"this is {name}"
         since = "never" if silent_ms < 0 else f"{span_text(silent_ms)} ago"

@@ -108,7 +108,9 @@ class _Shared:
         self.options = dict(options)
         self.mode = options.get("enqueue", "outbox" if options.get("strict") else "immediate")
         if self.mode not in _MODES:
-            raise ImproperlyConfigured(f"enqueue {self.mode!r}: one of {', '.join(_MODES)}")
+            raise ImproperlyConfigured(
+                f"invalid enqueue {self.mode!r}; use one of {', '.join(_MODES)}"
+            )
         named = options.get("databases") or DEFAULT_DB_ALIAS
         self.databases: tuple[str, ...] = (named,) if isinstance(named, str) else tuple(named)
         if unknown := sorted(set(self.databases) - {DEFAULT_DB_ALIAS, *settings.DATABASES}):
@@ -398,7 +400,10 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         apps_ = (each.app for each in coord_backends())
         first = next((each for each in apps_ if each.places == self.app.places), self.app)
         if first.endpoints != self.app.endpoints:
-            raise ImproperlyConfigured(f"for the outbox, {self.alias!r} needs a space of its own")
+            raise ImproperlyConfigured(
+                f"to use the outbox, {self.alias!r} needs a space of its own: another backend "
+                "uses the same space on a different cluster"
+            )
 
     def _dated_call(self, task: Any, args: Any, kwargs: Any) -> Call[Any]:
         call = self._checked_call(task, args, kwargs)
@@ -551,7 +556,7 @@ def job_id_of(result: Any) -> JobId | None:
     """Return the job ID for a task result; None while the task waits for a commit or the relay.
 
     Raises:
-        CoordError: the cluster cannot be asked.
+        CoordError: the cluster could not be queried.
     """
     app = get_app(result.backend)
     return app.wait(_job_id(app, result.id))

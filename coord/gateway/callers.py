@@ -102,8 +102,8 @@ class Callers:
                 return self._certified[common_name]
             if self._nobody.client.user:
                 words = (
-                    "the gateway's certificate belongs to a user; it needs one without a "
-                    "user's name"
+                    "the gateway's certificate belongs to a user; give the gateway a certificate "
+                    "whose common name is not a user name"
                 )
                 raise fault(Code.PERMISSION_DENIED, words)
             return self._nobody

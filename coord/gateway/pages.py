@@ -26,13 +26,13 @@ _GAUGES: dict[str, tuple[str, Callable[[StatusReply], float]]] = {
     "etcd_server_has_leader": ("Whether the member knows a leader.", lambda s: bool(s.leader)),
     "etcd_server_is_leader": ("Whether the member is the leader.", lambda s: s.leader == s.node),
     "etcd_server_proposals_committed_total": (
-        "Entries of the log that are committed.", lambda s: s.commit_index,
+        "Number of committed log entries.", lambda s: s.commit_index,
     ),
     "etcd_server_proposals_applied_total": (
-        "Entries of the log that are applied.", lambda s: s.applied_index,
+        "Number of applied log entries.", lambda s: s.applied_index,
     ),
     "etcd_debugging_mvcc_keys_total": ("Keys.", lambda s: s.keys),
-    "etcd_debugging_mvcc_watcher_total": ("Watches on the member.", lambda s: s.watches),
+    "etcd_debugging_mvcc_watcher_total": ("Number of watches on the member.", lambda s: s.watches),
 }  # fmt: skip
 
 

@@ -1,4 +1,4 @@
-"""Traces and metrics of jobs, by OpenTelemetry's conventions for messaging, version 1.44."""
+"""Traces and metrics for jobs, following OpenTelemetry's messaging conventions 1.44."""
 
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence

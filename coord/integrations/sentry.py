@@ -1,7 +1,8 @@
-"""Reports failed jobs to Sentry, and the jobs of schedules to its cron monitors.
+"""Reports failed jobs to Sentry, and scheduled jobs to Sentry's cron monitors.
 
-A fatal exception is reported where it is raised, because only there it has its frames. Every other
-death, and the end of every check-in, follows the stored outcome. For `sentry_sdk` 2 and 3.
+A fatal exception is reported where it is raised, because its stack frames are only available there.
+Other permanent failures, and the end of each check-in, are reported after the outcome is stored.
+Supports `sentry_sdk` 2 and 3.
 """
 
 import hashlib

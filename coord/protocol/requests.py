@@ -25,7 +25,7 @@ Id = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 
 
 class SortOrder(IntEnum):
-    """Order of a range's answer; NONE with a target other than KEY means ASCEND."""
+    """The sort order of a range read. NONE means ASCEND if the target is not KEY."""
 
     NONE = 0
     ASCEND = 1
@@ -33,7 +33,7 @@ class SortOrder(IntEnum):
 
 
 class SortTarget(IntEnum):
-    """Sort field of a range's answer."""
+    """The field by which a range read is sorted."""
 
     KEY = 0
     VERSION = 1
@@ -159,8 +159,8 @@ class Claim(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=5):
 class GiveBack(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=6):
     """Return a claimed key to its old name, before its lease ends.
 
-    `create_revision` is that of the claimed key, which is the claim's token. If it does not match,
-    nothing happens.
+    `create_revision` is the claim's token: the create revision of the claimed key. If it does not
+    match, nothing happens.
     """
 
     key: Key
@@ -190,8 +190,8 @@ class ForEach(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=15):
     the field `target` of its first key equals its fence. Without `items`, a row is a sequenced put
     in the first column, and puts with the same sequence in the others.
 
-    The answer is that of the expansion. Unless a row was skipped, its `replies` are left out, but
-    for that of the first sequenced put.
+    The reply is the same as for the expanded transaction. If no row was skipped, `replies` contains
+    only the reply to the first sequenced put.
     """
 
     columns: Annotated[tuple[Column, ...], Meta(min_length=1, max_length=limits.TXN_OPS_MAX)]
@@ -200,10 +200,13 @@ class ForEach(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=15):
     target: CompareTarget = CompareTarget.CREATE
 
     def __post_init__(self) -> None:
-        """Refuse what has no expansion, also when it is decoded."""
+        """Reject values that cannot be expanded. This also runs after decoding."""
         rows = self.rows
         if not rows or any(len(each.values) not in (0, rows) for each in self.columns):
-            raise ValueError("ForEach needs rows, and in a column a value for each or none")
+            raise ValueError(
+                "ForEach needs at least one row, and each column needs either one value per row "
+                "or no values"
+            )
         if len(self.fences) != len(self.items) or self.target in _NO_FENCES:
             raise ValueError("ForEach needs a number as the fence of each item")
         if not self.items and any(each.delete for each in self.columns):
@@ -668,14 +671,14 @@ class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22
     longest_turn_ms: float = 0.0
     """Longest iteration of the node's event loop in the last one to two minutes."""
     unix_ms: int = 0
-    """The member's wall clock; 0: unknown, also in the following fields."""
+    """The member's wall clock time. Here and in the following fields, 0 means unknown."""
     applied_time_ms: int = 0
     """Cluster time of the last applied entry."""
     installs_snapshot: bool = False
     """Whether it is receiving a snapshot from the leader, and applies nothing meanwhile."""
     disk_free_bytes: int = -1
     disk_reserve_bytes: int = 0
-    """With less free space, its disk is full: the reserve, and what its next snapshot needs."""
+    """The minimum free disk space: the reserve plus the space for the next snapshot."""
     disk_shrinks_bytes_s: float = 0.0
     """Decrease of free space in the last ten minutes."""
     sync_ms: float = 0.0
@@ -684,20 +687,20 @@ class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22
     """Members with an active alarm."""
     callers: tuple[Caller, ...] = ()
     peers: tuple[PeerStatus, ...] = ()
-    """The connections to all other members; empty also if the member is of an older version."""
+    """The connections to all other members. Empty if the member runs an older version."""
     standing_ms: int = -1
-    """How long it has had this role and leader, or none; -1: unknown."""
+    """How long the member's role and its view of the leader have been unchanged; -1 if unknown."""
     machine: MachineStatus = MachineStatus()
     backup_unix_ms: int = 0
-    """Up to when the slowest continuous backup has saved everything; 0: there is none."""
+    """The time up to which the slowest continuous backup is complete; 0 if there is no backup."""
     backup_faults: int = 0
-    """What the last checks of the continuous backups have found."""
+    """The number of problems found by the last verification of the continuous backups."""
     exposed_pages: tuple[str, ...] = ()
-    """The consoles and gateways that say that they serve with a member's certificate."""
+    """The consoles and gateways that report that they use a member's certificate."""
     backups: tuple[BackupStatus, ...] = ()
-    """The continuous backups, also those that are only declared."""
+    """The continuous backups, including those that are declared but have not run."""
     certificates: tuple[tuple[str, int], ...] = ()
-    """Its files of certificates, each with the earliest expiry in Unix ms; 0: it is unreadable."""
+    """Its certificate files, each with the earliest expiry in Unix ms, or 0 if unreadable."""
 
 
 class HashReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=23):

@@ -1,4 +1,4 @@
-"""A replacement for the asyncio client over a Store in this process, with manual time.
+"""An in-process replacement for the asyncio client and its cluster, with a manual clock.
 
 For tests of code that uses the client. It has the semantics of the real store, but no leader,
 network, disk or concurrency.

@@ -1,4 +1,4 @@
-"""A shop on Django. In this folder, each in a terminal of its own.
+"""A shop built with Django. Run each line below in its own terminal, in this folder.
 
 python manage.py migrate && python manage.py runserver
 python manage.py coord_worker

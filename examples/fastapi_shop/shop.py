@@ -1,9 +1,12 @@
-"""A shop on FastAPI and SQLAlchemy. In this folder, each in a terminal of its own.
+"""A shop built with FastAPI and SQLAlchemy.
+
+Run each command in its own terminal, in this folder:
 
 uvicorn shop:web
 coord dev -A shop
 
-An order is paid, approved if it is expensive, and shipped or refunded. test_shop.py plays each way.
+An order is paid, approved if it is expensive, and shipped or refunded. test_shop.py tests each
+outcome.
 """
 
 from contextlib import asynccontextmanager
@@ -45,7 +48,7 @@ class Base(DeclarativeBase):
 
 
 class Order(Base):
-    """One item that somebody wants."""
+    """An order for one item."""
 
     __tablename__ = "orders"
     id: Mapped[int] = mapped_column(primary_key=True)
@@ -100,7 +103,7 @@ async def lifespan(web: FastAPI):
 
 
 async def ordered(request: Request) -> tuple[str, int, str]:
-    """Return the item, its cents, and what stands for the provider's token of a card."""
+    """Return the item, its price in cents, and a placeholder for the provider's card token."""
     form = dict(parse_qsl((await request.body()).decode()))
     euros = form.get("euros", "5")
     if "item" not in form or not euros.isdecimal():

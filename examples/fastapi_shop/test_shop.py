@@ -1,4 +1,4 @@
-"""The ways in which an order can end. Run `pytest` in this folder; it needs no worker."""
+"""Tests each outcome of an order. Run `pytest` in this folder; no worker is needed."""
 
 from unittest import mock
 

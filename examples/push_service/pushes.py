@@ -1,6 +1,7 @@
-"""A push service whose schedules are kept in a spreadsheet, by people who do not program.
+"""A push notification service whose schedules are edited in a spreadsheet by non-programmers.
 
-In this folder, start a worker and the console, and import the spreadsheet there or by a command:
+In this folder, start a worker and the console. Then import the spreadsheet, either in the console
+or on the command line:
 
     coord dev -A pushes
     coord schedule import pushes.csv -A pushes

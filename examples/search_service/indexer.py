@@ -37,7 +37,7 @@ class Searcher:
         self.find("test")  # a file that cannot be searched must not become current
 
     def find(self, words: str) -> list[str]:
-        """Return the names of the ten best documents that have all words."""
+        """Return the names of the ten best documents that contain all the words."""
         quoted = " ".join('"' + word.replace('"', '""') + '"' for word in words.split() or [""])
         query = "SELECT name FROM documents WHERE documents MATCH ? ORDER BY rank LIMIT 10"
         with closing(sqlite3.connect(self._uri, uri=True)) as database:

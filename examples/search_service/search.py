@@ -10,8 +10,8 @@
     coord service list search
     coord build show search_index
 
-Workers and servers all see the folder BLOBS, and each server has an INDEX of its own. It needs
-flask and gunicorn. The guide is docs/guide/builds.md.
+All workers and servers must share the folder BLOBS, and each server needs its own INDEX. The
+example needs flask and gunicorn. The guide is docs/guide/builds.md.
 """
 
 import atexit
@@ -45,6 +45,6 @@ def search() -> dict[str, object]:
 
 @web.get("/health")
 def health() -> dict[str, object]:
-    """Succeed even with an `error`, which is for alerts: in an outage, all servers have one."""
+    """Report `error` for alerting, but do not fail: a cluster outage sets it on every server."""
     error = index.error
     return {"version": index.wait().version, "error": error and str(error)}

@@ -41,7 +41,7 @@ http = httpx.Client(timeout=20, trust_env=False)
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    """Leave the registry at a stop: uvicorn ends by its signal, which skips `atexit`."""
+    """Deregister on shutdown. `atexit` would not run, because uvicorn exits through a signal."""
     yield
     await asyncio.to_thread(opened.close)
 
@@ -51,7 +51,7 @@ app = FastAPI(lifespan=lifespan)
 
 @app.post("/orders/{order}")
 def place(order: str) -> JSONResponse:
-    """Have any living instance credit the order."""
+    """Ask any live instance to credit the order."""
 
     def ask(instance: Instance) -> httpx.Response:
         return http.put(f"http://{instance.address}/credits/{order}")
@@ -80,7 +80,7 @@ def credit(order: str) -> dict[str, object]:
 
 @app.get("/health")
 def health() -> dict[str, object]:
-    """Show the state. An `error` is for alerts: failing for it would take out all instances."""
+    """Report `error` for alerting, but do not fail: that would remove all instances together."""
     error = config.error or peers.error
     return {
         "error": error and str(error),
@@ -93,5 +93,5 @@ def health() -> dict[str, object]:
 @app.exception_handler(CoordError)
 @app.exception_handler(httpx.TransportError)
 def try_again(request: Request, error: Exception) -> JSONResponse:
-    """Ask the caller to repeat the request, which is safe because an order counts once."""
+    """Ask the caller to retry, which is safe because each order is counted only once."""
     return JSONResponse({"error": str(error)}, 503)

@@ -74,7 +74,7 @@ class BatchGate(Gate):
                 )
 
     def guard(self) -> Compare:
-        """Return the condition that makes a transaction fail once another batch was let through.
+        """Return the condition that makes a transaction fail once another batch is released.
 
         The condition refers to the last opening that this object has seen. It is always false
         before the first opening.
@@ -97,7 +97,7 @@ class BatchGate(Gate):
         return opening
 
     async def arrival(self, arrival: Callable[[], Awaitable[None]]) -> None:
-        """Return when the batch may have grown by `arrival`, or another batch was let through."""
+        """Wait until `arrival` may have added to the batch, or another batch is released."""
 
         async def within() -> None:
             await arrival()

@@ -57,7 +57,7 @@ def shape_error(condition: object, leaves_max: int) -> str:
             return f"conditions nested deeper than {DEPTH_MAX}"
         for each in inner:
             if not each.of:
-                return f"{each.kind} of nothing"
+                return f"an {each.kind!r} condition must not be empty"
         level = [part for each in inner for part in each.of]
     count = len(leaves(condition))
     return f"{count} conditions; the maximum is {leaves_max}" if count > leaves_max else ""
@@ -80,7 +80,7 @@ def refuse_namesakes(value: object, package: str) -> None:
             if kind.__module__.startswith(f"{other}.gates."):
                 name = kind.__name__
                 right = f"from {package} import {name}" if name in _NAMESAKES else f"see {package}"
-                detail = f"{name} of {other} does not work here: {right}"
+                detail = f"{name} from {other} does not work here: {right}"
                 raise Misuse(detail, ErrorCode.INVALID_OPTION)
         parts: list[object] = [each.of for each in level if isinstance(each, Combination)]
         level = [part for of in parts if isinstance(of, Sequence) for part in of]

@@ -135,7 +135,7 @@ class Gate:
         return self._ids is not None
 
     def claiming(self, claim: Claim) -> TxnOp:
-        """Return a claim that prefers the items this gate waited for to those of `claim`."""
+        """Return a claim that takes the items this gate waited for first, then uses `claim`."""
         step: TxnOp = claim
         for leaf in reversed(self._leaves):
             if isinstance(leaf, Present) and claim.source == f"{leaf.queue}ready/".encode():
@@ -227,7 +227,7 @@ class Gate:
         return opening
 
     async def remove(self) -> None:
-        """Delete the gate. Later, it counts as closed and undeclared."""
+        """Delete the gate. Afterwards, it is treated as closed and undeclared."""
         await self._client.txn(
             success=[
                 ops.delete(self._declared),

@@ -45,7 +45,7 @@ class SignalGate:
         await self._client.txn(success=[self.shutting()])
 
     async def is_open(self) -> bool:
-        """Tell whether the gate is open now."""
+        """Return whether the gate is open now."""
         return only(await self._client.get(self._key)) is not None
 
     async def wait(self) -> KeyValue:

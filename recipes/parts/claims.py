@@ -208,7 +208,7 @@ class Claimer:
         return list(self._holding.values())
 
     async def arrival(self) -> None:
-        """Return when something may have arrived since the last claim found nothing."""
+        """Wait until a key may have arrived since the last claim that found nothing."""
         empty = self.empty()
         # Compaction may have hidden an arrival, so it is worth another attempt.
         with UntilCompacted():
@@ -291,7 +291,7 @@ class Claimer:
         return await self._look_up(ops.delete(self._target))
 
     def undo(self, claimed: Iterable[KeyValue] = ()) -> None:
-        """Give back in the background what a cancelled or failed call has claimed.
+        """Give back the keys claimed by a cancelled or failed call, in the background.
 
         Args:
             claimed: the keys known to be claimed by it. Others are looked up.

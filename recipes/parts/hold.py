@@ -68,7 +68,7 @@ class Hold:
         return self._place.guard()
 
     async def release(self) -> None:
-        """Release it. If several tasks share it, it stays held until the last one releases it.
+        """Release the hold. If tasks share it, it stays held until the last one releases it.
 
         If the call is cancelled, it is released in the background, as by `abandon`.
 
@@ -93,7 +93,7 @@ class Hold:
             await self._holds.abandon(self._session, self.key)
 
     async def ended(self) -> None:
-        """Return when the hold has ended, for whatever reason."""
+        """Wait until the hold has ended, for any reason."""
         gone = until_gone(self._holds.client, self.key, self.token, self.token)
         with suppress(SessionLost):
             await while_kept(self._session, gone)

@@ -113,7 +113,7 @@ class Gate(Protocol):
         ...
 
     async def wait(self) -> object:
-        """Return when the gate is open."""
+        """Wait until the gate is open."""
         ...
 
 

@@ -37,7 +37,7 @@ class WallTimer:
         return int(self._shown_ms())
 
     async def until(self, unix_ms: int) -> None:
-        """Return once the clock shows `unix_ms`."""
+        """Wait until the clock reaches `unix_ms`."""
         while True:
             left_ms = unix_ms - self._shown_ms()
             if left_ms <= 0:

@@ -100,7 +100,7 @@ async def within(timeout_ms: float | None, taking: Awaitable[T | None]) -> T:
     except TimeoutError as error:
         raise given_up(error) from None
     if taken is None:
-        raise StillHeld("others hold it")
+        raise StillHeld("it is held by someone else")
     return taken
 
 
@@ -109,7 +109,7 @@ def given_up(error: TimeoutError) -> Unavailable:
     cancelled = error.__cause__
     if cancelled is not None and isinstance(cancelled.__cause__, StillHeld):
         return cancelled.__cause__
-    return Unavailable("no member answered until the deadline")
+    return Unavailable("no member answered before the deadline")
 
 
 def check_timeout(timeout_ms: float | None) -> None:

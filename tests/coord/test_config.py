@@ -189,7 +189,7 @@ def test_while_a_cluster_is_switched_members_are_reached_as_written(
     [
         (("cert_file",), "cert-file is given without key-file"),
         (("key_file",), "key-file is given without cert-file"),
-        (("trusted_ca_file",), "trusted-ca-file needs cert-file and key-file, too"),
+        (("trusted_ca_file",), "trusted-ca-file also needs cert-file and key-file"),
     ],
 )
 def test_half_of_what_tls_needs_is_told_with_the_other_half(
@@ -206,7 +206,7 @@ def test_half_of_what_tls_needs_is_told_with_the_other_half(
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
-        ({"client_cert_auth": True}, "client-cert-auth needs trusted-ca-file"),
+        ({"client_cert_auth": True}, "client-cert-auth also needs trusted-ca-file"),
         ({"peer_allow_plain": True}, "give peer-cert-file and peer-key-file, or peer-auto-tls"),
         ({"listen_client": "tls://127.0.0.1:7412"}, "listen-client 'tls://127.0.0.1:7412' needs"),
         ({"listen_http": "https://127.0.0.1:7414"}, "listen-http 'https://127.0.0.1:7414' needs"),

@@ -135,7 +135,7 @@ async def test_nobody_replaces_a_folder_while_it_is_loaded(tmp_path: Path) -> No
 @in_loop
 async def test_a_load_that_fails_or_cannot_work_leaves_nothing_behind(tmp_path: Path) -> None:
     site, source = Site(tmp_path), made(tmp_path / "new", {"a": b""})
-    with pytest.raises(Misuse, match="needs into"):
+    with pytest.raises(Misuse, match="requires `into`"):
         await site.build.wait(load=files_of)
     with pytest.raises(Misuse, match="plain function"):
         await site.build.result(into=site.into, load=site.publish)

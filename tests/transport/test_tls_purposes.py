@@ -60,11 +60,11 @@ def test_a_pages_certificate_opens_no_members_port(net: Net, folder: Certificate
 def test_nobody_takes_a_page_for_a_member(net: Net, folder: CertificateFolder) -> None:
     member, page = net.node(files(folder, "member")), net.node(files(folder, "console"))
     member.peers.set_peers({1: page.peers.address})
-    net.settle(lambda: has_refused(net, "for a web page or a gateway"))
+    net.settle(lambda: has_refused(net, "for a console or a gateway"))
     assert not member.peers.send(1, b"entries")
     channel = net.dial(page.listener.address, files(folder, "ann"))
     net.settle(
-        lambda: channel.link_events() == [] and "for a web page or a gateway" in channel.fault
+        lambda: channel.link_events() == [] and "for a console or a gateway" in channel.fault
     )
 
 
@@ -75,7 +75,7 @@ def test_another_issuers_server_certificate_serves_clients_but_no_members(
     net.route(server, net.dial(server.listener.address, authority.client()))
     member = net.node(authority.member())
     member.peers.set_peers({1: server.peers.address})
-    net.settle(lambda: has_refused(net, "for a web page or a gateway"))
+    net.settle(lambda: has_refused(net, "for a console or a gateway"))
     assert not member.peers.send(1, b"entries")
 
 

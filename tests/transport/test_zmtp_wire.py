@@ -304,7 +304,7 @@ def test_a_beat_between_two_parts_does_not_count_as_one() -> None:
 def test_parts_far_too_large_together_end_the_connection() -> None:
     decoder = ready_decoder()
     assert decoder.feed(frame(MORE, bytes(2 * LIMIT_BYTES))) == []
-    with pytest.raises(ZmtpError, match="a message of 601 bytes or more; at most 300"):
+    with pytest.raises(ZmtpError, match="a message of 601 bytes or more; the maximum is 300"):
         decoder.feed(b"\0\x01")
 
 
@@ -326,7 +326,9 @@ def test_of_a_message_far_too_large_nothing_is_read(size_bytes: int, flags: int)
     decoder = ready_decoder()
     head = bytes((flags,)) + size_bytes.to_bytes(8, "big")
     assert decoder.feed(head[:-1]) == []
-    with pytest.raises(ZmtpError, match=f"a message of {size_bytes} bytes or more; at most 300"):
+    with pytest.raises(
+        ZmtpError, match=f"a message of {size_bytes} bytes or more; the maximum is 300"
+    ):
         decoder.feed(head[-1:])
 
 

@@ -267,6 +267,6 @@ def test_the_commands_create_count_and_relay(start, environment, tmp_path):
         relay.terminate()
         assert (relay.wait(), outbox("status", "-w", "json").wait()) == (0, 1)
     log = (tmp_path / "log").read_text()
-    assert "the database says: no such table: coord_outbox" in log
+    assert "database error: no such table: coord_outbox" in log
     assert "1 rows enqueued" in log
     assert '"reason":"no job function named \'unknown\'"' in log.replace('": ', '":')

@@ -100,7 +100,7 @@ def restore(source: str | None, salvage: bool, **options: Any) -> None:
     import fcntl  # not on Windows, which has no embedded store
 
     if salvage == (source is not None):
-        raise click.UsageError("give a backup to restore, or --salvage")
+        raise click.UsageError("pass either a backup to restore or --salvage")
     place = place_of(os.environ)
     data, new = place.home / "data", place.home / "restored"
     if salvage and not data.is_dir():
@@ -112,7 +112,9 @@ def restore(source: str | None, salvage: bool, **options: Any) -> None:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise NotDone("a program has started the store again; stop it first") from None
+            raise NotDone(
+                "a program has started the store again; stop that program first"
+            ) from None
         lock.truncate(0)
         shutil.rmtree(new, ignore_errors=True)  # of a restore that was killed
         click.get_current_context().invoke(

@@ -143,7 +143,8 @@ def status(file: Path, form: Format) -> None:
     "--data-dir",
     required=True,
     type=click.Path(path_type=Path),
-    help="Folder of the member: missing, empty, or the root of a new volume.",
+    help="Data folder for the member. It must not exist yet, or be empty or the root of a new "
+    "volume.",
 )
 @click.option(
     "--initial-cluster",
@@ -154,14 +155,14 @@ def status(file: Path, form: Format) -> None:
     "--cluster-token",
     default="coord",
     show_default=True,
-    help="The value that `coord serve` will use.",
+    help="The --cluster-token that you will pass to `coord serve`.",
 )
 @click.option(
     "--bump-revision",
     cls=OlderOption,
     type=click.IntRange(1, 2**53),
     help="Start exactly this far above the saved revision, instead of at a revision taken from "
-    "the clock. After an earlier restore, revisions can then go back.",
+    "the clock. After an earlier restore, revisions can then go backwards.",
 )
 @click.option(
     "--majority-lost",
@@ -172,8 +173,8 @@ def status(file: Path, form: Format) -> None:
 @click.option(
     "--salvage",
     is_flag=True,
-    help="FILE is a damaged data folder: take everything up to the first lost entry, without the "
-    "keys of damaged blocks.",
+    help="Treat FILE as a damaged data folder. Restores everything before the first lost log "
+    "entry, except keys in damaged blocks.",
 )
 @click.option(
     "--new-root-password-file",
@@ -223,8 +224,8 @@ def restore(
     of them are running, and refuses members of the old one. Alternatively, restore only one member,
     and let the others join with `coord serve --join`.
 
-    FILE may be the folder or URL of `coord backup follow`. --until or --revision then chooses the
-    point to restore; the default is the newest.
+    FILE may be the folder or URL that `coord backup follow` writes to. --until or --revision then
+    chooses the point to restore; the default is the newest.
 
     If a majority of members is permanently lost, stop a surviving member and pass its data folder
     as FILE. The folder is not changed. All its log entries are used, and the command prints what
@@ -235,13 +236,13 @@ def restore(
     reread their keys. FILE can be a pipe, or - for standard input.
 
     \b
-    Example, for the first of three:
+    Example, for the first of three members:
         coord snapshot restore backup.snap --name n1 --data-dir /var/lib/coord-2/n1 \\
             --cluster-token after-the-fire --initial-cluster \\
             n1=tcp://127.0.0.1:7411,n2=tcp://127.0.0.1:7421,n3=tcp://127.0.0.1:7431
 
     \b
-    Example, n3 being all that is left:
+    Example, if n3 is the only surviving member:
         coord snapshot restore /var/lib/coord/n3 --majority-lost --name n3 \\
             --data-dir /var/lib/coord-2/n3 --initial-cluster n3=tcp://127.0.0.1:7431
     """
@@ -257,7 +258,10 @@ def restore(
     preview = RestorePreview(hold, dry_run, may_ask=len(members) == 1)
     if is_continuous(source):
         if bump_revision:
-            raise click.UsageError("--bump-revision could repeat revisions of a continuous backup")
+            raise click.UsageError(
+                "--bump-revision cannot be used with a continuous backup, because it could "
+                "repeat revisions"
+            )
         archive = open_archive(source, encryption_key_file)
         point = _checked_point(archive, until, revision, cluster, scratch, preview, when_checked)
         click.echo(f"restoring {point_text(point)}")
@@ -267,7 +271,7 @@ def restore(
         lineage = point.lineage(cluster_token)
     elif (until, revision, cluster) != (None, None, None):
         raise click.UsageError(
-            "--cluster, --until and --revision need a backup of `coord backup follow`"
+            "--cluster, --until and --revision need a continuous backup from `coord backup follow`"
         )
     elif not file.is_dir():
         backup = click.get_current_context().with_resource(open_backup(file, scratch))
@@ -311,11 +315,17 @@ def restore(
     click.echo("".join(f"{text}\n" for text in holds.values()), nl=False)
     if lowest != clock_revision(now_ms):
         why = "--bump-revision is given" if bump_revision else "the clock is behind the backup"
-        risk = "revisions can go back if the cluster was restored since this backup was saved"
+        risk = (
+            "revisions can go backwards if the cluster has already been restored since this "
+            "backup was saved"
+        )
         click.echo(f"warning: {why}, so {risk}", err=True)
     if offline is None:
         but = ", except the passwords of the server's own users" if amend else ""
-        note = f"tokens and passwords that were revoked or changed since are valid again{but}"
+        note = (
+            "tokens and passwords that were revoked or changed after the backup are valid "
+            f"again{but}"
+        )
         click.echo(f"note: {note}", err=True)
     else:
         _tell_of_folder(offline, salvage=salvage, majority_lost=majority_lost)

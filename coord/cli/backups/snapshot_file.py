@@ -19,8 +19,8 @@ from coord.store.snapshots.restart import SnapshotSummary, survey
 _STANDARD_STREAM = Path("-")
 _BOLT_MAGIC = (0xED0CDAED).to_bytes(4, "little")  # after the header of the first page
 _OF_ETCD = (
-    "is a snapshot of etcd, which coord cannot read. Restore it into an etcd, and copy the keys "
-    "from there to a gateway of coord: etcdctl --endpoints ETCD make-mirror GATEWAY"
+    "is a snapshot of etcd, which coord cannot read. Restore it into etcd, and then copy the "
+    "keys to a coord gateway: etcdctl --endpoints ETCD make-mirror GATEWAY"
 )
 
 
@@ -54,7 +54,7 @@ def save_pieces(path: Path, pieces: Iterable[bytes]) -> SnapshotSummary:
 def _open_target(path: Path) -> contextlib.AbstractContextManager[BinaryIO]:
     if is_standard_output(path):
         if sys.stdout.isatty():
-            raise NotDone("a snapshot is not written to a terminal: name a file, or add a pipe")
+            raise NotDone("cannot write a snapshot to a terminal: pass a file name, or use a pipe")
         return contextlib.nullcontext(sys.stdout.buffer)
     if path.is_fifo():
         return path.open("wb")
@@ -94,7 +94,10 @@ def open_backup(path: Path, scratch: Path | None = None) -> Iterator[BinaryIO]:
         with contextlib.ExitStack() as stack:
             file = sys.stdin.buffer if is_standard else stack.enter_context(path.open("rb"))
             if file.isatty():
-                raise Misuse("a snapshot is not read from a terminal", ErrorCode.INVALID_OPTION)
+                raise Misuse(
+                    "cannot read a snapshot from a terminal: pass a file name, or use a pipe",
+                    ErrorCode.INVALID_OPTION,
+                )
             if not file.seekable():
                 pipe, file = file, stack.enter_context(tempfile.TemporaryFile(dir=scratch))
                 shutil.copyfileobj(pipe, file)

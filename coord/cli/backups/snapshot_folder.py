@@ -33,7 +33,7 @@ def read_folder(folder: Path, salvage: bool = False) -> "OfflineMember":
     try:
         return salvage_offline(folder) if salvage else read_offline(folder)
     except (Corruption, DamagedPart) as error:
-        helps = "" if salvage else "; `coord snapshot restore --salvage` takes what is readable"
+        helps = "" if salvage else "; `coord snapshot restore --salvage` recovers the readable data"
         raise Corruption(f"{folder}: {error}{helps}") from error
 
 
@@ -57,7 +57,7 @@ def log_ins_to_keep(folder: Path, pieces: Iterable[bytes]) -> dict[bytes, bytes]
         kept = kept_in(read_folder(folder, salvage=True).store)
     if not _requires_log_ins(kept):
         return {}
-    click.echo(f"note: the backup requires no login, so the users of {folder} stay", err=True)
+    click.echo(f"note: the backup requires no login, so the users of {folder} are kept", err=True)
     return {kv.key: kv.value for kv in kept}
 
 
@@ -102,10 +102,9 @@ def what_is_taken(found: "OfflineMember") -> str:
     """Describe what the new cluster contains, and what may be missing."""
     uncertain = found.last_index - found.commit_index
     return (
-        f"included: all entries up to {found.last_index} of term {found.last_term}; "
-        f"{uncertain} of them may never have been acknowledged\nmissing: writes that the "
-        "others acknowledged after that entry without this member, whose log was last "
-        f"written at {_written(found)}"
+        f"included: all entries up to {found.last_index} of term {found.last_term}; {uncertain} "
+        "of them may never have been acknowledged\nmissing: any later writes that the other "
+        f"members acknowledged. This member's log was last written at {_written(found)}"
     )
 
 
@@ -114,9 +113,9 @@ def what_is_lost(found: "OfflineMember") -> str:
     lines = [f"salvaged: all entries up to {found.last_index}"]
     if found.lost_entries:
         first, last = found.last_index + 1, found.last_index + found.lost_entries
-        lines.append(f"lost: entries {first} to {last}, with writes that were acknowledged")
+        lines.append(f"lost: entries {first} to {last}, including acknowledged writes")
     else:
-        lines[0] += "; there is no trace of later ones"
+        lines[0] += "; no sign of later entries was found"
     for keys in found.lost_keys:
         low, high = _key_text(keys.first, "the start"), _key_text(keys.last, "the end")
         where = (
@@ -133,7 +132,7 @@ def what_is_lost(found: "OfflineMember") -> str:
             f"{found.store.revision}`"
         )
     elif not found.lost_entries:
-        lines.append("no key of these entries is lost")
+        lines.append("no keys written by these entries were lost")
     return "\n".join(lines)
 
 
@@ -172,10 +171,9 @@ def print_offline(found: "OfflineMember", form: Format) -> None:
     else:
         click.echo(
             f"{found.name or 'a member'}: last entry {found.last_index} of term "
-            f"{found.last_term}, known to be committed up to {found.commit_index}, last "
-            f"written {_written(found)}, revision {store.revision}, {store.key_count} "
-            "keys\nOf several members, use the one with the highest term, then the "
-            "highest entry."
+            f"{found.last_term}, known to be committed up to {found.commit_index}, last written "
+            f"{_written(found)}, revision {store.revision}, {store.key_count} keys\nIf several "
+            "members survive, use the one with the highest term, then the highest entry."
         )
 
 

@@ -47,7 +47,9 @@ def search(place: Path, words: tuple[str, ...], limit: int, form: str) -> int:
     """
     query = " ".join(words)
     if not phrases_of(query):
-        click.echo(f"coord: {query!r} has no letter and no digit: nothing to search for", err=True)
+        click.echo(
+            f"coord: {query!r} contains no letters or digits: nothing to search for", err=True
+        )
     try:
         hits = find(newest_index(place), query, limit + 1)
     except NoIndex as error:

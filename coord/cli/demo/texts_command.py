@@ -24,4 +24,4 @@ def texts(folder: Path) -> None:
         (folder / text.name).write_bytes(text.content)
         click.echo(f"{text.name}: {text.about}")
     (folder / "dot.gif").write_bytes(PICTURE)
-    click.echo("dot.gif: a picture, to be left out")
+    click.echo("dot.gif: a picture, which the indexer skips")

@@ -55,8 +55,8 @@ def _base_path(text: str) -> str:
     "names",
     metavar="NAME",
     multiple=True,
-    help="A host name in the URL of the page that its certificate does not have, such as that of a "
-    "proxy. May be repeated.",
+    help="Also accept this host name in the console's URL, such as a proxy's name. Only needed "
+    "for names that are not in the certificate. May be repeated.",
 )
 @click.option(
     "--base-path",
@@ -68,7 +68,7 @@ def _base_path(text: str) -> str:
 @click.option(
     "--cert-file",
     metavar="FILE",
-    help="Certificate for browsers, in PEM format. The page is then at https://.",
+    help="TLS certificate for the console, in PEM format. Enables HTTPS.",
 )
 @click.option(
     "--key-file",
@@ -82,7 +82,7 @@ def _base_path(text: str) -> str:
     help="Decode and decrypt results in /api/v1 with the codecs of --app.",
 )
 @space_option
-@endpoints_option("those of the application, else the embedded store")
+@endpoints_option("the application's endpoints, or the embedded store")
 @click.option(
     "--timeout",
     "timeout_ms",
@@ -92,7 +92,7 @@ def _base_path(text: str) -> str:
     help="Timeout of a request in seconds, including retries.",
 )
 @tls_access_options
-@click.option("--parent-pid", type=int, hidden=True, help="End together with this process.")
+@click.option("--parent-pid", type=int, hidden=True, help="Exit when this process has ended.")
 def console(
     listen: str,
     allow_remote: bool,

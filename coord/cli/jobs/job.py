@@ -148,7 +148,7 @@ async def cancel(
         coord job cancel --all-of mail --yes
     """
     if bool(job_ids) == bool(queue):
-        raise click.UsageError("ids are missing; or use --all-of QUEUE")
+        raise click.UsageError("pass job IDs, or use --all-of QUEUE")
     wanted = list(job_ids)
     if queue:
         for state in (State.HELD, *WAITING):

@@ -140,12 +140,14 @@ def _print(
         print_table(("outcome", "jobs", "function", "cause", "sample"), rows)
     else:
         for each in groups:
-            click.echo(f"{each.count} {_outcome(each)}, of {each.function}: {each.cause}")
-            click.echo(f"  such as {', '.join(each.samples)}")
+            click.echo(f"{each.count} {_outcome(each)} in {each.function}: {each.cause}")
+            click.echo(f"  for example: {', '.join(each.samples)}")
             if advice := each.note.removeprefix(each.cause).lstrip(":. "):
                 click.echo(f"  {advice}")
     if any("coord job resolve" in each.note for each in groups):
-        click.echo("for jobs that are not suspended yet, give `coord job resolve` the same -A")
+        click.echo(
+            "to resolve jobs that are not suspended yet, pass the same -A to `coord job resolve`"
+        )
     for total in retroactive:
         click.echo(
             f"flow.added in {total.function} would call {total.call} retroactively "

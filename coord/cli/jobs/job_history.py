@@ -130,7 +130,7 @@ async def state(
         states = published_state(await flows_of(store).view(job_id))
         if name is not None and name not in states:
             known = ", ".join(states) or "none"
-            raise Refused(f"job {job_id} has no state {name!r}; there are: {known}")
+            raise Refused(f"job {job_id} has no state {name!r}; available states: {known}")
         value = states if name is None else states[name]
     click.echo(value if isinstance(value, str) and form is not Format.JSON else _json(value))
 
@@ -163,7 +163,9 @@ async def stream(store: JobStore, form: Format, job_id: JobId, name: str, offset
     async with aclosing(_handle(store, job_id).stream(name, offset=offset)) as items:
         async for item in items:
             if item.index == 0 and item.step in steps:
-                click.echo("\ncoord: the step is repeated, and emits its items again", err=True)
+                click.echo(
+                    "\ncoord: the step is being retried, and will emit its items again", err=True
+                )
             steps.add(item.step)
             if form is Format.JSON:
                 click.echo(_json(msgspec.structs.asdict(item)))

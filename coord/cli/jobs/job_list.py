@@ -147,7 +147,7 @@ def _finder(
     if not (waits_for or published):
         return _first_suspended if suspended else first_jobs
     if suspended:
-        raise click.UsageError("--suspended goes with neither --waits-for nor --published")
+        raise click.UsageError("--suspended cannot be combined with --waits-for or --published")
     if not all("=" in each for each in published):
         raise click.UsageError("--published takes NAME=VALUE")
     state = {name: typed_value(text) for name, _, text in (e.partition("=") for e in published)}

@@ -13,7 +13,11 @@ from coord.workers.jobs.store import JobStore
 @click.command(name="move")
 @click.argument("job_ids", type=JOB_ID, nargs=-1, required=True, metavar="ID...")
 @click.option("--queue", help="The new queue.")
-@click.option("--priority", type=click.IntRange(0, PRIORITY_MAX), help="Higher runs sooner.")
+@click.option(
+    "--priority",
+    type=click.IntRange(0, PRIORITY_MAX),
+    help="The new priority. Jobs with a higher priority run sooner.",
+)
 @write_out()
 @with_job_store
 async def move(

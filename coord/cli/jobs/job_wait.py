@@ -28,7 +28,12 @@ from coord.workers.views.job_text import result_line
 
 @click.command(name="wait")
 @click.argument("ids", nargs=-1, required=True, metavar="ID...")
-@click.option("--wait", "wait_ms", type=SECONDS, help="Maximum time in seconds; then exit with 4.")
+@click.option(
+    "--wait",
+    "wait_ms",
+    type=SECONDS,
+    help="Maximum time to wait in seconds. On timeout, the exit code is 4.",
+)
 @click.option("--progress", is_flag=True, help="Show the progress of the jobs on stderr.")
 @write_out()
 @with_job_store

@@ -85,7 +85,7 @@ def _with_relay(command: Callable[..., int]) -> Callable[..., int]:
             except CoordError:
                 raise
             except Exception as error:  # each driver has errors of its own
-                raise click.ClickException(f"the database says: {error}") from error
+                raise click.ClickException(f"database error: {error}") from error
 
     return run
 
@@ -95,7 +95,7 @@ def _outboxes(app: App, database: str | None, table: str | None) -> list[Outbox]
         return [Outbox(app, TABLE if table is None else table)]
     if named := [each for each in app._outboxes if table in (None, each.table.name)]:
         return named
-    raise click.UsageError("give DATABASE, or name it in the code: Outbox(app, database=...)")
+    raise click.UsageError("pass DATABASE, or set it in your code: Outbox(app, database=...)")
 
 
 @outbox.command(name="create")

@@ -64,7 +64,7 @@ def _read_line(worker: "subprocess.Popen[bytes]") -> bytes:
     assert worker.stdout is not None
     line = worker.stdout.readline()
     if not line.endswith(b"\n"):
-        raise NotDone(f"a process of the load exited early with code {worker.wait(PATIENCE_S)}")
+        raise NotDone(f"a load generator process exited early with code {worker.wait(PATIENCE_S)}")
     return line
 
 

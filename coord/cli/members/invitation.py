@@ -36,7 +36,8 @@ _KEY_BYTES = 32
 _NONCE = bytes(12)  # each key encrypts one message
 _CHECK_BYTES = 4
 _SPENT = (
-    "the invitation has expired or was used or withdrawn; make another with `coord member invite`"
+    "the invitation has expired, was already used, or was revoked; create a new one with `coord "
+    "member invite`"
 )
 
 
@@ -113,7 +114,7 @@ def parse(text: str) -> Invitation:
         data = base64.urlsafe_b64decode(f"{rest}==")
         if _check(packed := data[:-_CHECK_BYTES]) == data[-_CHECK_BYTES:]:
             return msgspec.msgpack.decode(packed, type=Invitation)
-    why = "was cut off or mistyped" if found else f"begins with {PREFIX}"
+    why = "was cut off or mistyped" if found else f"must begin with {PREFIX}"
     raise Misuse(f"an invitation from `coord member invite` {why}", ErrorCode.INVALID_OPTION)
 
 

@@ -71,7 +71,7 @@ def join(machine: Machine, text: str, services: dict[str, Any], wait_ms: int) ->
         coord member join - -A shop < invitation.txt
     """
     if machine.is_real and os.geteuid() != 0:
-        raise click.UsageError("run it as root")
+        raise click.UsageError("run this command as root")
     found = invitation.parse(sys.stdin.read(_TEXT_MAX) if text == "-" else text)
     with invitation.opened(found, _REQUEST_MS) as (parcel, client):
         member = LocalMember(machine, parcel.name)

@@ -195,7 +195,10 @@ def edited(text: str, changes: Settings) -> str:
     try:
         tomllib.loads(result)
     except tomllib.TOMLDecodeError:
-        raise _misuse(f"in the settings, write {', '.join(changes)} on one line each") from None
+        raise _misuse(
+            "cannot update the settings file; first put each of these settings on one line: "
+            f"{', '.join(changes)}"
+        ) from None
     return result
 
 

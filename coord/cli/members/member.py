@@ -20,12 +20,12 @@ def member() -> None:
     """List and change the members of a running cluster.
 
     \b
-    These change the machine they run on, with its service of systemd:
-        invite, join   a new machine, also in the place of a lost one
-        rejoin         a member whose data are lost
-        restore        a backup
-        restart        after an upgrade
-        leave          a member that goes for good
+    These commands act on the local machine and its systemd service:
+        invite, join   add a machine, or replace a lost one
+        rejoin         rebuild a member that has lost its data
+        restore        restore a backup
+        restart        restart the member after an upgrade
+        leave          remove the member permanently
 
     \b
     Example:
@@ -212,7 +212,7 @@ def _row(each: MemberState) -> tuple[str, ...]:
     return (
         each.name,
         f"{each.node:x}" if is_here else "",
-        f"{each.role} for good" if each.observer else each.role,
+        f"{each.role} (permanent)" if each.observer else each.role,
         each.peer,
         each.client,
         str(each.behind) if is_here and each.behind >= 0 else "",

@@ -112,12 +112,12 @@ def as_operator(command: Callable[..., Any]) -> Callable[..., Any]:
 def check_services(machine: Machine) -> None:
     """Refuse to begin a procedure whose steps this user cannot run on this machine."""
     if machine.is_real and os.geteuid() != 0:
-        raise click.UsageError("run it as root")
+        raise click.UsageError("run this command as root")
     if systemctl_of(machine) is None:
         where = (
             "systemd is not running on this machine"
             if machine.is_real
-            else f"{machine.root}/bin is bare"
+            else f"{machine.root}/bin has no systemctl"
         )
         raise Misuse(f"the command uses systemctl to start and stop services; {where}")
 

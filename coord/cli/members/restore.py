@@ -53,7 +53,7 @@ _OF_ACCESS = (STAMP, server_passwords.PREFIX, invitation.PREFIX.encode())
 @click.option(
     "--initial-cluster",
     help="Restore all these members from the same BACKUP, n1=tcp://host:port,n2=tcp://host:port. "
-    "Default: this one alone.",
+    "Default: only this member.",
 )
 @click.option("--dry-run", is_flag=True, help="Only check BACKUP, and show what would run again.")
 @peer_option
@@ -119,7 +119,11 @@ def restore(
         try:
             operator.wait(config, wait_ms, ErrorCode.LOG_IN_FAILED)
         except Refused as error:
-            click.echo(f"note: it runs with the backup's users, and {error}", err=True)
+            click.echo(
+                "note: the member is running with the users from the backup, but this command "
+                f"could not log in: {error}",
+                err=True,
+            )
         # Or it would one day found an empty cluster without log-ins on a new disk.
         member.change({"initial-cluster": None})
         click.echo(f"on each other member: coord member rejoin --via {config.advertise_client}")

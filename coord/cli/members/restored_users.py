@@ -73,9 +73,12 @@ def _as_last(changes: UserChanges, user: str, known: Iterable[str], saved: Keys,
         changes.passwords[user] = password
     elif user == ROOT:
         changes.passwords[user] = generate_password()
-        return "the file of root had an outdated password, so root has a new one"
+        return "root's connection file had an outdated password, so a new password was generated"
     elif hashed in last:
-        return f"the file of {user} has an outdated password: `coord user passwd {user}` sets one"
+        return (
+            f"the connection file of {user} has an outdated password; set a new one with `coord "
+            f"user passwd {user}`"
+        )
     elif hashed in saved:
         changes.locked.append(user)
     return ""
@@ -87,14 +90,18 @@ def _by_file(changes: UserChanges, user: str, own: str, saved: Keys) -> str:
         changes.passwords[user] = own
     elif user in _OF_SERVICES:
         changes.passwords[user] = own
-        return f"{user} gets the password of its file, which the backup lacks"
+        return (
+            f"{user} now uses the password from its connection file, which the backup does not "
+            "contain"
+        )
     elif user_key(user) not in saved:
         return f"the backup has no user {user}; `coord user add {user}` adds it"
     elif password_key(user) in saved:
         changes.locked.append(user)
         return (
-            f"{user} has one password in the backup and another in its file. Either may have been "
-            f"replaced, so it now has none: `coord user passwd {user}` sets one"
+            f"the password of {user} in the backup differs from the one in its connection file. "
+            "Either could be outdated, so the user now has no password; set one with `coord user "
+            f"passwd {user}`"
         )
     return ""
 

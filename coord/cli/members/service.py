@@ -159,7 +159,10 @@ def leave(operator: Operator) -> None:
     member.file.unlink()
     click.echo(f"{member.name} is no longer a member")
     if any(member.machine.tls.glob("*.key")):
-        click.echo(f"{member.machine.etc} still has keys; delete it before the machine is reused")
+        click.echo(
+            f"{member.machine.etc} still contains private keys; delete it before the machine is "
+            "reused"
+        )
 
 
 def note_members(member: LocalMember, addresses: list[str]) -> None:

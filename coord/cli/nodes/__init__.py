@@ -1,7 +1,7 @@
 """The commands that run and inspect members and gateways.
 
 serve, node_options, member_access  `coord serve`, and the options that `up` passes on
-up, processes, ready_file           `coord up`, its nodes, and its sign of readiness
+up, processes, ready_file           `coord up`, its nodes, and its ready file
 gateway, gateway_address            `coord gateway`
 gateway_process, console_process    a gateway or a console as a child process
 status, health, transfer_leader     the commands of these names

@@ -51,7 +51,7 @@ def health(client: coord.Client, form: Format) -> int:
     single member.
 
     \b
-    Example, for one member, as a probe asks:
+    Example, as a probe for one member:
         coord health --endpoints tcp://127.0.0.1:7412 --timeout 2
     """
     endpoints = endpoints_from(click.get_current_context().params["endpoints"], os.environ)
@@ -99,10 +99,8 @@ def _causes(client: coord.Client, endpoint: str | None) -> str:
     if status.leader or status.standing_ms < 0:
         return warnings
     others = [peer for peer in status.peers if 0 <= peer.silent_ms < SILENT_MS]
-    hears = "" if others or not status.peers else " and hears no other member"
-    return (
-        f"{warnings}; {status.name} has known no leader for {span_text(status.standing_ms)}{hears}"
-    )
+    hears = "" if others or not status.peers else " and has no contact with any other member"
+    return f"{warnings}; {status.name} has had no leader for {span_text(status.standing_ms)}{hears}"
 
 
 def _read(client: coord.Client, endpoint: str | None) -> None:

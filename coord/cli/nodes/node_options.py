@@ -110,7 +110,8 @@ def tuning_options(command: Callable[..., Any]) -> Callable[..., Any]:
             type=click.Choice(AFFINITIES),
             default="auto",
             show_default=True,
-            help="auto: keep all threads of a node on one processor. none: let the system decide.",
+            help="auto: pin all threads of a node to one CPU. none: let the operating system "
+            "decide.",
         ),
         click.option(
             "--unsafe-no-fsync",

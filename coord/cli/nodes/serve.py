@@ -120,7 +120,7 @@ def serve(
     cannot rejoin automatically; see `coord member replace`.
 
     \b
-    Example, the first of three:
+    Example, for the first of three members:
         coord serve --name n1 --data-dir /var/lib/coord/n1 \\
             --listen-peer tcp://127.0.0.1:7411 --listen-client tcp://127.0.0.1:7412 \\
             --initial-cluster \\
@@ -175,7 +175,7 @@ def _members_at(typed: tuple[str, ...], config: NodeConfig) -> tuple[str, ...]:
             members = client.status().members
         except CoordError as error:
             if error.code in NOT_LET_IN:
-                hint = "or use a member's peer address in --join, which needs no user"
+                hint = "or use a member's peer address in --join, which needs no login"
                 raise Refused(f"{', '.join(typed)}: {error}; {hint}", error.code) from error
             return typed  # not a client address
     return tuple(member.peer for member in members if member.peer)

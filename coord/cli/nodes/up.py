@@ -68,7 +68,7 @@ def up(
     restart: bool,
     **tuning: Any,
 ) -> int:
-    """Run a local cluster, one process per member, until TERM or Ctrl-C.
+    """Run a local cluster, one process per member, until SIGTERM or Ctrl-C.
 
     A node that exits unexpectedly is reported, and restarted only with --restart.
 

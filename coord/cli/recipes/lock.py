@@ -52,8 +52,8 @@ def lock(
     """Hold the lock NAME while COMMAND runs, and exit with its exit code.
 
     The command gets the lock's key and fencing token in COORD_LOCK_KEY and COORD_LOCK_TOKEN.
-    Without a command, the key is printed, and the lock is held until TERM or Ctrl-C. Put -- before
-    a command that has options.
+    Without a command, the key is printed, and the lock is held until SIGTERM or Ctrl-C. Put --
+    before a command that has options.
 
     \b
     Example:
@@ -124,5 +124,5 @@ async def _while_held(stage: Stage, hold: Hold, command: tuple[str, ...]) -> int
         return lost("lock")
     except NotDone as error:
         # The command was protected by the lock; closing the session releases it now.
-        click.echo(f"coord: not released: {error}", err=True)
+        click.echo(f"coord: could not release the lock: {error}", err=True)
     return code

@@ -177,7 +177,7 @@ def take(
     With --exec, a command is run for the item instead. It gets the item on stdin, and
     COORD_ITEM_ID, COORD_ITEM_ATTEMPT and COORD_ITEM_TOKEN in its environment. If it exits with 0,
     the item is completed. Otherwise the item returns to the queue, or is dead after its last
-    attempt, and this command exits with the same code. TERM is passed on to the command, and
+    attempt, and this command exits with the same code. SIGTERM is passed on to the command, and
     unfinished items return to the queue.
 
     \b
@@ -255,7 +255,7 @@ async def items(
         print_table(("place", "id", "by", "attempts", "body"), found)
     else:
         print_bytes(*(f"{row[0]} {row[1]} {row[2] or '-'} ".encode() + row[4] for row in found))
-    warn_cut(is_cut, limit, "items of a state")
+    warn_cut(is_cut, limit, "items per state")
 
 
 async def _print_counts(client: KeyStore, prefix: str, form: Format) -> None:

@@ -1,10 +1,10 @@
 """The commands that control access.
 
-auth, auth_set_up                 require log-ins; create users from a folder of passwords
+auth, auth_set_up                 require login; create users from a folder of passwords
 user, new_password, named_tokens  users, their passwords, and tokens for programs
-server_passwords                  brings a new password into the files of all prepared servers
+server_passwords                  writes a new password to the files of all prepared servers
 password_conversion               speeds up the login for passwords generated before 0.8.0
-role, ready_made_roles            roles, and those that other packages offer
+role, ready_made_roles            roles, and the built-in roles
 near_names                        suggests names for a user or role that does not exist
 cert, page_certificate            certificates, and the warning about a page's certificate
 """

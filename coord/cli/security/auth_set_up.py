@@ -42,7 +42,9 @@ def set_up(folder: Path, space: str, endpoints: str | None, timeout_ms: int) -> 
     passwords = {each.name: read_password(str(each)) for each in files}
     if ROOT not in passwords or passwords.keys() - {ROOT, *kinds()}:
         allowed, found = ", ".join(kinds()), ", ".join(passwords) or "none"
-        raise click.UsageError(f"{folder} needs the file root, and may have {allowed}; has {found}")
+        raise click.UsageError(
+            f"{folder} must contain a file named root, and may contain {allowed}; found {found}"
+        )
     given: dict[str, Any] = {**access(), "user": "", "password": None}
     connect: Connect = partial(coord.connect, endpoints, timeout_ms=timeout_ms, **given)
     require_log_ins(connect, passwords, space, {name: (name,) for name in passwords}, {})
@@ -102,11 +104,13 @@ def _set_user(client: coord.Client, name: str, password: str, roles: Sequence[st
         known = {user.name for user in client.auth.users()}
     except CoordError as error:
         if error.code is ErrorCode.LOG_IN_NEEDED:
-            raise click.ClickException("root has another password than that in its file") from error
+            raise click.ClickException(
+                "the password in the file root does not match root's current password"
+            ) from error
         raise
     if name in known:
         client.auth.set_password(name, password)
         click.echo(f"the password of {name} is set")
     else:
         client.auth.add_user(name, password, roles)
-        click.echo(f"the password of {name} is set, as a new user")
+        click.echo(f"created the user {name} and set its password")

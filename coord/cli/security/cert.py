@@ -121,7 +121,9 @@ def issue(
 
     check_name(name)
     if name == AUTHORITY:
-        raise _misuse(f"{AUTHORITY!r} is the name of the authority; choose another")
+        raise _misuse(
+            f"{AUTHORITY!r} is reserved for the certificate authority; choose another name"
+        )
     if client and hosts:
         raise _misuse(
             "--client and --host are mutually exclusive: a client certificate has no host"
@@ -159,7 +161,7 @@ def renew(names: tuple[str, ...], path: Path, days: int | None) -> None:
     the new files to the members and clients; running members read them without a restart.
 
     \b
-    Example, for every night:
+    Example, to run every night:
         coord cert renew
     """
     from coord.certificates.certificate import read_certificate

@@ -21,8 +21,8 @@ def new_password_options(command: Callable[..., Any]) -> Callable[..., Any]:
     file = click.option(
         "--new-password-file",
         metavar="FILE",
-        help="File with the new password; - for the first line of standard input. Default: "
-        "the terminal, else standard input.",
+        help="File that contains the new password, or - for the first line of standard input. "
+        "Default: prompt on a terminal, otherwise read standard input.",
     )
     nothing = click.option(
         "--no-password", is_flag=True, help="Allow logins only with a certificate."

@@ -43,7 +43,10 @@ def convert_passwords(server: ServerPasswords) -> None:
         unmarked[READER] = server.reader_password
     with server.connect("root", passwords["root"]) as root:
         if not any(isinstance(answer, StatusReply) for answer in root.statuses().values()):
-            click.echo("note: to speed up logins, repeat this while the member runs", err=True)
+            click.echo(
+                "note: to speed up logins, run this command again while the member is running",
+                err=True,
+            )
             return
         for user, password in unmarked.items():
             if not any(_try_to_convert(root, server, user, password) for _ in range(TRIES_MAX)):

@@ -48,22 +48,26 @@ def role() -> None:
 
 def _recipe_options(command: Callable[..., Any]) -> Callable[..., Any]:
     options = (
-        click.option("--like", metavar="KIND", help="A built-in role; see coord role add."),
+        click.option("--like", metavar="KIND", help=(
+"The built-in role to copy permissions from; see `coord role add --help`."
+)),
         click.option(
             "--space", type=BYTES, help="With --like: prefix of the job space. Default: coord/."
         ),
         click.option(
             "--queue", "queues", multiple=True,
-            help="With viewer, enqueuer or signaller: only this queue. May be repeated.",
+            help="With --like viewer, enqueuer or signaller: restrict the role to this queue. "
+"May be repeated.",
         ),
         click.option(
             "--isolated", is_flag=True,
-            help="With enqueuer and --queue: only the unique keys, order keys and groups of those "
-            "queues.",
+            help="With --like enqueuer and --queue: allow only the unique keys, order keys and "
+"groups of those queues.",
         ),
         click.option(
             "--schedule", "schedules", multiple=True, metavar="NAME",
-            help="With operator: change only this schedule, or all like 'push-*'. May be repeated.",
+            help="With --like operator: allow changes only to this schedule, or to schedules "
+"that match a pattern such as 'push-*'. May be repeated.",
         ),
     )  # fmt: skip
     for option in reversed(options):
@@ -97,7 +101,7 @@ def add(
     \b
     worker    runs jobs
     enqueuer  enqueues jobs, starts pipelines, waits for results
-    signaller sends signals to durable functions, and reads no job
+    signaller sends signals to durable functions, but cannot read jobs
     operator  edits schedules, gates, queues and limits, replays jobs
     viewer    sees everything, changes nothing
 
@@ -198,7 +202,7 @@ def list_(client: coord.Client, form: Format) -> None:
 @write_out()
 @with_client
 def show(client: coord.Client, form: Format, name: str) -> None:
-    """Print the permissions of the role NAME. Everybody may see their own roles.
+    """Print the permissions of the role NAME. Every user can see their own roles.
 
     \b
     Example:
@@ -240,11 +244,12 @@ def remove(client: coord.Client, name: str) -> None:
 
 def _range_options(command: Callable[..., Any]) -> Callable[..., Any]:
     prefix = click.option("--prefix", is_flag=True, help="All keys that start with KEY.")
-    from_key = click.option("--from-key", is_flag=True, help="All keys from KEY on.")
+    from_key = click.option("--from-key", is_flag=True, help="KEY and all keys that sort after it.")
     pattern = click.option(
         "--pattern",
         type=BYTES,
-        help="Only single keys that match this as a whole; * stands for anything but a slash.",
+        help="Allow only requests for single keys that match this whole pattern. * matches any "
+        "characters except a slash.",
     )
     return prefix(from_key(pattern(command)))
 
@@ -314,7 +319,9 @@ def _recipe(
         return None
     if like not in (known := kinds()):
         near = difflib.get_close_matches(like, known)
-        hint = f"similar names: {', '.join(near)}" if near else f"available are {', '.join(known)}"
+        hint = (
+            f"similar names: {', '.join(near)}" if near else f"available roles: {', '.join(known)}"
+        )
         raise click.UsageError(f"no built-in role {like!r}; {hint}", click.get_current_context())
     return RoleRecipe(like, space or SPACE_DEFAULT, queues, schedules, isolated)
 

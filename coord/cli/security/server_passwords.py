@@ -203,8 +203,8 @@ def server_of(
         return server
     if any(each.name == READER for each in client.auth.users()):
         raise Misuse(
-            f"the servers keep the password of {user} in their files, and cannot learn it from "
-            "here; run this as root on one of them"
+            f"the password of {user} is stored in the servers' connection files, which cannot be "
+            "updated from here; run this as root on one of the servers"
         )
     return None
 

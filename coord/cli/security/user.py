@@ -65,7 +65,7 @@ def add(client: coord.Client, name: str, roles: tuple[str, ...], **password: Any
     """
     if ":" in name and not any(password.values()):  # etcdctl would read it as NAME:PASSWORD
         raise click.UsageError(
-            "a password is never an argument. If the colon is part of the name, add "
+            "passwords are not accepted as arguments. If the colon is part of the name, add "
             "--new-password-file or --no-password"
         )
     for role in roles:
@@ -156,8 +156,9 @@ def _set_password(
         set_to(password)
     elif late := server.change(client, name, password, partial(set_to, password)):
         click.echo(
-            f"coord: warning: the files of {', '.join(late)} still have the old password. A server "
-            "follows once its service coord-passwords runs, which `coord server set-up` adds",
+            f"coord: warning: the files of {', '.join(late)} still have the old password. Each "
+            "server updates its files once its coord-passwords service is running. `coord server "
+            "set-up` installs that service",
             err=True,
         )
 
@@ -182,8 +183,8 @@ def sync(folder: Path, follow: bool) -> None:
     machine = Machine.of_connection(str(folder / "root.conn"))
     if machine is None or not (server := ServerPasswords(machine)).is_usable:
         raise click.UsageError(
-            f"cannot read root.conn and tls/ca.key in {folder}; run this as root on a machine of "
-            "`coord server set-up`"
+            f"cannot read root.conn and tls/ca.key in {folder}; run this as root on a machine "
+            "prepared with `coord server set-up`"
         )
     while True:
         try:

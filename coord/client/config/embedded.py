@@ -181,7 +181,8 @@ def _is_ending(holder: bytes) -> bool:
 def _start(place: EmbeddedPlace, lock: int) -> None:
     if not sys.executable:
         raise Misuse(
-            "this Python cannot start processes; set an endpoint", ErrorCode.INVALID_OPTION
+            "this Python cannot start the embedded store's process; set an endpoint",
+            ErrorCode.INVALID_OPTION,
         )
     # Left over from a killed node: nobody is listening, because we hold the lock.
     place.client_socket.unlink(missing_ok=True)

@@ -7,7 +7,10 @@ from typing import Any, Protocol
 from coord.errors import CoordError, ErrorCode, MaybeDone, NotDone, error_from
 from coord.protocol.requests import ErrorReply, Reply
 
-BEHIND_OTHERS = (ErrorCode.TOO_MANY_REQUESTS, "it waited for earlier requests of this client")
+BEHIND_OTHERS = (
+    ErrorCode.TOO_MANY_REQUESTS,
+    "the request was still queued behind earlier requests of this client",
+)
 """Why a request was not sent before its deadline."""
 
 

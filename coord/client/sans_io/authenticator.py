@@ -65,7 +65,9 @@ class Authenticator:
             detail = "only a client that has logged in with a password can make a token"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
         if self._cluster_time_ms < 0:
-            raise error_from(ErrorCode.NOT_SUPPORTED, "the member is too old for tokens")
+            raise error_from(
+                ErrorCode.NOT_SUPPORTED, "this member's version is too old for tokens; upgrade it"
+            )
         time_ms = self._cluster_time_ms + now_ms - self._cluster_time_at_ms
         step_ms = int(ttl_ms / _TOKEN_STEPS) + 1
         expires_ms = (int(time_ms + ttl_ms) // step_ms + 1) * step_ms

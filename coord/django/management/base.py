@@ -25,7 +25,11 @@ class BackendCommand(BaseCommand):  # type: ignore[misc]
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         """See BaseCommand."""
-        parser.add_argument("--backend", default="default", help="An alias in TASKS.")
+        parser.add_argument(
+            "--backend",
+            default="default",
+            help="The task backend to use: an alias in the TASKS setting.",
+        )
 
     def run(self, backend: Backend, options: dict[str, Any]) -> None:
         """Do the work."""
@@ -89,7 +93,7 @@ class ProcessCommand(BackendCommand):
                 process.communicate()
                 raise
         if code := process.returncode:
-            raise CommandError(f"{self._name} has ended with {code}", returncode=max(code, 1))
+            raise CommandError(f"{self._name} exited with code {code}", returncode=max(code, 1))
 
     @property
     def _name(self) -> str:

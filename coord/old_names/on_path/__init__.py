@@ -1,1 +1,1 @@
-"""The only folder of coord on `sys.path` (`coord.pth`), so it holds nothing but the old names."""
+"""Contains only old import names, because `coord.pth` adds this folder to `sys.path`."""

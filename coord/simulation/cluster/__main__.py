@@ -33,23 +33,28 @@ _AUTOGROUP = Path("/proc/self/autogroup")
 @click.command(context_settings={"show_default": True})
 @click.option("--seed", type=int, help="Run this one seed.")
 @click.option("--seeds", default=100, help="How many seeds to run.")
-@click.option("--first", default=0, help="The first of them.")
-@click.option("--jobs", default=4, type=click.IntRange(1), help="How many processes run them.")
+@click.option("--first", default=0, help="The first seed.")
+@click.option("--jobs", default=4, type=click.IntRange(1), help="Number of parallel processes.")
 @click.option("--trace", is_flag=True, help="With --seed: print every line of the trace.")
 @click.option("--plan", is_flag=True, help="With --seed: print the fault plan first.")
 @click.option("--kind", default=MIXED, type=click.Choice([MIXED, *KINDS]), help="Kind of runs.")
 @click.option("--sick", is_flag=True, help="The same as --kind sick.")
-@click.option("--nice", default=0, type=click.IntRange(0, 19), help="Lower the priority by this.")
+@click.option(
+    "--nice",
+    default=0,
+    type=click.IntRange(0, 19),
+    help="Lower the process priority by this amount.",
+)
 @click.option(
     "--checkpoint",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Record outcomes in this file, and skip the seeds that it has.",
+    help="Record outcomes in this file, and skip the seeds that it already lists.",
 )
 @click.option(
     "--max-failures",
     default=MAX_FAILURES,
     type=click.IntRange(0),
-    help="Stop after so many failed seeds; 0: never.",
+    help="Stop after this many failed seeds. 0 never stops early.",
 )
 def main(
     seed: int | None,

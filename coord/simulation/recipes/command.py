@@ -33,8 +33,8 @@ def simulator(
     @click.command(help=about)
     @click.option("--seed", type=int, help="Run this one seed.")
     @click.option("--seeds", default=100, show_default=True, help="How many seeds to run.")
-    @click.option("--first", "--start", default=0, show_default=True, help="The first of them.")
-    @click.option("--jobs", default=2, show_default=True, help="How many at a time.")
+    @click.option("--first", "--start", default=0, show_default=True, help="The first seed.")
+    @click.option("--jobs", default=2, show_default=True, help="Number of parallel processes.")
     @click.option(
         "--part",
         "names",
@@ -43,7 +43,7 @@ def simulator(
         help="Only runs about this; may be repeated.",
     )
     @click.option("--trace", is_flag=True, help="With --seed: print every line of the trace.")
-    @click.option("--plan", is_flag=True, help="With --seed: print what was drawn for it first.")
+    @click.option("--plan", is_flag=True, help="With --seed: first print the generated plan.")
     def main(
         seed: int | None,
         seeds: int,

@@ -2,7 +2,7 @@
 
 blocks, blockstream  the format, and its checked reading and writing
 snapshot             a whole snapshot at one revision
-incremental, ledger  one that refers to unchanged parts; which parts it uses
+incremental, ledger  snapshots that reuse unchanged parts, and the record of those parts
 restart              converts a snapshot for a new cluster
-salvage              takes the keys out of damaged parts
+salvage              recovers keys from damaged parts
 """

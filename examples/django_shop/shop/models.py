@@ -1,10 +1,10 @@
-"""What the shop keeps."""
+"""The shop's database models."""
 
 from django.db import models
 
 
 class Order(models.Model):
-    """One item that somebody wants."""
+    """An order for one item."""
 
     item = models.TextField()
     state = models.TextField(default="ordered")

@@ -1,4 +1,4 @@
-"""Settings for trying the shop; the cluster is COORD_ENDPOINTS, or else the embedded store."""
+"""Demo settings. coord connects to COORD_ENDPOINTS if set, otherwise to the embedded store."""
 
 from importlib.util import find_spec
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What workers do."""
+"""The shop's background tasks."""
 
 from coord.django import job_options
 from shop.models import Order

@@ -1,4 +1,4 @@
-"""The one page."""
+"""The shop's only view, and its URL."""
 
 from django.db import transaction
 from django.shortcuts import redirect, render

@@ -239,7 +239,7 @@ def test_the_clock_that_differs_from_most_is_told() -> None:
         "warning member n2: its clock is 12 s ahead of the others"
     ]
     assert _told(*_three(), clocks=_clocks(9_000, 9_010, 9_020)) == [
-        "warning this machine: its clock is 9 s behind those of the members"
+        "warning this machine: its clock is 9 s behind the members' clocks"
     ]
 
 

@@ -195,7 +195,7 @@ def test_a_member_without_a_link_to_the_leader_is_neither_stuck_nor_of_another_o
     assert found.text.startswith("n1 and n3 have had no contact with each other")
 
 
-@pytest.mark.parametrize(("silent_ms", "said"), [(900, "does not answer"), (50, "n3 runs")])
+@pytest.mark.parametrize(("silent_ms", "said"), [(900, "does not answer"), (50, "n3 is running")])
 def test_a_member_runs_only_if_it_was_heard_since_its_connection_broke(
     silent_ms: int, said: str
 ) -> None:

@@ -44,7 +44,7 @@ def test_a_majority_lost_for_good_costs_nothing_that_the_survivor_held(site: Sit
         said = survivor.run("sh", "restore-survivor.sh")
         assert "n3 starts at revision" in said
         assert "included: all entries up to" in said
-        assert "missing: writes that the others acknowledged" in said
+        assert "missing: any later writes that the other members acknowledged" in said
         again.run("sh", "join-member.sh", COORD_ENDPOINTS=survivor.client)
         client.put("after", "the fire")
         assert held

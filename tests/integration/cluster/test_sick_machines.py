@@ -96,7 +96,9 @@ def test_a_member_alone_loses_nothing_with_its_origin_nor_with_its_whole_folder(
         fleet.start_again("n1")
         advice = last_words(fleet, "n1")
         assert f"{folder} of n1 is damaged: origin: missing" in advice
-        assert "no trace of later ones\nno key of these entries is lost" in follow(advice)
+        assert "later entries was found\nno keys written by these entries were lost" in follow(
+            advice
+        )
         shutil.rmtree(f"{folder}.damaged")
         fleet.start_again("n1")
         assert count(fleet.endpoints()) == 40

@@ -30,7 +30,7 @@ def test_a_server_grows_loses_a_machine_and_is_restored(site: Site) -> None:
 
     join = invite(n1, n2)
     n2.run(*join)
-    assert "has expired or was used" in n3.run(*join, code=1)
+    assert "has expired, was already used" in n3.run(*join, code=1)
     assert not (n3.root / "etc").exists()
     n3.run(*invite(n2, n3))
     with coord.connect(f"{n2.root}/etc/coord/app.conn", timeout=60) as program:

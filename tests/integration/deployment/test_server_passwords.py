@@ -66,7 +66,9 @@ def test_all_servers_follow_a_password_and_a_restore_keeps_it(hosts, tmp_path):
         "COORD_ROOT": str(tmp_path),
         "COORD_ENDPOINTS": one.run("coord server connection root"),
     }
-    assert "as root on one of them" in one.run("coord user passwd app", fails=True, **elsewhere)
+    assert "as root on one of the servers" in one.run(
+        "coord user passwd app", fails=True, **elsewhere
+    )
 
     with connect(one, "root") as root:
         root.auth.remove_user("console")

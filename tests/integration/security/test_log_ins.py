@@ -226,6 +226,6 @@ def test_users_are_set_up_from_a_folder_of_passwords_again_and_again(tmp_path: P
             with pytest.raises(coord.CoordError, match="worker"):
                 worker.put("elsewhere", "")
         (folder / "root").write_text("wrong")
-        assert "root has another password" in set_up().stderr
+        assert "does not match root's current password" in set_up().stderr
         (folder / "ann").write_text("fourth")
         assert "has ann, root, worker" in set_up().stderr

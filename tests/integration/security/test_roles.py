@@ -183,7 +183,7 @@ def test_a_viewer_sees_all_and_changes_nothing(run, cluster):
         for line in WRITES:
             result = run("viewer", f"{line} --space shop/")
             assert result.exit_code == 1, (line, result.output)
-            why = "viewer needs write of|your role may not change schedule"
+            why = "viewer needs write access to|your role may not change schedule"
             assert re.search(f"permission denied: ({why})", result.stderr), line
         for line in ("put shop/x 1", "del --prefix shop/", "member remove n1", "compact 1"):
             assert "permission denied: viewer needs" in run("viewer", line).stderr

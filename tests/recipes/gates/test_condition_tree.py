@@ -37,4 +37,4 @@ def test_combinations_may_be_nested_up_to_a_limit_and_are_never_empty() -> None:
         tree = AllOf((tree,))
     assert shape_error(tree, 1) == ""
     assert "deeper than 8" in shape_error(AnyOf((tree,)), 1)
-    assert shape_error(AllOf((A, AnyOf(()))), 2) == "any of nothing"
+    assert shape_error(AllOf((A, AnyOf(()))), 2) == "an 'any' condition must not be empty"

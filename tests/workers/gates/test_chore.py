@@ -335,7 +335,7 @@ async def test_explained_when_open_it_tells_what_would_shut_it(
     [
         (Gate("a/b", Signal("go")), "gate 'a/b'"),
         (Gate("g", QueueSize("q", 0)), "asks for nothing"),
-        (Gate("g", AllOf(())), "of nothing"),
+        (Gate("g", AllOf(())), "must not be empty"),
         (Gate("g", Signal("")), "signal ''"),
         (Gate("g", JobExists("nothing")), "job id 'nothing'"),
         (Gate("g", Time(0)), "time 0"),

@@ -80,7 +80,7 @@ async def request_index(scanned: list[int], directory: str, build: str) -> Publi
         partials = [msgspec.convert(result, Partial) async for result in results]
         # A queue is also drained if some of its jobs are dead.
         if len(partials) != batches:
-            raise NoRetry(f"only {len(partials)} of {batches} batches are parsed")
+            raise NoRetry(f"only {len(partials)} of {batches} batches have been parsed")
         requested = await request_merge(client, MergeRequest(build, partials))
         built = await index_build(client, Path(directory)).wait(after=requested, into=target)
     size = await asyncio.to_thread(index_size, target)
@@ -150,7 +150,7 @@ def merge(context: Context, partials: list[Partial], directory: str, build: str)
     paths = []
     for one in sorted(partials, key=lambda one: one.number):
         if digest_of(Path(one.path)) != one.digest:
-            raise ValueError(f"{one.path} is not what its job recorded")
+            raise ValueError(f"{one.path} does not match what its job recorded")
         paths.append(Path(one.path))
     target = Path(directory) / f"index-{build}.db"
 

@@ -123,11 +123,11 @@ def index(
     root = default_root() if corpus is None else Root(str(corpus), pattern)
     if not has_full_text():
         raise click.ClickException(
-            f"sqlite3 {sqlite3.sqlite_version} of this Python was built without FTS5, which makes"
-            " the index; use a Python that has it, such as those of Debian or python.org"
+            f"this Python's sqlite3 {sqlite3.sqlite_version} was built without FTS5, which the "
+            "index needs; use a Python that has FTS5, such as one from Debian or python.org"
         )
     if not has_text(root):
-        raise click.UsageError(f"no text files {root.pattern} under {root.path}")
+        raise click.UsageError(f"no text files match {root.pattern} under {root.path}")
     with ExitStack() as stack:
         directory = _work_in(keep, stack)
         settings = DemoSettings(
@@ -149,7 +149,7 @@ def index(
         for line in summary_lines(summary):
             click.echo(line)
         if keep is not None:
-            click.echo(f"kept: {keep}; search it by: coord demo search {keep} WORDS")
+            click.echo(f"kept: {keep}; search it with: coord demo search {keep} WORDS")
     return ExitCode.OK if summary.complete else ExitCode.NOT_DONE
 
 

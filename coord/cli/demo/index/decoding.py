@@ -104,7 +104,7 @@ def _guessed(data: bytes) -> str:
     try:
         from chardetng_py import EncodingDetector
     except ImportError:
-        detail = "code pages are told apart by the package chardetng-py, which is not installed"
+        detail = "detecting the encoding needs the package chardetng-py, which is not installed"
         raise NotText(Reason.UNKNOWN_ENCODING, detail) from None
     detector = EncodingDetector()
     first = _HIGH.search(data)  # all code pages agree on the text before it
@@ -113,7 +113,7 @@ def _guessed(data: bytes) -> str:
     encoding: str = detector.guess(tld=None, allow_utf8=False).lower()
     text = _mostly(data, _WIDER.get(encoding, encoding))
     if text is None:
-        raise NotText(Reason.UNKNOWN_ENCODING, f"most like {encoding}")
+        raise NotText(Reason.UNKNOWN_ENCODING, f"closest match: {encoding}")
     if 50 * _odd(text) > len(text[:_LOOK_CHARS]):
         raise NotText(Reason.BINARY)
     return text

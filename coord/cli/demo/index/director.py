@@ -131,7 +131,9 @@ class Director:
                 checks = await self._check(self._view, await counting)
                 answers = self._ask(self._view)
             if self._console is not None and self._settings.linger is not None:
-                self._display.log(f"console at {self._console.address}; Enter ends everything")
+                self._display.log(
+                    f"console at {self._console.address}; press Enter to stop the demo"
+                )
                 await self._settings.linger()
         finally:
             counting.cancel()
@@ -309,9 +311,9 @@ class Director:
             return
         self._losses.node = node
         await self._processes.kill(node.name)
-        self._display.log(f"killed -9: node {node.name}, which led in term {status.term}")
+        self._display.log(f"killed -9: node {node.name}, the leader in term {status.term}")
         await self._processes.start(node.program)
-        self._display.log(f"node {node.name} is started again")
+        self._display.log(f"node {node.name} was restarted")
 
     async def _await_restarted(self, client: aio.Client) -> None:
         """Wait until the killed node has caught up with everything that the build wrote."""

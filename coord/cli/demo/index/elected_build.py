@@ -110,7 +110,7 @@ def merge_partials(partials: list[Partial], path: Path, on_partial: Callable[[in
     paths = []
     for one in sorted(partials, key=lambda one: one.number):
         if digest_of(Path(one.path)) != one.digest:
-            raise ValueError(f"{one.path} is not what its job recorded")
+            raise ValueError(f"{one.path} does not match what its job recorded")
         paths.append(Path(one.path))
     path.unlink(missing_ok=True)
     build_index(path, paths, on_partial)

@@ -55,7 +55,7 @@ class Processes:
         """The programs that ended by themselves, and how, as text."""
         codes = {name: process.returncode for name, process in self._running.items()}
         return [
-            f"{name} ended with {code}: {_last_line(self._logs / f'{name}.log')}"
+            f"{name} exited with code {code}: {_last_line(self._logs / f'{name}.log')}"
             for name, code in codes.items()
             if code is not None
         ]
@@ -158,7 +158,7 @@ def _free_ports(count: int) -> list[int]:
 
 def _last_line(log: Path) -> str:
     lines = log.read_text(errors="replace").split("\n")
-    return next((line.strip() for line in reversed(lines) if line.strip()), "without a word")
+    return next((line.strip() for line in reversed(lines) if line.strip()), "no output")
 
 
 def _send(process: Process, number: signal.Signals) -> None:

@@ -47,7 +47,9 @@ def newest_index(place: Path) -> Path:
         raise NoIndex(f"{place}: no such folder")
     found = sorted(place.glob("index-*.db"))
     if not found:
-        raise NoIndex(f"{place} holds no index; `coord demo index --keep {place}` leaves one there")
+        raise NoIndex(
+            f"{place} contains no index; create one with `coord demo index --keep {place}`"
+        )
     return found[-1]
 
 
@@ -83,7 +85,7 @@ def search(path: Path, query: str, limit: int = 3) -> list[Hit]:
                 for number, file, score in found
             ]
     except (sqlite3.DatabaseError, zlib.error) as error:
-        raise NoIndex(f"{path} is no index, or damaged: {error}") from None
+        raise NoIndex(f"{path} is not an index, or is damaged: {error}") from None
 
 
 def _text(index: sqlite3.Connection, number: int) -> str:

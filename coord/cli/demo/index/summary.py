@@ -77,13 +77,12 @@ def summary_lines(summary: Summary) -> Iterator[str]:
         paths = [file.path for file in summary.left_out if file.reason is reason]
         if paths:
             more = ", ..." if len(paths) > NAMED else ""
-            yield f"left out, {reason}: {len(paths)} ({', '.join(paths[:NAMED])}{more})"
+            yield f"skipped, {reason}: {len(paths)} ({', '.join(paths[:NAMED])}{more})"
     yield (
-        f"killed -9: node {summary.killed_node or 'none'},"
-        f" worker {summary.killed_worker or 'none'};"
-        f" {summary.taken_over} of its jobs taken over,"
-        f" {summary.retries} retries, {summary.duplicates_refused} duplicates refused;"
-        f" builders in turn: {', '.join(summary.builders) or 'none'}"
+        f"killed -9: node {summary.killed_node or 'none'}, worker "
+        f"{summary.killed_worker or 'none'}; {summary.taken_over} of its jobs taken over, "
+        f"{summary.retries} retries, {summary.duplicates_refused} duplicates refused; builders in "
+        f"order: {', '.join(summary.builders) or 'none'}"
     )
     for name, held in summary.checks.items():
         yield f"  {'yes' if held else 'NO '}  {name}"

@@ -113,7 +113,7 @@ class View:
     def trouble(self) -> str:
         """Why the builds cannot be completed; empty if they still can."""
         if self.dead:
-            return f"given up: {', '.join(self.dead)}"
+            return f"failed permanently: {', '.join(self.dead)}"
         return next((build.trouble for build in self.builds if build.trouble), "")
 
     @property

@@ -1,4 +1,4 @@
-"""The commands for what code or a file declares.
+"""Commands for the schedules, gates, limits, quotas and handlers declared in code or files.
 
 apply, apply_source  `coord apply`, `diff` and `export`, and what they read
 subscription         `coord subscription`

@@ -129,7 +129,7 @@ async def diff(store: JobStore, form: Format, checks: bool, **given: Any) -> Non
     "--format",
     "form",
     type=click.Choice(["YAML", "TOML", "JSON"], case_sensitive=False),
-    help="Format. Default: by the extension of FILE, else YAML.",
+    help="Output format. Default: inferred from the extension of FILE, otherwise YAML.",
 )
 @YES
 @with_job_store
@@ -156,7 +156,9 @@ async def export(
     write_file(file, text.encode(), yes)
     for name, entry in data["schedules"].items():
         if LEFT_OUT in entry:
-            lacks = f"the file lacks {entry[LEFT_OUT]}, and so would a copy in another space"
+            lacks = (
+                f"the file omits {entry[LEFT_OUT]}, which a copy in another space would also lack"
+            )
             click.echo(f"warning: schedule {name}: {lacks}", err=True)
 
 

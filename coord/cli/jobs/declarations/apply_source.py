@@ -42,7 +42,7 @@ async def read_sources(
         Misuse, UsageError: a source is invalid; for a file, the message names the line.
     """
     if file and named:
-        raise click.UsageError("give one FILE")
+        raise click.UsageError("pass only one FILE")
     file = file or named
     if file and not names_attribute(file):
         return [await _from_file(store, file, name, options)]
@@ -56,13 +56,17 @@ async def read_sources(
     if own and not declared and name is None:
         return own
     if not declared and name is None:
-        detail = f"{path} declares no schedules, gates or limits; if that is meant, give --source"
+        detail = (
+            f"{path} declares no schedules, gates or limits; if this is intended, pass --source"
+        )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     if "" in declared or not declared:
         name = name or file or path.partition(":")[0]
         declared[name] = declared.pop("", []) + declared.get(name, [])
     elif name is not None and list(declared) != [name]:
-        raise click.UsageError(f"{path} names its sources itself: {', '.join(declared)}")
+        raise click.UsageError(
+            f"--source does not match the sources that {path} declares: {', '.join(declared)}"
+        )
     return own + [await _compared(store, each, declared[each], {}, **options) for each in declared]
 
 
@@ -91,7 +95,9 @@ async def _from_file(
         manifest = manifest_from(file.data, store, pipeline)
         name = name or manifest.source or Path(path).stem
         if name == "-":
-            raise click.UsageError("standard input needs --source, or `source` in its text")
+            raise click.UsageError(
+                "when reading standard input, pass --source or set `source` in the input"
+            )
         places = {(each.kind.name, each.name): at for at, each in manifest.definitions.items()}
         return await _compared(store, name, [*manifest.definitions.values()], places, **options)
     except InvalidEntry as error:
@@ -121,7 +127,9 @@ async def _compared(
 def _declared_by(function: str) -> dict[str, list[Definition[Any]]]:
     found = imported(function)
     if not callable(found):
-        raise click.UsageError(f"{function} is not a function; an application is named with -A")
+        raise click.UsageError(
+            f"{function} is not a function; to use an application, pass it with -A"
+        )
     with collecting() as collected:
         if inspect.iscoroutine(result := found()):
             asyncio.run(result)

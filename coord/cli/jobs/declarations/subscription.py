@@ -67,4 +67,4 @@ async def remove(store: JobStore, handler: str) -> None:
     """
     if not await unsubscribe(store.client, store.places, handler.strip()):
         raise click.ClickException(f"{handler} has no subscription; see `coord subscription list`")
-    click.echo(f"the subscription of {handler} is removed")
+    click.echo(f"removed the subscription of {handler}")

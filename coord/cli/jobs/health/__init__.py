@@ -1,5 +1,5 @@
-"""The commands that tell how jobs are doing.
+"""Commands that report on the health of jobs.
 
-doctor, acknowledge    find problems, and say that one is known
+doctor, acknowledge    find problems, and mark them as known
 top, errors, activity  the live view; failures by kind; who has changed what
 """

@@ -13,16 +13,20 @@ from coord.workers.overview.problems import ProblemStore
 @click.command(name="acknowledge")
 @click.argument("kind")
 @click.argument("name", default="")
-@click.option("--function", help="In a queue, only the stalled jobs of this function.")
-@click.option("--reason", default="", help="Text for the others who see the problem.")
+@click.option("--function", help="For a queue: acknowledge only the problems of this function.")
+@click.option("--reason", default="", help="A note for other people who see the problem.")
 @click.option(
     "--for",
     "duration_ms",
     type=SECONDS,
-    help="How long at most. Default: a year for dead jobs, failed pipelines and lost runs, "
-    "and a day for ongoing problems.",
+    help="Maximum duration of the acknowledgement. Default: a year for dead jobs, failed "
+    "pipelines and lost runs, and a day for ongoing problems.",
 )
-@click.option("--withdraw", is_flag=True, help="Let acknowledged problems count again.")
+@click.option(
+    "--withdraw",
+    is_flag=True,
+    help="Withdraw the acknowledgement, so that the problems are reported again.",
+)
 @write_out()
 @with_job_store
 async def acknowledge(
@@ -35,10 +39,12 @@ async def acknowledge(
     duration_ms: int | None,
     withdraw: bool,
 ) -> None:
-    """Say that the problems of NAME are known, or those of all of a KIND.
+    """Mark problems as known.
 
-    KIND and NAME are as `coord doctor` prints them. The problems become notes and leave the
-    alerts, until they get worse or happen again.
+    Acknowledges the problems of NAME or, without NAME, of everything of that KIND.
+
+    Use KIND and NAME as `coord doctor` prints them. Acknowledged problems are shown as notes and
+    trigger no alerts, until they get worse or happen again.
 
     \b
     Example:

@@ -26,7 +26,7 @@ from coord.workers.views.job_text import when
 async def activity(store: JobStore, form: Format, words: Sequence[str], limit: int) -> None:
     """List who has paused, retried, cancelled, approved or edited what, newest first.
 
-    With WORDS, only records that contain all of them. Records are kept for 30 days.
+    With WORDS, lists only the records that contain all the words. Records are kept for 30 days.
 
     \b
     Example:

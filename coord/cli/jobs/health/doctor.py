@@ -37,16 +37,17 @@ from coord.workers.overview.report import document, lines, write_archive
 @click.option(
     "--compare",
     is_flag=True,
-    help="Compare the contents of the members even with more than 200,000 keys.",
+    help="Compare the members' data even if there are more than 200,000 keys.",
 )
 @write_out()
 @with_job_store
 async def doctor(
     store: JobStore, form: Format, out: Path | None, with_values: bool, compare: bool
 ) -> None:
-    """Check members, workers, queues, schedules, limits, roles and protections for problems.
+    """Check members, workers, queues, schedules, limits, roles and security for problems.
 
-    The exit code is 0 if there are no errors or warnings, else 1. Changes nothing.
+    The exit code is 0 if there are no errors or warnings, and 1 otherwise. The command changes
+    nothing.
 
     \b
     Example:
@@ -98,6 +99,6 @@ async def _unstored(store: JobStore) -> list[Finding]:
         sources = await of_application(manifests, loaded.app, {"prune": True})
     except CoordError as error:
         return [warning("declarations", f"cannot be compared with the store: {error}")]
-    text = f"is not stored as {loaded.path} declares it; see coord diff -A {loaded.path}"
+    text = f"differs from its declaration in {loaded.path}; see coord diff -A {loaded.path}"
     changes = (each for source in sources for each in source.changes if each.action != "keep")
     return [warning(f"{each.kind} {each.name}", text) for each in changes]

@@ -24,21 +24,28 @@ COLUMNS = ("id", "dead", "retrying", "suspended", "function", "error", "first", 
 
 @click.command(name="errors")
 @click.argument("queue", required=False)
-@click.option("--retry", metavar="ID", help="Run the dead jobs of this kind again.")
-@click.option("--discard", metavar="ID", help="Delete the dead jobs of this kind.")
-@click.option("--wake", metavar="ID", help="Run the jobs of this kind that wait for a retry now.")
+@click.option("--retry", metavar="ID", help="Retry the dead jobs in this error group.")
+@click.option("--discard", metavar="ID", help="Delete the dead jobs in this error group.")
+@click.option(
+    "--wake",
+    metavar="ID",
+    help="Run the retrying jobs in this error group now, skipping their retry delay.",
+)
 @YES
 @write_out(Format.TABLE)
 @with_job_store
 async def errors(
     store: JobStore, form: Format, queue: str | None, retry: str, discard: str, wake: str, yes: bool
 ) -> None:
-    """Count the dead, retrying and suspended jobs of QUEUE or of all queues by kind of error.
+    """Group dead, retrying and suspended jobs by error.
 
-    A kind is a function, the statement that raised the exception, and its message with # in place
-    of numbers, paths and quoted names if it has several jobs. `coord job show` prints the
-    traceback of its sample.
-    For suspended jobs, it tells what helps, such as `coord job resolve SAMPLE new --all`.
+    Counts the jobs in QUEUE, or in all queues.
+
+    Jobs are in the same group if they have the same function, failing statement and error message.
+    In a group of several jobs, numbers, paths and quoted names in the message are shown as #.
+
+    Each group lists a sample job. Pass its ID to `coord job show` to see the traceback. For a
+    suspended job, that command also suggests a fix, such as `coord job resolve SAMPLE new --all`.
 
     \b
     Example:
@@ -68,7 +75,7 @@ async def errors(
     if group is None or not (total := group.retrying if wake else group.dead):
         is_retrying = group is not None and group.retrying
         hint = (
-            "--wake runs those that wait for a retry"
+            "use --wake to run the jobs that are waiting for a retry"
             if is_retrying
             else "`coord errors` lists the ids"
         )

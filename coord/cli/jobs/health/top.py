@@ -54,7 +54,8 @@ async def top(store: JobStore, form: Format, interval_ms: int, once: bool) -> No
     """Show members, queues, errors, workers, running jobs, pipelines and schedules live.
 
     Press q or Ctrl-C to exit. "done" counts finished, cancelled and expired jobs whose record is
-    still kept. "ended/s" counts the same for a queue, but all ended jobs for a worker.
+    still kept. For a queue, "ended/s" counts the same jobs. For a worker, it counts all jobs that
+    ended.
 
     \b
     Example:

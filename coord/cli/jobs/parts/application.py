@@ -32,7 +32,7 @@ check_option = click.option(
     "--check/--no-check",
     "checks",
     default=True,
-    help="Whether to refuse arguments that the function does not take. Default: refuse them.",
+    help="Whether to reject arguments that the function does not accept. Default: reject them.",
 )
 
 
@@ -125,7 +125,7 @@ def _load_named(path: str | None, is_needed: bool) -> LoadedApp | None:
         origin = click.get_current_context().get_parameter_source("app")
         if is_needed or origin is not ParameterSource.ENVIRONMENT:
             raise
-        click.echo(f"coord: COORD_APP is ignored, and so is its job space: {error}", err=True)
+        click.echo(f"coord: ignoring COORD_APP and its job space: {error}", err=True)
         return None
 
 
@@ -165,8 +165,8 @@ def space_option(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add `--space`, passed as `space`; None if it is not given. See `places_for`."""
     return click.option(
         "--space",
-        help="Job space: the prefix of all job keys. Default: that of the application in -A, "
-        f"else COORD_SPACE, else {SPACE_DEFAULT.decode()}.",
+        help="Job space: the prefix of all job keys. Default: the space of the application in "
+        f"-A, then COORD_SPACE, then {SPACE_DEFAULT.decode()}.",
     )(command)
 
 
@@ -182,7 +182,9 @@ def places_for(space: str | None, app: object) -> Places:
     places = load_app(app).places if isinstance(app, str) else Places(named)
     if named not in (SPACE_DEFAULT, places.space):
         own = places.space.decode(errors="replace")
-        raise click.UsageError(f"COORD_SPACE is not {own}, the space of {app}; choose with --space")
+        raise click.UsageError(
+            f"COORD_SPACE differs from {own}, the space of {app}; choose one with --space"
+        )
     return places
 
 

@@ -84,12 +84,15 @@ def data_text(data: dict[str, Any], form: str) -> str:
         "TOML": _toml_text,
     }
     try:
-        if same(_parse(text := write[form](data), "", form), data):
+        text = write[form](data)
+        if same(_load(text, form), data):
             return text
-        cause = "it would read back as another"
-    except (TypeError, Misuse) as error:
-        cause = str(error).removeprefix(f" is not {form}: ")
-    raise Misuse(f"{form} cannot hold a value ({cause}); use YAML", ErrorCode.INVALID_OPTION)
+        cause = "the value would change when read back"
+    except (TypeError, ValueError) as error:
+        cause = str(error)
+    raise Misuse(
+        f"{form} cannot represent one of the values ({cause}); use YAML", ErrorCode.INVALID_OPTION
+    )
 
 
 def _json_text(data: object) -> str:
@@ -116,7 +119,7 @@ def _toml_key(key: str) -> str:
 
 def _toml_value(value: object) -> str:
     if value is None:
-        raise TypeError("it has no null")
+        raise TypeError("TOML has no null")
     if isinstance(value, dict):
         return "{" + ", ".join(_toml_pair(key, each) for key, each in value.items()) + "}"
     if isinstance(value, list | tuple):
@@ -130,14 +133,18 @@ def parse_json(text: str, source: str) -> object:
 
 
 def _parse(text: str, source: str, form: str) -> object:
+    try:
+        return _load(text, form)
+    except ValueError as error:
+        raise Misuse(f"{source} is not {form}: {error}", ErrorCode.INVALID_OPTION) from None
+
+
+def _load(text: str, form: str) -> object:
     parse: Callable[[str], object] = {"JSON": _json, "YAML": parse_yaml, "TOML": _toml}[form]
     try:
         return parse(text)
     except RecursionError:
-        cause = "lists or objects are nested too deeply"
-    except ValueError as error:
-        cause = str(error)
-    raise Misuse(f"{source} is not {form}: {cause}", ErrorCode.INVALID_OPTION)
+        raise ValueError("lists or objects are nested too deeply") from None
 
 
 def _looks_like(text: str) -> str:

@@ -82,7 +82,7 @@ def json_object(given: str, catalog: Catalog | None = None) -> dict[str, Any]:
     if catalog:
         catalog.add_source(file.text if file else given)
     if not isinstance(found, dict):
-        raise click.UsageError("--json needs an object with the arguments by name")
+        raise click.UsageError("--json needs an object that maps argument names to values")
     return found
 
 

@@ -26,7 +26,7 @@ from coord.workers.limits.rule import queue_of
 from coord.workers.limits.store import LimitStore
 from coord.workers.worker_registry import knowing_workers, living_workers
 
-_STRICT_HINT = "; the application is strict, so this needs --no-known"
+_STRICT_HINT = "; the application is strict, so pass --no-known to use this name anyway"
 
 
 def known_option(command: Callable[..., Any]) -> Callable[..., Any]:

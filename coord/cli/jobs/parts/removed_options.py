@@ -11,10 +11,12 @@ _REMOVED = click.option(
     "--removed",
     multiple=True,
     metavar="STAGE",
-    help="A stage whose output a clean-up has deleted, to be made again. Repeatable.",
+    help="A stage whose output was deleted by a cleanup and must be recreated. May be repeated.",
 )
 _NOTHING = click.option(
-    "--nothing-removed", is_flag=True, help="The clean-up has deleted nothing needed."
+    "--nothing-removed",
+    is_flag=True,
+    help="Confirm that the cleanup deleted nothing that is still needed.",
 )
 
 

@@ -17,7 +17,7 @@ from coord.workers.schedules.store import ScheduleStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]
 STOP_RUNS = click.option(
-    "--stop-runs", is_flag=True, help="Also cancel the unended and dead runs of these schedules."
+    "--stop-runs", is_flag=True, help="Also cancel the unfinished and dead runs of these schedules."
 )
 
 
@@ -39,10 +39,15 @@ def search_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options that select schedules, passed as `search`."""
 
     @click.option(
-        "--search", "searched", default="", help="Only those with these words, also in arguments."
+        "--search",
+        "searched",
+        default="",
+        help="Only schedules that contain these words. Also searches their arguments.",
     )
-    @click.option("--paused/--active", default=None, help="Only paused ones, or only the others.")
-    @click.option("--failed", is_flag=True, help="Only those whose last due time has failed.")
+    @click.option(
+        "--paused/--active", default=None, help="Only paused schedules, or only active ones."
+    )
+    @click.option("--failed", is_flag=True, help="Only schedules whose last scheduled run failed.")
     @functools.wraps(command)
     def run(*args: Any, searched: str, paused: bool | None, failed: bool, **kwargs: Any) -> Any:
         return command(*args, search=Search(searched, paused, failed), **kwargs)

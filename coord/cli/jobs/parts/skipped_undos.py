@@ -30,8 +30,8 @@ async def warn_of_skipped_undos(
     if jobs:
         more = f" and {len(jobs) - NAMED_MAX} more" if len(jobs) > NAMED_MAX else ""
         click.echo(
-            f"warning: this skips the planned undos of {', '.join(jobs[:NAMED_MAX])}{more}. "
-            "`coord job cancel ID` runs those of a waiting job, and `coord job retry --undo ID` "
-            "those of a dead one, but only before it is removed.",
+            f"warning: this skips the planned undos of {', '.join(jobs[:NAMED_MAX])}{more}. To "
+            "run the undos, use `coord job cancel ID` for a waiting job or `coord job retry "
+            "--undo ID` for a dead job, before you remove the job.",
             err=True,
         )

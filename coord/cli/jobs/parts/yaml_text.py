@@ -30,7 +30,7 @@ class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[mi
         seen = set()
         for key, _ in node.value:
             if not isinstance(key.value, str):
-                raise _fault("a list or mapping is used as a name", key)
+                raise _fault("a list or mapping is used as a key", key)
             if key.value in seen and key.tag != "tag:yaml.org,2002:merge":
                 raise _fault(f"{key.value!r} is given twice", key)
             seen.add(key.value)
@@ -98,7 +98,7 @@ def _only_document(loader: _Loader) -> object:
         node = loader.get_node()
         if node.value != "":
             if found is not None:
-                raise _fault("found another document, but a file holds one", node)
+                raise _fault("found another document, but the file must contain only one", node)
             found = node
     return None if found is None else loader.construct_document(found)
 

@@ -1,4 +1,4 @@
-"""The commands for queues, and for what holds their jobs back.
+"""Commands for queues and their gates, limits and quotas.
 
 queue, uncancel       `coord queue`
 gate, gate_condition  `coord gate`, and its conditions as options

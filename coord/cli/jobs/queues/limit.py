@@ -122,7 +122,7 @@ async def remove(store: JobStore, name: str) -> None:
     elif before.is_paused:
         click.echo(f"limit {name} is no longer paused")
     else:
-        origin = f"; it has the rule of {before.pattern}" if before.pattern else ""
+        origin = f"; it inherits its rule from {before.pattern}" if before.pattern else ""
         raise click.ClickException(f"limit {name} is not set{origin}")
 
 
@@ -161,7 +161,7 @@ async def explain(store: JobStore, form: Format, job_id: JobId) -> None:
     """
     standings = await _limits(store).explain(job_id)
     if not standings:
-        raise click.ClickException(f"job {job_id} waits for no limit")
+        raise click.ClickException(f"job {job_id} is not waiting for a limit")
     if form is Format.JSON:
         print_json([_status_json(status) for status in standings])
     elif form is Format.TABLE:

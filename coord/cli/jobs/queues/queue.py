@@ -187,7 +187,9 @@ async def purge(store: JobStore, name: str, states: Sequence[str], yes: bool) ->
     click.echo(f"purged {gone} jobs of {name}")
     counts = await store.counts(name)
     if left := sum(counts[state] for state in WAITING if state in wanted):
-        click.echo(f"{left} jobs have arrived or changed meanwhile, and still wait", err=True)
+        click.echo(
+            f"{left} jobs arrived or changed during the purge, and are still waiting", err=True
+        )
 
 
 @queue.command(name="dead")
@@ -240,7 +242,7 @@ async def replay(
         coord queue replay mail --all --yes
     """
     if bool(job_ids) == all_:
-        raise click.UsageError("ids are missing; or use --all")
+        raise click.UsageError("pass job IDs, or use --all")
     if astray := [str(job_id) for job_id in job_ids if job_id.queue != name]:
         raise click.UsageError(f"{astray[0]} is not in the queue {name}")
     wanted = list(job_ids)

@@ -69,7 +69,11 @@ async def set_(
     before = (await read_quotas(store.client, store.places))[0].get(name, Quota())
     await _quotas(store).set(name, wanted)
     if (before.max_jobs and not wanted.max_jobs) or (before.max_bytes and not wanted.max_bytes):
-        click.echo(f"coord: {name} allowed {before}; now its only maximum is {wanted}", err=True)
+        click.echo(
+            f"coord: replaced the whole quota {name}: it allowed {before}, and its only maximum "
+            f"is now {wanted}",
+            err=True,
+        )
     _print([view for view in await _quotas(store).list() if view.name == name], form)
 
 

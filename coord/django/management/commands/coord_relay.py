@@ -15,7 +15,11 @@ class Command(ProcessCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         """See BaseCommand."""
         super().add_arguments(parser)
-        parser.add_argument("--database", default="default", help="An alias in DATABASES.")
+        parser.add_argument(
+            "--database",
+            default="default",
+            help="The database to use: an alias in the DATABASES setting.",
+        )
         parser.add_argument("--once", action="store_true", help="Exit when the table is empty.")
 
     def prepare(self, backend: Backend, options: dict[str, Any]) -> list[str]:

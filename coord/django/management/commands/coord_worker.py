@@ -12,7 +12,10 @@ from coord.django.management.base import ProcessCommand
 class Command(ProcessCommand):
     """Runs `coord worker start`."""
 
-    help = "Run tasks. After --, all options of `coord worker start` work: coord_worker -- -c 8"
+    help = (
+        "Run tasks. You can pass any option of `coord worker start` after --, as in: "
+        "coord_worker -- -c 8"
+    )
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         """See BaseCommand."""
@@ -28,9 +31,13 @@ class Command(ProcessCommand):
             action=BooleanOptionalAction,
             help="Import the tasks again when a Python file changes. Default: DEBUG.",
         )
-        parser.add_argument("--no-relay", action="store_true", help="Leave the outbox to others.")
         parser.add_argument(
-            "--no-schedules", action="store_true", help="Do not store the periodic tasks."
+            "--no-relay", action="store_true", help="Do not run the outbox relay in this worker."
+        )
+        parser.add_argument(
+            "--no-schedules",
+            action="store_true",
+            help="Do not store the schedules of periodic tasks.",
         )
 
     def prepare(self, backend: Backend, options: dict[str, Any]) -> list[str]:

@@ -22,9 +22,11 @@ _SHOWN_VIOLATIONS = 20
 @click.option("--writers", type=click.IntRange(1, 100), default=8, show_default=True)
 @click.option("--watchers", type=click.IntRange(0, 100), default=4, show_default=True)
 @click.option("--kill-every", type=click.FloatRange(1, 600), default=5.0, show_default=True)
-@click.option("--pause", is_flag=True, help="Stop the leader for two seconds instead of killing.")
+@click.option(
+    "--pause", is_flag=True, help="Pause the leader for two seconds instead of killing it."
+)
 @click.option("--nodes", type=click.IntRange(3, 9), default=3, show_default=True)
-@click.option("--members", is_flag=True, help="Also change the members, from one to many.")
+@click.option("--members", is_flag=True, help="Also add and remove members during the test.")
 @click.option("-w", "write_out", type=click.Choice(["simple", "json"]), default="simple")
 def main(
     seconds: float,

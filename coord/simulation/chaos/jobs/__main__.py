@@ -33,7 +33,7 @@ _SHOWN_VIOLATIONS = 20
 @click.option("--slots", type=click.IntRange(1, 16), default=4, show_default=True)
 @click.option("--durable", type=click.FloatRange(0, 1), default=0.0, help="Share of durable jobs.")
 @click.option("--nodes", type=click.IntRange(3, 9), default=3, show_default=True)
-@click.option("--members", is_flag=True, help="Change the members meanwhile, from one to many.")
+@click.option("--members", is_flag=True, help="Also add and remove members during the test.")
 @click.option("-w", "write_out", type=click.Choice(["simple", "json"]), default="simple")
 def main(
     seconds: float,

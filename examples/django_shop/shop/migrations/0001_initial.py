@@ -1,10 +1,10 @@
-"""The table of the orders."""
+"""The initial migration."""
 
 from django.db import migrations, models
 
 
 class Migration(migrations.Migration):
-    """Creates it."""
+    """Creates the table of orders."""
 
     initial = True
     operations = (

@@ -347,4 +347,4 @@ def test_a_restore_says_what_runs_again_and_what_is_valid_again(
     told = restore(coord_command, file, tmp_path / "n1", *options).stderr
     assert f"since this backup run again {when}" in told
     assert "get another id and `flow.key`" in told
-    assert "revoked or changed since are valid again" in told
+    assert "revoked or changed after the backup are valid again" in told

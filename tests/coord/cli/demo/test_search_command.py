@@ -48,7 +48,7 @@ def test_a_file_is_printed_with_its_line(kept: str) -> None:
 def test_nothing_found_ends_with_1(kept: str, words: list[str]) -> None:
     result = searched(kept, *words)
     assert (result.stdout, result.exit_code) == ("", 1)
-    assert ("no letter and no digit" in result.stderr) == (words == ["*"])
+    assert ("no letters or digits" in result.stderr) == (words == ["*"])
 
 
 def test_a_word_may_begin_with_a_dash(kept: str) -> None:
@@ -59,4 +59,4 @@ def test_a_word_may_begin_with_a_dash(kept: str) -> None:
 
 def test_where_no_index_is_the_cause_is_told(tmp_path: Path) -> None:
     result = searched(str(tmp_path), "a")
-    assert (result.exit_code, "holds no index" in result.stderr) == (2, True)
+    assert (result.exit_code, "contains no index" in result.stderr) == (2, True)

@@ -57,7 +57,7 @@ def test_a_list_that_is_cut_says_so_and_has_the_newest_jobs(coord_command):
     ids = asyncio.run(ended())
     cut = coord_command("job", "list", "--ids", "--limit", "4")
     assert cut.stdout.split() == [ids[0], *ids[-3:]]
-    assert "more than these 4 jobs" in cut.stderr
+    assert "showing only 4 jobs" in cut.stderr
     whole = coord_command("job", "list", "--ids", "--limit", "16")
     assert (whole.stdout.split(), whole.stderr) == (ids, "")
 
@@ -82,7 +82,7 @@ def test_apply_stores_the_declarations_and_removes_the_last(coord_command, shop)
 
 
 def test_the_doctor_finds_declarations_that_are_not_stored(coord_command, shop):
-    finding = "gate closed: is not stored as first_shop declares it"
+    finding = "gate closed: differs from its declaration in first_shop"
     assert finding in coord_command("doctor", "-A", "first_shop").stdout
     coord_command("apply", "-A", "first_shop")
     assert finding not in coord_command("doctor", "-A", "first_shop").stdout

@@ -89,7 +89,7 @@ def test_the_check_tries_a_cancellation(shop: Shop, kit: Kit, coord_command: Any
     is_shared = True
     told = coord_command("job", "check", "-A", "checked_shop:app")
     assert (told.exit_code, shop.effects) == (1, [])
-    assert told.stdout.startswith("1 suspended, of trip: if it is cancelled, the arguments of")
+    assert told.stdout.startswith("1 suspended in trip: if it is cancelled, the arguments of")
 
 
 def test_the_check_groups_what_would_be_suspended_and_changes_nothing(
@@ -117,7 +117,7 @@ def test_the_check_names_jobs_that_no_function_would_take(
 ) -> None:
     vars(sys.modules["checked_shop"])["other"] = App()
     told = coord_command("job", "check", "-A", "checked_shop:other")
-    assert (told.exit_code, told.stdout.partition(":")[0]) == (1, "4 stranded, of order")
+    assert (told.exit_code, told.stdout.partition(":")[0]) == (1, "4 stranded in order")
 
 
 def test_suspended_jobs_are_counted_and_decided_at_once(
@@ -241,10 +241,8 @@ def test_the_check_sees_dead_jobs_and_those_that_have_not_begun(
     @other.job(name="order")
     def renamed_argument(flow: Flow, count: int) -> None: ...
 
-    assert "1 suspended if retried, of doomed" in coord_command(*CHECK).stdout
-    assert (
-        "1 stranded, of order" in coord_command("job", "check", "-A", "checked_shop:other").stdout
-    )
+    assert "1 suspended if retried in doomed" in coord_command(*CHECK).stdout
+    assert "1 stranded in order" in coord_command("job", "check", "-A", "checked_shop:other").stdout
 
 
 def approve(flow: Flow) -> object:

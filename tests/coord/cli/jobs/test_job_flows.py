@@ -170,7 +170,7 @@ def test_a_chat_by_its_business_key(shop: Shop, kit: Kit, coord_command: Any) ->
     assert f"coord job signal {job} bye|say VALUE" in run(f"show {job}").stdout
     assert run(f"state {job}").stdout == '{"last": 5}\n'
     assert run(f"state {job} last --until 5").stdout == "5\n"
-    assert "there are: last" in run(f"state {job} lost").stderr
+    assert "available states: last" in run(f"state {job} lost").stderr
     assert run(f"state {job} last --until 6 --max-wait 0.01").exit_code == 1
     run(f"signal {job} bye")
     kit.run()

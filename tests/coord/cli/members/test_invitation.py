@@ -68,7 +68,10 @@ def test_it_opens_only_its_parcel_once_and_until_it_expires(tmp_path: Path) -> N
             return coord.connect(cluster.endpoints, timeout=60, user=user, password=password)
 
         def is_spent(made: Invitation) -> bool:
-            with pytest.raises(Refused, match="has expired or was used"), opened(made, 60_000):
+            with (
+                pytest.raises(Refused, match="has expired, was already used"),
+                opened(made, 60_000),
+            ):
                 pass
             return True
 

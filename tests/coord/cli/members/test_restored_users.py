@@ -55,7 +55,7 @@ def test_root_never_gets_the_password_of_an_outdated_file():
     values, changes, warnings = restored({"root": "leaked"}, keys(1, root="leaked"), last)
     assert changes.passwords["root"] != "leaked"
     assert values[password_key("root")] != last[password_key("root")]
-    assert "root has a new one" in warnings[0]
+    assert "a new password was generated" in warnings[0]
 
 
 def test_a_removed_user_and_one_without_a_password_stay_so():

@@ -174,7 +174,10 @@ def test_health_says_that_a_member_is_alone(coord_command: Any) -> None:
     refused = error_from(ErrorCode.NO_LEADER)
     result = coord_command("health", "--endpoints", "c:1", get=refused, status=alone)
     assert result.exit_code == 4
-    assert "n1 has known no leader for 1 min 9 s and hears no other member" in result.stderr
+    assert (
+        "n1 has had no leader for 1 min 9 s and has no contact with any other member"
+        in result.stderr
+    )
 
 
 def test_members_are_listed_as_the_others_know_them_if_the_leader_is_out_of_reach(

@@ -91,7 +91,7 @@ def test_renewing_keeps_the_key_and_touches_only_what_ends(certs: Path) -> None:
 @pytest.mark.parametrize(
     ("words", "message"),
     [
-        (("issue", "ca"), "name of the authority"),
+        (("issue", "ca"), "reserved for the certificate authority"),
         (("issue", "../n1"), "used for files"),
         (("issue", "n1", "--host", "*", "--host", "a b"), "host 'a b' is not a name"),
         (

@@ -256,7 +256,7 @@ def test_what_a_user_may_not_do_is_final_in_the_nodes_words() -> None:
     talk.hear()
     errors = [answers[0].error, answers[1].error, sink.error]
     assert {getattr(error, "code", None) for error in errors} == {ErrorCode.PERMISSION_DENIED}
-    assert "bob needs write of 'k'" in str(errors[0])
+    assert "bob needs write access to 'k'" in str(errors[0])
 
 
 def test_a_node_that_does_not_know_the_password_itself_gets_no_requests() -> None:

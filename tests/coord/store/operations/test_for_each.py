@@ -111,8 +111,8 @@ def test_it_has_the_limits_of_its_expansion(ops: list[ForEach], code: ErrorCode)
 @pytest.mark.parametrize(
     ("fields", "cause"),
     [
-        ([[[b"q"]]], "needs rows"),
-        ([[[b"q", [b"1", b"2"]], [b"r", [b"1"]]]], "a value for each"),
+        ([[[b"q"]]], "at least one row"),
+        ([[[b"q", [b"1", b"2"]], [b"r", [b"1"]]]], "one value per row"),
         ([[[b"q"]], [b"1"]], "fence of each item"),
         ([[[b"q", [b"1"], 0, True]]], "items to delete"),
         ([[[b"\xff"]], [b"\xff" * 15 + b"coord/auth"], [0]], "users and roles"),

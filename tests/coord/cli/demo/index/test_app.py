@@ -69,7 +69,7 @@ def test_a_partial_that_is_not_what_its_job_recorded_is_refused(
 ) -> None:
     partials = parsed(roots, tmp_path)
     Path(partials[0].path).write_bytes(b"damaged")
-    with pytest.raises(ValueError, match="is not what its job recorded"):
+    with pytest.raises(ValueError, match="does not match what its job recorded"):
         merge_partials(partials, tmp_path / "index.db", Mock())
 
 

@@ -99,10 +99,10 @@ def test_the_newest_index_of_a_folder_is_asked(tmp_path: Path) -> None:
 def test_where_there_is_no_index_the_cause_is_told(tmp_path: Path) -> None:
     with pytest.raises(NoIndex, match="no such folder"):
         newest_index(tmp_path / "nowhere")
-    with pytest.raises(NoIndex, match="holds no index"):
+    with pytest.raises(NoIndex, match="contains no index"):
         newest_index(tmp_path)
     (tmp_path / "index-1.db").write_bytes(b"no database" * 100)
-    with pytest.raises(NoIndex, match="is no index, or damaged"):
+    with pytest.raises(NoIndex, match="is not an index, or is damaged"):
         search(tmp_path / "index-1.db", "a")
 
 

@@ -237,7 +237,7 @@ def test_all_commands_use_the_space_of_the_application(coord, monkeypatch):
     assert [len(coord.json(each, "list")) for each in ("schedule", "gate", "limit")] == [2, 1, 1]
     assert not coord.json("schedule", "list", "--space", "coord/")
     monkeypatch.setenv("COORD_SPACE", "other/")
-    assert "choose with --space" in coord("schedule", "list", code=2)
+    assert "choose one with --space" in coord("schedule", "list", code=2)
     monkeypatch.setenv("COORD_SPACE", "staging/")
     monkeypatch.setenv("COORD_APP", "not_installed_here")
     assert coord.json("schedule", "list")

@@ -76,7 +76,7 @@ def test_yaml_may_say_a_thing_once_and_use_it_again() -> None:
         ("a.json", "", "found the end of the text (line 1, column 1)"),
         ("a.yml", "a: 1\nb:\n\tc: 1", "cannot start any token (line 3, column 1)"),
         ("a.yml", "a: 1\nb: 2\na: 3", "'a' is given twice (line 3, column 1)"),
-        ("a.yml", "[a]: 1", "is used as a name (line 1, column 1)"),
+        ("a.yml", "[a]: 1", "is used as a key (line 1, column 1)"),
         ("a.yml", "a: !!python/name:os.system", "(line 1, column 4)"),
         ("a.yml", "a: \x01", "control characters are not allowed"),
         ("a.yml", "a: &a [*a]", "its aliases expand to more than"),

@@ -49,7 +49,9 @@ def test_a_rule_from_a_pattern_is_shown_with_its_origin(coord_command: JobComman
     coord_command("limit", "set", "tenant.*", "--concurrency", "2")
     (job_id,) = _enqueue(coord_command, 1, "tenant.a")
     assert "tenant.a (2 at once, from tenant.*)" in coord_command("limit", "explain", job_id).output
-    assert "it has the rule of tenant.*" in coord_command("limit", "remove", "tenant.a").output
+    assert (
+        "it inherits its rule from tenant.*" in coord_command("limit", "remove", "tenant.a").output
+    )
     assert coord_command("limit", "set", "tenant.b", "--concurrency", "9").stderr == ""
 
 

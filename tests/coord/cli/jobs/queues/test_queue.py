@@ -110,7 +110,7 @@ def test_a_purge_reports_the_jobs_that_it_leaves(coord_command: Any, monkeypatch
     monkeypatch.setattr(purge, "drop", beside_a_producer)
     done = coord_command("queue", "purge", "mail", "--yes")
     assert done.stdout == "purged 1 jobs of mail\n"
-    assert "1 jobs have arrived or changed meanwhile, and still wait" in done.stderr
+    assert "1 jobs arrived or changed during the purge, and are still waiting" in done.stderr
 
 
 @pytest.mark.parametrize("form", ["simple", "table", "json"])
