@@ -300,7 +300,7 @@ class Settled(Enum):
     """The result of a verdict."""
 
     DONE = "done"
-    CANCELLED = "cancelled"  #: the job was to wait, but cancellation was requested
+    CANCELLED = "cancelled"  #: an earlier send, whose reply was lost, cancelled the job
     STALE = "stale"  #: the claim had ended; nothing was written
 
 

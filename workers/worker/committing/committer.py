@@ -51,6 +51,7 @@ from coord.workers.pipelines.result_pages import discarding, drafting
 from coord.workers.worker.committing.settlement import (
     TWICE_BYTES_MAX,
     bulk_record,
+    cancel_request,
     is_woken,
     result_pages_prefix,
     settlement_result,
@@ -65,10 +66,12 @@ from coord.workers.worker.held_job import (
     HeldJob,
     Leave,
     PutBack,
+    RetryLater,
     Settled,
     Settlement,
     SnoozeUntil,
     Verdict,
+    cancelled,
     dead_letter,
 )
 
@@ -321,12 +324,11 @@ class Committer:
         return [(entry.held, entry.verdict, how) for entry in compress(entries, done)]
 
     def _on_reply(self, entry: _Entry, answer: Reply) -> Settlement | None:
-        """Return the result of a verdict, or send another if a signal has made it fail."""
+        """Return the result of a verdict, or send another after a signal or cancellation."""
         result = None
         how = settlement_result(answer, entry.held)
         if how is Settled.STALE and is_woken(answer, entry.held):
-            entry.held.attempt = 1 if isinstance(entry.verdict, SnoozeUntil) else entry.held.attempt
-            self._entries.append(_Entry(entry.held, PutBack()))
+            self._entries.append(_Entry(entry.held, self._instead_of_waiting(entry, answer)))
         elif how is Settled.STALE and (
             named := with_signals(self._places, answer, entry.held, entry.verdict)
         ):
@@ -337,6 +339,18 @@ class Committer:
         if entry.drafts is not None and self._group is not None:
             self._spawn(partial(self._discard_drafts, entry.held))
         return result
+
+    def _instead_of_waiting(self, entry: _Entry, answer: Reply) -> Verdict:
+        """Return the verdict for a job that was cancelled or woken just before it could wait."""
+        held = entry.held
+        request = cancel_request(answer)
+        if request is not None:
+            held.note_cancel_request(request)
+            output = entry.verdict.attempt.log if isinstance(entry.verdict, RetryLater) else ""
+            return cancelled(held, self._worker, self._timer.now_unix_ms(), output)
+        if isinstance(entry.verdict, SnoozeUntil):
+            held.attempt = 1
+        return PutBack()
 
     async def _draft(self, entry: _Entry, pages: tuple[bytes, ...]) -> None:
         """Write the missing pages of a result."""

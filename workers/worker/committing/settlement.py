@@ -43,7 +43,6 @@ from coord.workers.worker.held_job import (
     Settled,
     SnoozeUntil,
     Verdict,
-    cancelled,
     claim_of,
     dead_letter,
 )
@@ -128,8 +127,6 @@ def settlement_result(reply: Reply, held: HeldJob) -> Settled:
     if reply.succeeded:
         return Settled.DONE
     for answer in reply.replies:
-        if isinstance(answer, TxnReply) and answer.succeeded:
-            return Settled.CANCELLED
         for kv in answer.kvs if isinstance(answer, RangeReply) else ():
             if kv.key != held.kv.key and _is_ours(kv.value, held):
                 ending = decode_ending(kv.value)
@@ -139,10 +136,21 @@ def settlement_result(reply: Reply, held: HeldJob) -> Settled:
 
 
 def is_woken(reply: Reply, held: HeldJob) -> bool:
-    """Tell whether a job could not wait although it is still held, as a signal has come for it."""
+    """Tell whether a job is still held, because a signal or cancellation kept it from waiting."""
     assert isinstance(reply, TxnReply)
     kvs = (kv for answer in reply.replies if isinstance(answer, RangeReply) for kv in answer.kvs)
     return any(claim_of(kv) == claim_of(held.kv) for kv in kvs)
+
+
+def cancel_request(reply: Reply) -> str | None:
+    """Return the request to cancel that made a verdict to wait fail, or None."""
+    assert isinstance(reply, TxnReply)
+    for answer in reply.replies:
+        if isinstance(answer, TxnReply) and answer.succeeded:
+            (request,) = answer.replies
+            assert isinstance(request, RangeReply)
+            return request.kvs[0].value.decode(errors="replace")
+    return None
 
 
 def with_signals(places: Places, reply: Reply, held: HeldJob, verdict: Verdict) -> End | None:
@@ -229,10 +237,8 @@ def _transaction(
         move = _waiting(places, worker, held, verdict, now_unix_ms)
         otherwise = (ops.get(at.later + item), ops.get(at.done + item))
         if not held.job.is_durable:  # which must run to be cancelled
-            # If the cancellation of the job was requested, it ends instead.
-            end = cancelled(held, worker, now_unix_ms)
-            ended = end_held(places, held.id, held.job, worker, end.ending, lease)
-            otherwise += (ops.txn((*ended.compare, ops.exists(places.cancel(held.id))), ended.ops),)
+            request = places.cancel(held.id)
+            otherwise += (ops.txn([ops.exists(request)], [ops.get(request)]),)
         otherwise += (ops.get(held.kv.key, keys_only=True),)
     return Txn(move.compare, move.ops, otherwise)
 

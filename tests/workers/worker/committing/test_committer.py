@@ -14,6 +14,7 @@ from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.timer import WallTimer
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.child_protocol import Failed, Finished, Spawned
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.job import (
     Attempt,
     Job,
@@ -104,15 +105,26 @@ async def test_a_stale_claim_changes_nothing(store: JobStore) -> None:
     assert (await store.client.get("coord/", prefix=True)).kvs == before
 
 
+@pytest.mark.parametrize("snoozes", [False, True])
+@pytest.mark.parametrize("code", [cause_codes.OTHER, cause_codes.PIPELINE_STOPPED])
 @in_loop
-async def test_what_was_to_be_tried_again_is_cancelled_when_somebody_asked_for_that(
-    store: JobStore,
-) -> None:
+async def test_a_cancellation_that_races_a_retry_keeps_its_reason(store, code, snoozes):
     held = await claimed(store, Job("f"))
-    move = ask_to_end(PLACES, held.id, held.kv, "not wanted")
+    verdict = SnoozeUntil(NOW) if snoozes else failed(held, log="output")
+    move = ask_to_end(PLACES, held.id, held.kv, "not wanted", code)
     await store.client.txn(move.compare, move.ops)
-    assert await carried_out(store, held, failed(held)) is Settled.CANCELLED
-    assert (await ending_of(store, held.id)).state is State.CANCELLED
+    owner = Owner()
+    async with store.client.session() as session, asyncio.TaskGroup() as group:
+        committer = Committer(store.client, session, PLACES, "w", WallTimer(), owner)
+        committer.open(group)
+        committer.settle(held, verdict)
+        await committer.wait_idle()
+    ending = await ending_of(store, held.id)
+    assert ending.state is State.CANCELLED
+    assert ending.cause.endswith("not wanted")
+    assert (ending.cause_code or cause_codes.OTHER) == code
+    assert ending.log == ("" if snoozes else "output")
+    assert owner.settlements == [Settled.DONE]
     assert not (await store.client.get(PLACES.cancels, prefix=True)).kvs
 
 
