@@ -24,7 +24,7 @@ from uuid import UUID
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
-from coord.workers.app.call import ReplayedArguments
+from coord.workers.app.call import SetArguments
 from coord.workers.app.context import Context, DurableContext, body_here
 from coord.workers.app.pydantic_types import is_of_pydantic, plain_form, validator_of
 from coord.workers.app.rounding import leaves
@@ -77,20 +77,26 @@ def _plain(found: object) -> object:
     return number
 
 
-def _sort_sets(value: Any, plain: Any, *, sorts_numbers: bool) -> None:
-    """Sort the lists in a plain form that stand for sets, so that equal sets give equal keys."""
+def _sort_sets(value: Any, plain: Any, *, sorts_numbers: bool) -> bool:
+    """Sort the lists in a plain form that stand for sets, so that equal sets give equal keys.
+
+    Return whether there is a set of numbers or UUIDs, which 0.7.0 did not sort.
+    """
     if type(plain) not in _NESTING:
-        return
+        return False
+    has_numbers = False
     parts = plain.values() if type(plain) is dict else plain
     if not _NESTING.isdisjoint(map(type, parts)):
         for given, part in zip(_parts_of(value, plain), parts, strict=False):
-            _sort_sets(given, part, sorts_numbers=sorts_numbers)
+            has_numbers |= _sort_sets(given, part, sorts_numbers=sorts_numbers)
     if type(value) not in (set, frozenset) or type(plain) is not list:
-        return
+        return has_numbers
     if _has_seed(value):
         plain.sort(key=lambda item: (str(item), type(item).__name__))
-    elif sorts_numbers:  # by value, which is the order that most small sets have always had
+        return has_numbers
+    if sorts_numbers:  # by value, which is the order that most small sets have always had
         plain.sort(key=lambda item: (0, item) if isinstance(item, int | float) else (1, str(item)))
+    return True
 
 
 def _parts_of(value: Any, plain: Any) -> Iterable[object]:
@@ -206,6 +212,8 @@ class Signature:
         self._required = {each.name for each in parameters if each.default is _Kind.empty}
         self._extra = next((p.name for p in parameters if p.kind is _Kind.VAR_KEYWORD), "")
         self._warned: set[str] = set()
+        self._with_number_sets: set[str] = set()
+        """The arguments that have contained a set of numbers or UUIDs in some call."""
 
     @property
     def returns(self) -> Any:
@@ -246,13 +254,17 @@ class Signature:
                 unchecked.append(each)
         for each in unchecked:
             self._real(each, plain[each])
-        if not unchecked or body_here.get() is None:
+        if not self._with_number_sets:
             return plain
-        replayed = ReplayedArguments(plain)
-        replayed.for_keys = plain
-        for name in unchecked:
-            replayed[name] = self._plain(name, given[name], sorts_numbers=False)
-        return plain if replayed == plain else replayed
+        unsorted = dict(plain)
+        for name in self._with_number_sets.intersection(unchecked):
+            unsorted[name] = self._plain(name, given[name], sorts_numbers=False)
+        if unsorted == plain:
+            return plain
+        arguments = SetArguments(plain if body_here.get() is None else unsorted)
+        arguments.for_keys = plain
+        arguments.unsorted = unsorted
+        return arguments
 
     def check(self, plain: Mapping[str, object], unseen: Collection[str] = ()) -> None:
         """Check arguments in plain form, and the names of some whose values are not known yet.
@@ -398,7 +410,8 @@ class Signature:
             return value
         try:
             plain = to_plain(value)
-            _sort_sets(value, plain, sorts_numbers=sorts_numbers)
+            if _sort_sets(value, plain, sorts_numbers=sorts_numbers):
+                self._with_number_sets.add(each)
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
             raise BadArguments(f"{self._name}: argument {each!r}: {error}") from None
         if not self._hints.is_written(self._named(each)) and each not in self._warned:

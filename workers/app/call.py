@@ -27,11 +27,17 @@ HASH_CHARS = 32
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 
-class ReplayedArguments(dict[str, object]):
-    """Arguments from a durable function. Sets of numbers keep the order that journals record."""
+class SetArguments(dict[str, object]):
+    """Arguments with a set of numbers or UUIDs that does not iterate in sorted order.
+
+    The items equal `unsorted` in a durable function, because journals record that order.
+    Elsewhere, they equal `for_keys`.
+    """
 
     for_keys: dict[str, object]
-    """The same arguments with all sets sorted, as any other caller would pass them."""
+    """The arguments with all sets sorted."""
+    unsorted: dict[str, object]
+    """The arguments from which 0.7.0 made its keys."""
 
 
 def new_job(
@@ -99,7 +105,7 @@ def _job_builder(
     )
 
     def build(given: dict[str, object]) -> NewJob:
-        args = given.for_keys if type(given) is ReplayedArguments else given
+        args = given.for_keys if type(given) is SetArguments else given
         stored = given if args is given else dict(given)
         own = replace(job, args=stored if codecs is None else codecs.encode_args(name, stored))
         if unique:
@@ -109,6 +115,11 @@ def _job_builder(
             own = replace(own, limits=limit_names(name, limits, args))
         if options.partition:
             own = replace(own, partition=partition_name(name, options.partition, args))
+        if unique and type(given) is SetArguments:
+            old_key = unique_hash(name, options.queue, unique, given.unsorted, codecs)
+            if old_key != own.unique:
+                old_filling = key_filling(unique, given.unsorted, codecs)
+                return replace(new, job=own, legacy_unique=(old_key, old_filling))
         return replace(new, job=own)
 
     return build

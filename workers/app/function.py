@@ -21,7 +21,7 @@ from attrs import frozen
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Signature, signature_of
-from coord.workers.app.call import Call, key_filling, unique_hash
+from coord.workers.app.call import Call, SetArguments, key_filling, unique_hash
 from coord.workers.app.context import refuse_in_body
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
 from coord.workers.app.migration_hints import OF_FUNCTION, missing_attribute, refuse_foreign_options
@@ -207,7 +207,12 @@ class JobType(Generic[P, R]):
         from coord.workers.jobs.queries.business_keys import find_by_key, has_other_values
 
         store = await self._app.store()
-        if (found := await find_by_key(store.site, unique)) is None:
+        found = await find_by_key(store.site, unique)
+        if found is None and isinstance(args, SetArguments):  # 0.7.0 may have enqueued it
+            args = args.unsorted
+            unique = unique_hash(self.name, options.queue, options.unique, args, codecs)
+            found = await find_by_key(store.site, unique)
+        if found is None:
             return None
         if has_other_values(found, key_filling(options.unique, args, codecs), args):
             return None

@@ -70,6 +70,13 @@ def _takes_a_call(method: F) -> F:
     return cast("F", checked)
 
 
+async def _with_held_legacy_key(store: "JobStore", new: NewJob) -> NewJob:
+    # Imported late, like the job store.
+    from coord.workers.jobs.operations.legacy_keys import with_held_legacy_keys
+
+    return (await with_held_legacy_keys(store.site, [new]))[0]
+
+
 class Producer(AppBase):
     """The methods of `App` that enqueue jobs and return handles and results."""
 
@@ -164,6 +171,7 @@ class Producer(AppBase):
         sending = Sending([call])
         with sending.within(self.hooks) as given:
             store, (new,) = await self.store(), await self.new_jobs_async(given)
+            new = await _with_held_legacy_key(store, new)
             job_id = await store.signal_or_start(
                 new, name, plain_signal(name, value), by=by, idempotency_key=idempotency_key
             )
@@ -304,6 +312,8 @@ class Producer(AppBase):
         else:
             (new,) = await self.new_jobs_async([call])
         store = await self.store()
+        if new.legacy_unique:
+            new = await _with_held_legacy_key(store, new)
         job_id = await store.enqueue(
             new.queue,
             new.job,

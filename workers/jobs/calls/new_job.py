@@ -50,6 +50,7 @@ class NewJob(msgspec.Struct, frozen=True):
         origin: for a pending spawn, where it comes from; not for `enqueue_many`.
         quota_wait_ms: how long to wait for room in a full quota.
         receipts: prefixes like `note`. They are also written if the job is deduplicated.
+        legacy_unique: the unique key and its filling as 0.7.0 computed them, if the key differs.
     """
 
     queue: str
@@ -63,6 +64,7 @@ class NewJob(msgspec.Struct, frozen=True):
     origin: Origin | None = None
     quota_wait_ms: int = 0
     receipts: tuple[bytes, ...] = ()
+    legacy_unique: tuple[str, str] | None = None
 
 
 def check_debounce(policy: WhenTaken, wait_max_ms: int, *, has_window: bool) -> None:

@@ -2,6 +2,7 @@
 
 enqueue, debounce, spawns  create jobs, or join one that waits
 collisions                 whether a call really duplicates the job that holds its unique key
+legacy_keys                the unique keys that 0.7.0 made from unsorted sets
 ownership                  joins a child job, and cancels it when its last owner gives it up
 receipts                   idempotency keys, which make a request safe to repeat
 ids                        finds the job for the id of a row in an outbox

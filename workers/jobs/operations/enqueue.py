@@ -57,6 +57,7 @@ from coord.workers.jobs.operations.debounce import (
     may_cost_more,
 )
 from coord.workers.jobs.operations.filling import CallMarks
+from coord.workers.jobs.operations.legacy_keys import with_held_legacy_keys
 from coord.workers.jobs.operations.ownership import last_call
 from coord.workers.jobs.queries.lookup import JobStatus, find, range_replies
 from coord.workers.jobs.role_fallback import send
@@ -483,7 +484,7 @@ def _place_like(model: _Placed, at: int, new: NewJob) -> _Placed | None:
 
 async def enqueue_many(site: Site, news: Iterable[NewJob]) -> list[JobId]:
     """Enqueue many jobs in order; see `JobStore.enqueue_many`."""
-    batch = _Batch(site, list(news))
+    batch = _Batch(site, await with_held_legacy_keys(site, news))
     count = len(batch.pending)
     failed = 0
     tries_max = _TRIES_WITH_RECEIPTS if any(new.receipts for _, new in batch.pending) else TRIES_MAX
