@@ -6,7 +6,7 @@ import django
 import pymysql
 from asgiref.sync import sync_to_async
 from django.conf import settings
-from django.db import connection, transaction
+from django.db import connection, connections, transaction
 
 from coord.workers import App, Kit, State
 from coord.workers.facade.django_setup import DjangoConnections
@@ -33,22 +33,55 @@ async def write_async(begins: bool, commits: bool) -> None:
     await sync_to_async(write.function)(begins, commits)
 
 
+@app.job(max_attempts=1)
+async def enter_atomic() -> None:
+    await sync_to_async(transaction.atomic().__enter__)()
+
+
+@app.job(max_attempts=1)
+def without_autocommit(ending: str) -> None:
+    manual = connections["manual"]
+    with manual.cursor() as cursor:
+        if ending != "only reads":
+            with transaction.atomic("manual"):  # only a savepoint, which commits nothing
+                cursor.execute("/* comment */ INSERT INTO left_open VALUES (2)")
+        if ending == "commit()":
+            transaction.commit("manual")
+        elif ending in ("COMMIT", "ROLLBACK"):
+            cursor.execute(ending)
+        cursor.execute("SELECT * FROM left_open")
+
+
+@app.job(max_attempts=1)
+async def without_autocommit_async(ending: str) -> None:
+    await sync_to_async(without_autocommit.function)(ending)
+
+
+def check_without_autocommit():
+    for job in (without_autocommit, without_autocommit_async):
+        assert "'manual' open" in job.enqueue("forgets").wait().cause
+        for ending in ("only reads", "commit()", "COMMIT", "ROLLBACK"):
+            job.enqueue(ending).result()
+
+
 def main(engine, port):
     pymysql.install_as_MySQLdb()
     name, user = ("postgres", "test") if engine == "postgresql" else ("test", "root")
     database = {"NAME": name, "USER": user, "HOST": "127.0.0.1", "PORT": port}
-    settings.configure(
-        DATABASES={"default": {"ENGINE": f"django.db.backends.{engine}", **database}}
-    )
+    database["ENGINE"] = f"django.db.backends.{engine}"
+    settings.configure(DATABASES={"default": database, "manual": {**database, "AUTOCOMMIT": False}})
     django.setup()
     with Kit(app):
         for job in (write, write_async):
             for begins in (False, True):
                 assert "'default' open" in job.enqueue(begins, False).wait().cause
                 assert job.enqueue(begins, True).wait().state is State.DONE
+        assert "'default' open" in enter_atomic.enqueue().wait().cause
+        if engine != "sqlite3":
+            check_without_autocommit()
     with connection.cursor() as cursor:
         cursor.execute("SELECT count(*) FROM left_open")
-        assert cursor.fetchone() == (4,)
+        assert cursor.fetchone() == (4 if engine == "sqlite3" else 8,)
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@
     project       warns projects that share the embedded store
     connections   one client for each event loop
     load          imports an application by name, with `django_setup`; `empty` is the default
+    mysql_writes  finds uncommitted writes for `django_setup`
 
 The API for use inside job functions is in `coord.workers.app`, a layer below durable functions.
 """

@@ -19,6 +19,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.app.context import Context
 from coord.workers.app.hooks import Hooks
 from coord.workers.facade.base import AppBase
+from coord.workers.facade.mysql_writes import record_new_connections, recorder_of
 
 LAUNCH = "COORD_DJANGO_LAUNCH"
 """The variable in which a management command passes on its `sys.path`, and how to run manage.py."""
@@ -76,10 +77,12 @@ class DjangoConnections(Hooks):
         self, context: Context
     ) -> AbstractContextManager[object] | AbstractAsyncContextManager[object]:
         """See Hooks."""
+        record_new_connections()
+        is_test = self._app is not None and self._app.is_borrowed
         if context.is_coroutine:
             context._around_plain_step = _around_thread
-            return _around_coroutine()
-        return _around_function(context, is_test=self._app is not None and self._app.is_borrowed)
+            return _around_coroutine(is_test=is_test)
+        return _around_function(context, is_test=is_test)
 
 
 @contextmanager
@@ -122,6 +125,8 @@ def _depth(connection: Any) -> int:
         return int(_is_open_in_postgresql(connection))
     if connection.vendor == "mysql":
         return int(_is_open_in_mysql(connection))
+    if connection.vendor == "oracle":
+        return int(_is_open_in_oracle(connection))
     return int(connection.vendor == "sqlite" and connection.connection.in_transaction)
 
 
@@ -136,7 +141,7 @@ def _is_open_in_postgresql(connection: Any) -> bool:
 
 
 def _is_open_in_mysql(connection: Any) -> bool:
-    if not connection.settings_dict["AUTOCOMMIT"]:  # every job that only reads would fail
+    if not (connection.settings_dict["AUTOCOMMIT"] or recorder_of(connection).has_written):
         return False
     try:
         # Not every driver reports the state, but the server rejects this within a transaction.
@@ -146,6 +151,14 @@ def _is_open_in_mysql(connection: Any) -> bool:
     except connection.Database.Error as error:
         return _MYSQL_TRANSACTION_IN_PROGRESS in error.args
     return False
+
+
+def _is_open_in_oracle(connection: Any) -> bool:
+    if connection.autocommit:
+        return False
+    with connection.connection.cursor() as cursor:  # a plain read begins no transaction
+        cursor.execute("SELECT DBMS_TRANSACTION.LOCAL_TRANSACTION_ID FROM DUAL")
+        return cursor.fetchone()[0] is not None
 
 
 def _refuse_in_atomic(outer: Mapping[str, int]) -> None:
@@ -192,7 +205,7 @@ def _roll_back(connection: Any, depth: int) -> bool:
 
 
 @asynccontextmanager
-async def _around_coroutine() -> AsyncIterator[None]:
+async def _around_coroutine(*, is_test: bool) -> AsyncIterator[None]:
     from asgiref.sync import ThreadSensitiveContext, sync_to_async
 
     # As for a request under ASGI: the job's queries get their own thread and connection.
@@ -202,12 +215,12 @@ async def _around_coroutine() -> AsyncIterator[None]:
         try:
             yield
         finally:
-            left = await sync_to_async(_close_all)()
+            left = await sync_to_async(_close_all)(is_test=is_test)
         _refuse_open("job", left)
 
 
-def _close_all() -> list[str]:
-    """Close this thread's connections; return those with a transaction outside of `atomic`."""
+def _close_all(*, is_test: bool) -> list[str]:
+    """Close this thread's connections; return those with an open transaction of the job."""
     from django.db import connections
 
     try:
@@ -215,7 +228,7 @@ def _close_all() -> list[str]:
         return [
             connection.alias
             for connection in used
-            if not connection.in_atomic_block and _roll_back(connection, 0)
+            if not (is_test and connection.in_atomic_block) and _roll_back(connection, 0)
         ]
     finally:
         connections.close_all()
