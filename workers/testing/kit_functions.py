@@ -1,6 +1,7 @@
 """The job functions of an application for the test kit: with its clock, and failing on request."""
 
 import itertools
+import math
 from collections import deque
 from collections.abc import Mapping
 
@@ -22,7 +23,14 @@ from coord.workers.jobs.fleet.functions import Parameters
 class KitFunctions:
     """See `coord.workers.child.attempt.Functions`."""
 
-    def __init__(self, app: App, timer: Timer, inspector: Inspector | None = None) -> None:
+    def __init__(
+        self,
+        app: App,
+        timer: Timer,
+        inspector: Inspector | None = None,
+        patience_s: float = math.inf,
+    ) -> None:
+        self._patience_s = patience_s
         self._inspector = inspector
         self._app = app
         self._timer = timer
@@ -53,6 +61,10 @@ class KitFunctions:
             return None
         failures, stops = self._failures.get(name, deque()), self._stops.get(name, deque())
         runnable = attrs.evolve(found, timer=self._timer)
+        # Only a coroutine can be stopped here. A timeout above the patience would delay
+        # `StillRunning`, because the worker's checks for outages count as activity.
+        if runnable.run_in != "loop" or runnable.progress_timeout_ms > self._patience_s * 1000:
+            runnable = attrs.evolve(runnable, progress_timeout_ms=0)
         return KitFunction(runnable, failures, stops, self._inspector, self.failed_on_purpose)
 
     def fail_next(self, name: str, error: BaseException, times: int) -> None:
@@ -99,6 +111,11 @@ class KitFunction:
     def exclusive(self) -> bool:
         """See `App.job`."""
         return self._runnable.exclusive
+
+    @property
+    def progress_timeout_ms(self) -> int:
+        """See `App.job`."""
+        return self._runnable.progress_timeout_ms
 
     @property
     def codecs(self) -> Codecs | None:

@@ -103,7 +103,9 @@ class KitWorld:
         never_eager = JobStore(self.client, app.places, self.timer)
         self.outboxes = KitOutboxes(app, never_eager, self.run_if_eager)
         self._inspector = FlowInspector()
-        self.functions = KitFunctions(app, self.timer, self._inspector if check_flows else None)
+        self.functions = KitFunctions(
+            app, self.timer, self._inspector if check_flows else None, patience_s
+        )
         self.nested = 0
         """Number of jobs that wait for the world to continue on their behalf."""
         self._resting = 0

@@ -10,7 +10,17 @@ import pytest
 from coord.errors import Misuse
 from coord.recipes.parts.timer import WallTimer
 from coord.testing.local import LocalCluster
-from coord.workers import App, Context, Hooks, JobFailed, Retry, Snooze, State, UnknownFunction
+from coord.workers import (
+    App,
+    Backoff,
+    Context,
+    Hooks,
+    JobFailed,
+    Retry,
+    Snooze,
+    State,
+    UnknownFunction,
+)
 from coord.workers.testing.kit import Kit, StillRunning, Stuck
 from tests.workers.testing.conftest import Shop
 
@@ -266,6 +276,34 @@ def test_a_coroutine_beyond_its_limit_of_real_time_is_ended(shop: Shop, limit: s
         with pytest.raises(JobFailed, match="10 ms exceeded"):
             endless.enqueue().result()
         assert shop.app.job_type("send").enqueue("after that").result() == "sent to after that"
+
+
+def test_a_coroutine_without_progress_is_retried_from_its_checkpoint():
+    app = App()
+
+    @app.job(progress_timeout=0.01, backoff=Backoff(base_ms=0))
+    async def hangs_once(ctx: Context) -> str:
+        if not ctx.position:
+            ctx.checkpoint("page 2")
+            await asyncio.Event().wait()
+        return ctx.position
+
+    with Kit(app):
+        handle = hangs_once.enqueue()
+        assert handle.result() == "page 2"
+        assert "progress timeout" in handle.wait().history[0].cause
+
+
+def test_a_long_progress_timeout_does_not_extend_the_patience(monkeypatch):
+    monkeypatch.setattr("coord.workers.worker.running.progress_watch.TICK_MS", 1)
+    app = App()
+
+    @app.job(progress_timeout=5)
+    async def hangs() -> None:
+        await asyncio.Event().wait()
+
+    with Kit(app, patience=0.1), pytest.raises(StillRunning):
+        hangs.enqueue().result()
 
 
 def test_running_the_blocking_kit_in_a_coroutine_names_the_async_one():
