@@ -28,10 +28,6 @@ def covers(names: str) -> Callable[[F], F]:
     return lambda row: row
 
 
-def eventually(holds: Callable[[], object]) -> None:
-    until(lambda: bool(holds()), "it did not happen")
-
-
 class Watched(NamedTuple):
     """A view that is not open yet; `change(n)` is a write that it `shows(n)` afterwards."""
 
@@ -192,7 +188,7 @@ MakeHold = Callable[[Client, str], Holding]
 
 def follows(watched: Watched, n: int) -> None:
     watched.change(n)
-    eventually(lambda: watched.shows(n) and watched.view.error is None)
+    until(lambda: watched.shows(n) and watched.view.error is None)
 
 
 class Use(NamedTuple):
@@ -301,8 +297,8 @@ def reporter(client: Client, name: str) -> Iterator[Use]:
 
         def report(n: int) -> None:
             opened.report("it", n)
-            eventually(lambda: any(b":%d," % n in kv.value for kv in client.get(f"{name}/it").kvs))
-            eventually(lambda: opened.error is None)
+            until(lambda: any(b":%d," % n in kv.value for kv in client.get(f"{name}/it").kvs))
+            until(lambda: opened.error is None)
 
         yield Use(report)
 
@@ -317,7 +313,7 @@ def service(client: Client, name: str) -> Iterator[Use]:
     ):
 
         def pick(_: int) -> None:
-            eventually(lambda: presence.is_here and living.living and living.error is None)
+            until(lambda: presence.is_here and living.living and living.error is None)
             assert blocking.Balancer(living).pick() == instance
 
         yield Use(pick, error=lambda: living.error)
@@ -335,7 +331,7 @@ def mirror(client: Client, name: str) -> Iterator[Use]:
 
         def follow(n: int) -> None:
             client.put(f"{name}/{n}")
-            eventually(lambda: shows(n))
+            until(lambda: shows(n))
 
         def error() -> CoordError | None:
             try:
@@ -365,7 +361,7 @@ def notice_board(client: Client, name: str) -> Iterator[Use]:
 
     def post(n: int) -> None:
         blocking.NoticeBoard(client, f"{name}/").write("it", str(n))
-        eventually(lambda: known.get("it") == b"%d" % n)
+        until(lambda: known.get("it") == b"%d" % n)
 
     with running(client, read):
         yield Use(post, lambda n: known.get("it") == b"%d" % n)
@@ -381,7 +377,7 @@ def partitioner(client: Client, name: str) -> Iterator[Use]:
 
     def add(n: int) -> None:
         client._portal.run(member.add(str(n)))
-        eventually(lambda: str(n) in member.held)
+        until(lambda: str(n) in member.held)
 
     with running(client, lambda _: member.run(work)):
         yield Use(add, lambda n: str(n) in member.held)
@@ -401,7 +397,7 @@ def mover(client: Client, name: str) -> Iterator[Use]:
     def delay(n: int) -> None:
         before = queue.counts().ready
         queue.put(str(n), delay=0.01)
-        eventually(lambda: queue.counts().ready > before)
+        until(lambda: queue.counts().ready > before)
 
     with running(client, move):
         yield Use(delay)
@@ -414,7 +410,7 @@ def gate_watch(client: Client, name: str) -> Iterator[Use]:
         blocking.Gate(client, f"{name}/{n + 1}", Signal(f"go-{name}/{n + 1}")).declare()
         blocking.Gate(client, f"{name}/{n}", Signal(f"go-{name}/{n}")).declare()
         client.put(f"go-{name}/{n}")
-        eventually(lambda: client.get(f"{name}/{n}/open").count)
+        until(lambda: client.get(f"{name}/{n}/open").count)
 
     with running(client, lambda behind: recipes.GateWatch(behind, f"{name}/").run()):
         yield Use(signal)

@@ -40,12 +40,11 @@ from tests.recipes.adversities import (
     MakeView,
     Use,
     Watched,
-    eventually,
     follows,
     latch,
 )
 from tests.recipes.lone_member import LoneMember
-from tests.waiting import TIMEOUT_S
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [
     pytest.mark.integration,
@@ -124,9 +123,9 @@ def test_a_view_follows_on_both_sides_of_a_fork(row: MakeView, client: Client, n
     def work() -> None:
         if row is latch:  # the parent leads, and must not seem to lead here
             assert watched.view.leadership is None
-            eventually(lambda: client.get(f"{name}/", prefix=True).count == 2)
+            until(lambda: client.get(f"{name}/", prefix=True).count == 2)
             client.put(f"ready/{name}")
-            eventually(lambda: watched.view.leadership)
+            until(lambda: watched.view.leadership)
         else:
             follows(watched, 2)
 
@@ -135,7 +134,7 @@ def test_a_view_follows_on_both_sides_of_a_fork(row: MakeView, client: Client, n
         follows(watched, 1)
         with child(work):
             if row is latch:
-                eventually(lambda: client.get(f"ready/{name}").count)
+                until(lambda: client.get(f"ready/{name}").count)
                 watched.view.wait().resign()
         follows(watched, 3)
 
@@ -204,7 +203,7 @@ def test_a_child_does_not_wait_for_a_computation_of_its_parent(client: Client, n
 def test_handlers_of_settings_run_in_a_child_that_reads_nothing(client: Client, name: str) -> None:
     told, settings = list[int](), blocking.Config(client, f"{name}/")
     settings.setting("it", int, 0).on_change(told.append)
-    with settings, child(lambda: eventually(lambda: told == [1])):
+    with settings, child(lambda: until(lambda: told == [1])):
         settings.set("it", 1)
 
 
@@ -220,7 +219,7 @@ def test_a_view_follows_in_a_child_before_its_first_use(
 
         def sees_a_write() -> None:
             written = client.put(followed).revision
-            eventually(lambda: mirror.revision >= written)
+            until(lambda: mirror.revision >= written)
 
         def work() -> None:
             sees_a_write()  # which may precede the child's read of the keys
@@ -234,7 +233,7 @@ def test_a_view_follows_in_a_child_before_its_first_use(
 
 def test_a_fork_of_a_computation_is_no_candidate(client: Client, name: str) -> None:
     def work() -> None:
-        eventually(lambda: "no version" in str(view.error))
+        until(lambda: "no version" in str(view.error))
         with pytest.raises(TimeoutError):
             wait_for(lambda: client.get(f"{name}/line/", prefix=True).count > 1, 0.5, str)
 
@@ -261,7 +260,7 @@ def test_the_condition_of_until_may_read_a_blocking_view(client: Client, name: s
 def test_an_asyncio_view_tells_a_child_that_it_is_stale(endpoints: str, name: str) -> None:
     async def main() -> None:
         async with coord.aio.connect(endpoints) as client, Live(client, f"{name}/") as view:
-            with child(lambda: eventually(lambda: "forked" in str(view.error))):
+            with child(lambda: until(lambda: "forked" in str(view.error))):
                 assert not isinstance(view.error, Misuse)
 
     asyncio.run(main())
@@ -382,7 +381,7 @@ def aftermath(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Aftermath]:
         holds: dict[MakeHold, Holding] = {row: row(client, row.__name__) for row in HOLDS}
         for watched in views.values():
             stack.enter_context(watched.view)
-        eventually(lambda: all(each.view.error is None for each in views.values()))  # a first build
+        until(lambda: all(each.view.error is None for each in views.values()))  # a first build
         inside, down = threading.Barrier(len(holds) + 1, timeout=TIMEOUT_S), threading.Event()
 
         def hold(holding: Holding) -> None:
@@ -394,13 +393,13 @@ def aftermath(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Aftermath]:
             blocks = pool.map(hold, holds.values())
             inside.wait()
             store.close()
-            eventually(lambda: all(each.view.error for each in views.values()))
+            until(lambda: all(each.view.error for each in views.values()))
             errors = {row: each.view.error for row, each in views.items()}
             down.set()
             list(blocks)
         warnings = [record.getMessage() for record in log.buffer]
         store.enter_context(started_cluster(folder, nodes=1, base_port=base))
-        eventually(lambda: all(each.view.error is None for each in views.values()))
+        until(lambda: all(each.view.error is None for each in views.values()))
         yield Aftermath(client, views, errors, warnings, holds)
 
 
@@ -493,7 +492,7 @@ def story(tmp_path_factory: pytest.TempPathFactory) -> Story:
 
         def goes_back(row: str) -> None:
             if (shows := early.uses[row].shows) is not None:
-                eventually(lambda: shows(1) and not shows(2))
+                until(lambda: shows(1) and not shows(2))
 
         after_restore = [for_all(goes_back), early.work(2)]
 
@@ -520,7 +519,7 @@ def story(tmp_path_factory: pytest.TempPathFactory) -> Story:
         def notices(row: str) -> None:
             use = limited.uses[row]
             if (error := use.error) is not None:
-                eventually(lambda: "permission denied" in str(error()))
+                until(lambda: "permission denied" in str(error()))
             else:
                 with pytest.raises(Refused, match="permission denied"):
                     use.work(2)
@@ -558,7 +557,7 @@ def _of_view(make: Callable[[Client, str, Any], Any]) -> Callable[[Client, str, 
     def give(client: Client, name: str, handler: Any) -> None:
         with make(client, f"{name}/", handler):
             client.put(f"{name}/it", "1")
-            eventually(lambda: handler.calls)
+            until(lambda: handler.calls)
 
     return give
 
@@ -624,4 +623,4 @@ def test_a_handler_on_the_thread_of_the_client_can_report(client: Client, name: 
         blocking.Live(client, f"{name}/", lambda _: reporter.report("it", 1)),
     ):
         client.put(f"{name}/it")
-        eventually(lambda: client.get(f"progress/{name}/it").count)
+        until(lambda: client.get(f"progress/{name}/it").count)

@@ -23,7 +23,8 @@ from coord.protocol.frames import WriteFrame
 from coord.protocol.requests import LeaseRevoke, LeaseTimeToLive, LeaseTimeToLiveReply, RangeReply
 from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 from coord.testing.local import settle
-from tests.coord.client.with_node import NOBODY, NODE, run, until
+from tests.coord.client.with_node import NOBODY, NODE, run
+from tests.waiting import until_async
 
 
 def test_what_is_put_can_be_read() -> None:
@@ -187,7 +188,7 @@ def test_a_canceled_watch_ends_its_iteration() -> None:
         await watch.cancel()
         assert await following <= 1
         assert watch.ended
-        await until(lambda: node.channels[0].watches == {})
+        await until_async(lambda: node.channels[0].watches == {})
 
     run(script)
 
@@ -205,7 +206,7 @@ def test_who_stops_waiting_for_a_watch_to_stand_leaves_none_behind() -> None:
         assert len(channel.watches) == 1
         following.cancel()
         await asyncio.gather(following, return_exceptions=True)
-        await until(lambda: channel.watches == {})
+        await until_async(lambda: channel.watches == {})
 
     run(script)
 

@@ -8,7 +8,6 @@ from typing import Any
 from coord.client.client import Client
 from coord.client.config.settings import Settings
 from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
-from tests.waiting import TIMEOUT_S
 
 NODE, NOBODY = "tcp://node:1", "tcp://nobody:1"
 Script = Callable[[Client, InstantNode], Coroutine[Any, Any, None]]
@@ -30,10 +29,3 @@ def run(script: Script, *, timeout_ms: float = 5_000.0, at: str = NODE) -> None:
             await script(client, node)
 
     asyncio.run(main())
-
-
-async def until(holds: Callable[[], bool], timeout_s: float = TIMEOUT_S) -> None:
-    """Let the loop go on until `holds()`; TimeoutError if it does not for too long."""
-    async with asyncio.timeout(timeout_s):
-        while not holds():  # noqa: ASYNC110 - the instant node rings no bell
-            await asyncio.sleep(0)

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
@@ -21,6 +21,7 @@ from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 from coord.workers.worker_registry import knowing_workers
+from tests.waiting import until_async
 
 
 class Machine:
@@ -61,11 +62,6 @@ class Machine:
 def jobs(name: str, count: int, attempts_max: int = 1_000) -> list[NewJob]:
     job = Job(name, attempts_max=attempts_max, backoff=Backoff(base_ms=0))
     return [NewJob("default", job)] * count
-
-
-async def until(condition: Callable[[], object]) -> None:
-    while not condition():
-        await settle()
 
 
 @in_loop
@@ -113,10 +109,10 @@ async def test_a_retry_waits_for_a_busy_worker_only_with_its_last_attempt(
     sick, busy, store = Machine(is_sick=True), Machine(is_sick=False), JobStore(cluster.client())
     async with busy.working(cluster, "busy"):
         await store.enqueue_many(jobs("convert", 1))
-        await until(lambda: busy.runs["convert"])
+        await until_async(lambda: busy.runs["convert"])
         async with sick.working(cluster, "sick"):
             job = await store.enqueue("default", Job("convert", backoff=Backoff(base_ms=5)))
-            await until(lambda: sick.runs["convert"] == 4)
+            await until_async(lambda: sick.runs["convert"] == 4)
             while (await find_surely(store.site, job)).state is not State.PARKED:
                 await settle()
             busy.go.set()
