@@ -200,8 +200,6 @@ class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):
     """The application cannot be imported; the child exits. `why` is one line."""
 
     why: str
-    in_hook: bool = False
-    """Whether the import has succeeded, but `around_process` has failed."""
 
 
 class Started(msgspec.Struct, frozen=True, array_like=True, tag=40):

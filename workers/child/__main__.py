@@ -178,12 +178,12 @@ def _started(hooks: Iterable[Hooks], loop: ReusedLoop, channel: Channel) -> Exit
         return enter_process(hooks, loop.run)
     except Exception as error:  # noqa: BLE001 - hooks may raise anything
         why, trace = import_failure(error)
-        _give_up(channel, f"its hook around_process failed: {why}", trace, in_hook=True)
+        _give_up(channel, f"its hook around_process failed: {why}", trace)
 
 
-def _give_up(channel: Channel, why: str, trace: str = "", *, in_hook: bool = False) -> NoReturn:
+def _give_up(channel: Channel, why: str, trace: str = "") -> NoReturn:
     sys.stderr.write(trace or f"{why}\n")
-    channel.send(NotLoaded(sendable(why), in_hook))
+    channel.send(NotLoaded(sendable(why)))
     sys.exit(NOT_LOADED)
 
 

@@ -114,8 +114,8 @@ class PoolSettings(_PoolSettingsAliases):
         child_memory_bytes_kill: a child whose resident memory exceeds this while a job runs is
             killed, and the attempt fails; 0 for never.
         job_log_bytes: how much of the end of an attempt's output is kept, 1 KiB to 256 KiB.
-        exclusive_hooks: start a child only after the one that it replaces has exited, even in a
-            reload. This is for an `around_process` hook that holds a port, lock or device.
+        overlap_hooks: in a reload, enter the new `around_process` hooks in an extra process, before
+            any old child exits. The hooks must not need a fixed port, lock or device.
     """
 
     app: str = field(validator=matches_re(APP_PATTERN))
@@ -132,7 +132,7 @@ class PoolSettings(_PoolSettingsAliases):
     job_log_bytes: int = field(
         default=LOG_BYTES_MAX, validator=and_(ge(1024), le(JOB_LOG_BYTES_MAX))
     )
-    exclusive_hooks: bool = False
+    overlap_hooks: bool = False
 
     @property
     def process_count(self) -> int:

@@ -1,6 +1,8 @@
 """The first child of a new release. It stays outside the pool until it has started successfully."""
 
-from attrs import define
+import asyncio
+
+from attrs import Factory, define
 
 from coord.client.concurrency.shield import outlasting
 from coord.workers.worker.children.child_process import ChildProcess
@@ -23,3 +25,28 @@ class Candidate:
             await outlasting(self.server.over)
         if self.child is not None:
             await self.child.over()
+
+
+@define
+class Vacancy:
+    """A reload's request to start its candidate instead of the next replacement of a child.
+
+    Attributes:
+        concurrent: resolves to the kind of that replacement, as soon as it could start.
+        is_coming: whether a child is already exiting to make room.
+        is_filled: whether the candidate was accepted. Otherwise, the replacement starts after all.
+        closed: set when the reload has ended.
+    """
+
+    concurrent: asyncio.Future[bool] = Factory(asyncio.Future)
+    is_coming: bool = False
+    is_filled: bool = False
+    closed: asyncio.Event = Factory(asyncio.Event)
+
+    async def offer(self, *, concurrent: bool) -> bool:
+        """Offer the place of a child that is about to start; return whether it was taken."""
+        if self.concurrent.done():
+            return False
+        self.concurrent.set_result(concurrent)
+        await self.closed.wait()
+        return self.is_filled

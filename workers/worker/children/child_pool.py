@@ -10,7 +10,7 @@ import asyncio
 import heapq
 from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import groupby, repeat
 from operator import attrgetter
@@ -45,7 +45,7 @@ from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
-from coord.workers.worker.children.candidate import Candidate
+from coord.workers.worker.children.candidate import Candidate, Vacancy
 from coord.workers.worker.children.child_process import ChildProcess, last_output
 from coord.workers.worker.children.edit_gate import EditGate
 from coord.workers.worker.children.failure_streaks import ReplacementBackoff
@@ -72,12 +72,10 @@ ASK_S = 5.0  # interval of checks whether a busy child still has its jobs
 LOSSES_MAX = 10_000  # that wait for a child; then the oldest are not told
 REPORT_S = 10.0  # how long a stopping worker waits for a child to tell its hooks
 RETIRE_S_MAX = 600.0  # how long a job that is to be killed waits for its neighbours
+POSTPONE_S = 60.0  # after waiting so long for a child's job, a reload reports that it is postponed
+SHARED_EXIT_S = 5.0  # how long a reload waits for the jobs of the shared child
 _STOPPED = "the worker stopped"
 _RELOADED = "the worker reloaded"
-_EXCLUSIVE_HINT = (
-    ". If the hook needs a port, lock or device that the old children hold, restart the worker "
-    "with --exclusive-hooks"
-)
 
 log = structlog.get_logger("workers")
 
@@ -212,7 +210,7 @@ class ChildPool:
         self.edits = EditGate()
         self._starting_indexes: set[int] = set()
         self._is_loaded = asyncio.Event()
-        self._start_has_ended = asyncio.Event()
+        self._vacancy: Vacancy | None = None
         self._is_started = False
         self._not_loaded = ""
         self._memory_warning = ""
@@ -292,24 +290,78 @@ class ChildPool:
         for child in list(self._children):
             self._retire(child)
 
-    async def reload(self, prepare: Callable[[Loaded], Awaitable[None]]) -> None:
+    async def reload(
+        self,
+        prepare: Callable[[Loaded], Awaitable[None]],
+        on_postponed: Callable[[], object] = lambda: None,
+    ) -> None:
         """Start a child from the code on disk, and retire the others once it is ready.
 
-        After any error, including one of `prepare`, the old children keep running.
-        With `exclusive_hooks`, only the import is tried; `confirm_reload` reports on the hooks.
+        An `around_process` hook may hold a port, lock or device. So unless `overlap_hooks` is set,
+        one old child with such a hook exits first. After any error, including one of `prepare`,
+        that child is started again, and the other old children keep running.
 
         Args:
             prepare: is called with the new application, before that gets a job.
+            on_postponed: is called if no old child has made room within POSTPONE_S.
 
         Raises:
             AppNotLoaded: the import or a hook has failed in the new child.
         """
-        # A hook may hold a device under its number, so the old children keep theirs until they end.
-        has_hook = self.application.has_process_hook
-        regular_count = self._processes * self._has_sequential_functions
-        index = 0
-        if has_hook and not self._settings.exclusive_hooks:
-            index = self._free_index(regular_count + self._has_concurrent_functions)
+        if not self.application.has_process_hook:
+            await self._switch(prepare, index=0)
+        elif self._settings.overlap_hooks:
+            regular_count = self._processes * self._has_sequential_functions
+            regular_count += self._has_concurrent_functions
+            await self._switch(prepare, self._free_index(regular_count))
+        else:
+            await self._launcher.check_import()
+            await self._switch_in_place(prepare, on_postponed)
+
+    async def _switch_in_place(
+        self, prepare: Callable[[Loaded], Awaitable[None]], on_postponed: Callable[[], object]
+    ) -> None:
+        vacancy = Vacancy()
+        with ExitStack() as stack:
+            self._vacancy = vacancy
+            stack.callback(setattr, self, "_vacancy", None)
+            stack.callback(vacancy.closed.set)
+            vacancy.is_coming = self._kill_starting_children()
+            ready = [child for child in self._children if child.is_ready]
+            for child in sorted(ready, key=attrgetter("concurrent")):
+                if child.concurrent or not child.assigned:
+                    self._make_room(child)
+            await asyncio.wait([vacancy.concurrent], timeout=POSTPONE_S)
+            if not vacancy.concurrent.done():
+                on_postponed()
+            concurrent = await vacancy.concurrent
+            index = self._free_index()
+            self._starting_indexes.add(index)
+            stack.callback(self._starting_indexes.discard, index)
+            await self._switch(prepare, index, concurrent)
+            vacancy.is_filled = True
+
+    def _make_room(self, child: ChildProcess) -> None:
+        """Retire a child if a reload needs its place."""
+        vacancy = self._vacancy
+        if vacancy is None or vacancy.is_coming or vacancy.concurrent.done() or child.retiring:
+            return
+        if self._failed_starts and self._tasks:  # use the place in which no child starts
+            return
+        vacancy.is_coming = True
+        child.retire()
+        if child.concurrent and child.assigned:  # its jobs may never end
+            self._spawn_child(concurrent=True, after=child, wait_s_max=SHARED_EXIT_S)
+        else:
+            self._spawn_child(child.concurrent, after=child)
+
+    async def _switch(
+        self,
+        prepare: Callable[[Loaded], Awaitable[None]],
+        index: int,
+        concurrent: bool | None = None,
+    ) -> None:
+        """Try a candidate, and accept it. By default, its application decides its kind."""
         candidate = Candidate()
         try:
             child = await self._launcher.start_candidate(candidate, index)
@@ -318,48 +370,33 @@ class ChildPool:
                 await prepare(child.application)
             if not child.is_ready or self._stopping:
                 cause = child.cause_of_death or "the new child or its worker has stopped"
-                raise AppNotLoaded(cause + (_EXCLUSIVE_HINT if child.has_failed_in_hook else ""))
+                raise AppNotLoaded(cause)
         except BaseException:
             await candidate.discard()
             raise
-        if self._settings.exclusive_hooks:
-            await candidate.discard()
-            self._kill_starting_children()
-            self._failed_starts.clear()  # they say nothing about the new release
-            self.restart()
-            return
         self._restarts += 1
         self._launcher.accept(candidate)
         self._kill_starting_children()
         for old in list(self._children):
-            if has_hook:  # the candidate is spare once all of them have their successors
+            if self.application.has_process_hook:  # each successor must wait for its predecessor
                 self._retire(old)
             else:
                 old.retire()
-        kinds = child.application.functions.values()
-        child.concurrent = bool(kinds) and IN_CHILD not in kinds
+        if concurrent is None:
+            kinds = child.application.functions.values()
+            concurrent = bool(kinds) and IN_CHILD not in kinds
+        child.concurrent = concurrent
         child.index = index
         child.is_candidate = False
         self._children.append(child)
         self.on_loaded(child)
 
-    def _kill_starting_children(self) -> None:
-        for child in list(self._children):
-            if child.functions is None:  # it must not report the old release later
-                child.kill(_RELOADED)
-
-    async def confirm_reload(self) -> None:
-        """After `reload`, wait until a child of the new release is ready.
-
-        Raises:
-            AppNotLoaded: the first such child has failed to start.
-        """
-        if self.is_ready:
-            return
-        self._start_has_ended.clear()
-        await self._start_has_ended.wait()
-        if self.fault:
-            raise AppNotLoaded(self.fault)
+    def _kill_starting_children(self) -> bool:
+        """Keep them from reporting the old release later; return whether there were any."""
+        starting = [child for child in self._children if child.functions is None]
+        for child in starting:
+            child.kill(_RELOADED)
+        return bool(starting)
 
     def resize(self, slots: int) -> None:
         """Run so many jobs at a time from now on; running ones are not disturbed."""
@@ -904,7 +941,6 @@ class ChildPool:
             return
         first = not self._is_loaded.is_set()
         self._failed_starts.pop(child.concurrent, None)
-        self._start_has_ended.set()
         self.edits.on_loaded()
         self.functions = child.functions
         self.application = child.application
@@ -930,6 +966,7 @@ class ChildPool:
         elif self._is_started:  # a release may have the first function of its kind
             self._spawn_missing()
         self._drop_spare_children()  # it may have been starting when the pool shrank
+        self._make_room(child)
         self._notify_capacity()
 
     def on_answered(self, child: ChildProcess, answers: Sequence[Answer]) -> None:
@@ -954,6 +991,7 @@ class ChildPool:
             if has_failed is not None and child.record.add(held.job.name, has_failed=has_failed):
                 self._replace_failing(child, held.job.name)
         self._pace.record_all(answers)
+        self._make_room(child)
         # An interrupted job may have left a transaction open, which ends with its process.
         is_unclean = child in self._interrupted and any(held.is_interrupted for held, _ in answers)
         is_used_up = self._limit_reached(child) and not child.assigned
@@ -1041,6 +1079,8 @@ class ChildPool:
 
     def on_recalled(self, child: ChildProcess, jobs: list[HeldJob]) -> None:
         """See ChildOwner."""
+        if not child.assigned:
+            self._make_room(child)
         self._return(jobs)
 
     def on_died(self, child: ChildProcess, jobs: list[HeldJob], cause: str) -> None:
@@ -1055,7 +1095,6 @@ class ChildPool:
             if not self._failed_starts:
                 self._starts_failing_since_s = asyncio.get_running_loop().time()
             self._failed_starts[child.concurrent] = cause
-            self._start_has_ended.set()
             if child.not_loaded:
                 self.edits.on_failed()
             else:
@@ -1138,7 +1177,7 @@ class ChildPool:
         if not child.retiring:
             child.retire()
             # The hook may hold a device under its number. Long async jobs must not hold up others.
-            may_overlap = child.concurrent and child.assigned and not self._settings.exclusive_hooks
+            may_overlap = child.concurrent and child.assigned
             waits = child.application.has_process_hook and not may_overlap
             self._spawn_child(child.concurrent, after=child if waits else None)
 
@@ -1158,7 +1197,11 @@ class ChildPool:
         )
 
     def _spawn_child(
-        self, concurrent: bool, delay_s: float = 0.0, after: ChildProcess | None = None
+        self,
+        concurrent: bool,
+        delay_s: float = 0.0,
+        after: ChildProcess | None = None,
+        wait_s_max: float | None = None,
     ) -> None:
         if self._stopping:
             return
@@ -1167,7 +1210,10 @@ class ChildPool:
             if delay_s:
                 await asyncio.sleep(delay_s)
             if after is not None:
-                await after.over()
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(after.over(), wait_s_max)
+            if self._vacancy is not None and await self._vacancy.offer(concurrent=concurrent):
+                return
             await self.edits.passed()
             if not self._stopping:
                 await self._start_child(concurrent=concurrent)

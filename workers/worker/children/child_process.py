@@ -179,7 +179,6 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.application = Loaded({})
         self.killed_for = ""
         self.not_loaded = ""
-        self.has_failed_in_hook = False
         self.index = 0
         self.is_candidate = is_candidate
         """Whether it tries a new release; its owner is then not told of its start or its end."""
@@ -518,7 +517,6 @@ class ChildProcess(asyncio.SubprocessProtocol):
                 self._owner.on_loaded(self)
         elif isinstance(message, NotLoaded):
             self.not_loaded = message.why
-            self.has_failed_in_hook = message.in_hook
 
     def _on_lingering(self, message: Lingering) -> None:
         held = self.assigned.get(message.outcome.run)

@@ -13,6 +13,7 @@ from contextlib import asynccontextmanager
 from coord.client.concurrency.shield import outlasting
 from coord.process.echo import Echo
 from coord.workers.child_protocol import PROGRAM_INDEX
+from coord.workers.errors import AppNotLoaded
 from coord.workers.worker.children.candidate import Candidate
 from coord.workers.worker.children.child_process import ChildOwner, ChildProcess
 from coord.workers.worker.children.fork_servers import (
@@ -66,12 +67,25 @@ class Launcher:
                     return child
         return await self._start_program(concurrent=concurrent, index=index)
 
-    async def start_candidate(self, candidate: Candidate, index: int) -> ChildProcess:
-        """Start a child from the code on disk, without affecting how other children are started.
+    async def check_import(self) -> None:
+        """Import the code on disk in a temporary process, without entering its hooks.
 
-        With `exclusive_hooks`, the child only imports the application, and must not get jobs.
+        Raises:
+            AppNotLoaded: the import has failed.
         """
-        if self._preloads and not self._settings.exclusive_hooks:
+        child = await self._start_program(
+            concurrent=False, index=0, is_candidate=True, skips_hooks=True
+        )
+        try:
+            await child.imported()
+            if not child.is_ready:
+                raise AppNotLoaded(child.cause_of_death)
+        finally:
+            await Candidate(child).discard()
+
+    async def start_candidate(self, candidate: Candidate, index: int) -> ChildProcess:
+        """Start a child from the code on disk, without affecting how other children are started."""
+        if self._preloads:
             candidate.server = await Preloader.start(self._settings, self._echo)
             child = ChildProcess(self._owner, self._echo, concurrent=False, is_candidate=True)
             if await candidate.server.fork(child, index):
@@ -88,7 +102,7 @@ class Launcher:
             self._use(candidate.server)
 
     async def _start_program(
-        self, *, concurrent: bool, index: int, is_candidate: bool = False
+        self, *, concurrent: bool, index: int, is_candidate: bool = False, skips_hooks: bool = False
     ) -> ChildProcess:
         return await ChildProcess.start(
             self._owner,
@@ -100,7 +114,7 @@ class Launcher:
             logs_json=self._settings.logs_json,
             index=index,
             is_candidate=is_candidate,
-            skips_hooks=is_candidate and self._settings.exclusive_hooks,
+            skips_hooks=skips_hooks,
         )
 
     async def fork_program(

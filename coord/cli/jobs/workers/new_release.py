@@ -1,8 +1,8 @@
 """`systemctl reload`: a running worker switches to the release that is on disk.
 
 Unlike a restart, this leaves no time without a worker. The worker starts one new child, and retires
-the old ones only when that child is ready. Running jobs finish in the old children. With
-`--exclusive-hooks`, the hooks of the new release can only be tried after that switch.
+the old ones only when that child is ready. Running jobs finish in the old children. If the
+application has an `around_process` hook, one old child exits first; see `ChildPool.reload`.
 
 The command sends its current folder to an abstract Unix socket of the worker (Linux), and receives
 the result. Each is a line of JSON. Only root and the worker's user may ask. HUP also starts a
@@ -29,9 +29,12 @@ from coord.workers.errors import AppNotLoaded
 
 _CREDENTIALS = struct.Struct("iII")  # process, user and group; see unix(7)
 _KEPT = "the worker keeps its release"
-_SWITCHED = "the worker has switched to a release that does not start; fix it and reload again"
+_POSTPONED = (
+    "the reload is postponed until a child process has finished its job. The new code can be "
+    "imported, but its hooks have not run yet. The worker will log the result"
+)
 
-Step = Callable[[], Awaitable[None]]
+Switch = Callable[[Callable[[], None]], Awaitable[None]]
 
 log = structlog.get_logger("workers")
 
@@ -41,7 +44,7 @@ class Result(NamedTuple):
 
     cause: str = ""
     is_temporary: bool = False
-    has_switched: bool = False
+    is_postponed: bool = False
 
 
 def request_reload(pid: int) -> None:
@@ -49,7 +52,7 @@ def request_reload(pid: int) -> None:
 
     Raises:
         UsageError: the new release does not start, or the worker accepts no reloads. The worker
-            keeps its release, unless the message says otherwise.
+            keeps its release.
         NotDone: the worker keeps its release for another reason, such as an outage of the cluster.
         MaybeDone: the worker has not answered.
     """
@@ -71,23 +74,24 @@ def request_reload(pid: int) -> None:
     result = Result(*json.loads(answer))
     if result.cause:
         error_type = NotDone if result.is_temporary else click.UsageError
-        raise error_type(f"{_SWITCHED if result.has_switched else _KEPT}: {result.cause}")
+        raise error_type(f"{_KEPT}: {result.cause}")
+    if result.is_postponed:
+        click.echo(_POSTPONED, err=True)
 
 
 class Reloader:
     """The worker's side of reloads. A new reload cancels one that is still in progress."""
 
-    def __init__(self, folder: str | None, switch: Step, confirm: Step) -> None:
+    def __init__(self, folder: str | None, switch: Switch) -> None:
         """Prepare to reload.
 
         Args:
             folder: the path of the application, which may lead to another folder at each reload.
-            switch: switches to the release in the current folder, or raises an error.
-            confirm: then waits until that release can run jobs, or raises AppNotLoaded.
+            switch: switches to the release in the current folder, or raises an error. It calls its
+                argument if it has to wait for a long job.
         """
         self._folder = folder
         self._switch = switch
-        self._confirm = confirm
         self._lock = asyncio.Lock()
         self._tasks: set[asyncio.Task[Result]] = set()
 
@@ -110,10 +114,10 @@ class Reloader:
                 self._cancel()
                 await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    def start(self) -> asyncio.Task[Result]:
-        """Start a reload."""
+    def start(self, postponed: asyncio.Event | None = None) -> asyncio.Task[Result]:
+        """Start a reload; `postponed` is set if it has to wait for a long job."""
         self._cancel()
-        task = asyncio.create_task(self._reload(), name="reload")
+        task = asyncio.create_task(self._reload(postponed or asyncio.Event()), name="reload")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
@@ -134,34 +138,37 @@ class Reloader:
                 advice = "Set PWD in its unit to the WorkingDirectory, and restart it"
                 writer.write(_line(Result(f"it runs in another folder. {advice}")))
                 return
-            task = self.start()
-            await unless(reader.read(), asyncio.wait([task]), None)
-            if not task.done():  # the command has failed, so the reload must not happen later
+            has_answer = asyncio.Event()
+            task = self.start(postponed=has_answer)
+            task.add_done_callback(lambda _: has_answer.set())
+            await unless(reader.read(), has_answer.wait(), None)
+            if not has_answer.is_set():  # the command has failed, so the reload must not happen
                 task.cancel()
+            elif not task.done():
+                writer.write(_line(Result(is_postponed=True)))
             elif not task.cancelled():
                 writer.write(_line(task.result()))
 
-    async def _reload(self) -> Result:
+    async def _reload(self, postponed: asyncio.Event) -> Result:
+        def on_postponed() -> None:
+            log.info(_POSTPONED)
+            postponed.set()
+
         async with self._lock:
             log.info("reloading the application")
             try:
-                await self._switch_in_folder()
+                await self._switch_in_folder(on_postponed)
             except (AppNotLoaded, CoordError, OSError) as error:
                 log.error(_KEPT, cause=str(error))
                 return Result(str(error), is_temporary=isinstance(error, CoordError))
-            try:
-                await self._confirm()
-            except AppNotLoaded as error:
-                log.error(_SWITCHED, cause=str(error))
-                return Result(str(error), has_switched=True)
             log.info("the new release is running")
             return Result()
 
-    async def _switch_in_folder(self) -> None:
+    async def _switch_in_folder(self, on_postponed: Callable[[], None]) -> None:
         previous = os.open(os.curdir, getattr(os, "O_PATH", os.O_RDONLY))
         try:
             os.chdir(self._folder or os.curdir)  # running children stay in their folder
-            await self._switch()
+            await self._switch(on_postponed)
         except BaseException:
             os.fchdir(previous)
             raise

@@ -179,10 +179,10 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     help="Import the application once, and fork the child processes from it (Linux).",
 )
 @click.option(
-    "--exclusive-hooks",
+    "--overlap-hooks",
     is_flag=True,
-    help="Start a child process only after the one that it replaces has exited, even in a reload. "
-    "Use this if an around_process hook holds a port, lock or GPU.",
+    help="In a reload, try the new around_process hooks in an extra process, before any old child "
+    "exits. Do not use this if a hook holds a port, lock or GPU.",
 )
 @click.option(
     "-n",
@@ -455,7 +455,7 @@ def _settings(
         job_log_bytes=options["job_log_size"],
         preload=options["preload"],
         processes=options["processes"] or 0,
-        exclusive_hooks=options["exclusive_hooks"],
+        overlap_hooks=options["overlap_hooks"],
     )
     return WorkerSettings(
         # Containers may share a host name, and each has a process 1.
@@ -567,7 +567,7 @@ async def _work(
             structlog.get_logger("workers").warning(shared)
         keeper = DeclarationKeeper(client, places, worker, pool, applying, settings.ttl_ms)
         switch = partial(_switch_release, pool, keeper, relays)
-        reloader = Reloader(supervisor.folder, switch, pool.confirm_reload)
+        reloader = Reloader(supervisor.folder, switch)
         await _become_ready(stack, supervisor, reloader)
         if applying:
             stack.push_async_callback(keeper.leave)
@@ -655,9 +655,12 @@ async def _become_ready(
 
 
 async def _switch_release(
-    pool: ChildPool, keeper: DeclarationKeeper, relays: Sequence[RelayProcess]
+    pool: ChildPool,
+    keeper: DeclarationKeeper,
+    relays: Sequence[RelayProcess],
+    on_postponed: Callable[[], None],
 ) -> None:
-    await pool.reload(keeper.prepare)
+    await pool.reload(keeper.prepare, on_postponed)
     for relay in relays:
         relay.restart()
 
