@@ -47,3 +47,11 @@ def test_a_bad_row_refuses_all_and_a_run_is_listed_with_its_job(browser):
     assert {(it["id"], it["outcome"]) for day in days for it in day["due_times"]} == {
         (job, "waiting")
     }
+
+
+def test_an_import_is_rejected_if_its_only_change_has_become_a_conflict(browser):
+    browser.post(f"{CHANGES}/import", file=base64.b64encode(FILE.encode()).decode())
+    file = base64.b64encode(FILE.replace("Tee", "Kaffee").encode()).decode()
+    seen = browser.post(f"{CHANGES}/import/preview", file=file)["fingerprint"]
+    browser.post("/api/v1/schedules/b/edit", settings={"args": {"text": "Saft"}})
+    browser.post(f"{CHANGES}/import", 409, file=file, fingerprint=seen)

@@ -184,7 +184,10 @@ def _preview(plan: ChangePlan) -> ChangePreview:
 
 async def _apply(request: Request, body: Import | EditOfMany) -> AppliedChanges:
     plan = await _plan(request, body)
-    if plan.changes and body.fingerprint not in ("", plan.fingerprint):
+    # A repeated request may find nothing to do, but a previewed change may also be a conflict now.
+    chosen = body.choices if isinstance(body, Import) else {}
+    has_work = plan.changes or any(conflict.name not in chosen for conflict in plan.conflicts)
+    if has_work and body.fingerprint not in ("", plan.fingerprint):
         raise Refused("the schedules have changed since the preview; preview the changes again")
     with _reporting(request, body, "saving") as progress:
         result = await schedules_with_app(request).apply_plan(

@@ -93,7 +93,7 @@ def read_date(cell: str, order: DateOrder) -> str:
         day, month, year = map(int, found.group(1, 3, 4))
         if found[2] != "." and not order and day != month:
             raise _invalid(
-                f"{cell!r} has an ambiguous day and month; name the order of dates, "
+                f"{cell!r} has an ambiguous day and month; choose the date order, "
                 "or write it like 2027-03-01"
             )
         day, month = (month, day) if found[2] != "." and order == "mdy" else (day, month)

@@ -1,4 +1,4 @@
-"""What a file or an edit of many would change, for people to check before it is applied."""
+"""Plans an import or a bulk edit, so that users can preview it before it is applied."""
 
 import hashlib
 import re
@@ -35,6 +35,7 @@ from coord.workers.schedules.sheets.csv_file import (
     text_cell,
 )
 from coord.workers.schedules.sheets.encodings import decoded
+from coord.workers.schedules.sheets.excluded_days import EXCLUDE, exclude_cell, shared_days
 from coord.workers.schedules.sheets.exported_rows import Origin
 from coord.workers.schedules.sheets.imported_rows import Choice
 from coord.workers.schedules.sheets.row_import import RowImporter, RowResult
@@ -72,10 +73,10 @@ class RowChange:
     Attributes:
         row: its row in the spreadsheet, from 1; 0 without a file.
         name, title: those of the schedule.
-        is_new: whether there is none of this name yet.
-        cells: what differs.
-        next_unix_ms: its next due time afterwards; None if it is paused or has none.
-        warnings: what it would send, or not send, against the likely intention.
+        is_new: whether the schedule would be created.
+        cells: the cells that would change.
+        next_unix_ms: its next run after the change; None if it is paused or has none.
+        warnings: effects that are probably unintended, such as a repeated or dropped run.
         repeats: whether an occurrence that has run would run again; see `next_period`.
         occurrences: the first few occurrences that its new times would affect.
     """
@@ -142,16 +143,16 @@ class ImportOptions:
 
 @frozen
 class ChangePlan:
-    """What an import or an edit of many would do; give it to `ScheduleStore.apply_plan`.
+    """The preview of an import or a bulk edit; pass it to `ScheduleStore.apply_plan`.
 
     Attributes:
         what: "import" or "edit".
         changes: the schedules that it creates or changes.
         bad_rows: if there are any, it cannot be applied.
-        unchanged: the number of schedules that are as it asks already.
-        warnings: for people, apart from those of the changes; conflicts with later edits first.
-        next_period: whether new times leave out a run that they would repeat.
-        planned: the changed schedules, whole.
+        unchanged: the number of schedules that already have the requested values.
+        warnings: general warnings, beginning with conflicts. Each change also has its own.
+        next_period: whether a new time skips an occurrence that has already run.
+        planned: the complete schedules before and after the change.
         conflicts: the rows that change something that was also edited elsewhere.
         kept_edits: the other rows that differ from an edit, in cells that the file has not changed.
         recorded: unchanged schedules whose rows it records, as the base for the next import.
@@ -170,7 +171,7 @@ class ChangePlan:
 
     @property
     def fingerprint(self) -> str:
-        """A text that two plans share only if they show the same changes of the same revisions."""
+        """A hash of the previewed changes and of the revisions that they apply to."""
         shown = [(it.name, it.cells, it.warnings) for it in self.changes]
         return hashlib.sha256(
             repr((shown, [it.revision for it in self.planned])).encode()
@@ -248,13 +249,19 @@ class SheetPlanner:
         if "name" in given:
             raise _invalid("a schedule cannot be renamed; duplicate it instead")
         if REVISION in given:
-            raise _invalid("the column revision is only for files")
+            raise _invalid("the column revision cannot be edited")
         if not (replace[0] if replace else given):
             raise _invalid("give a column with its new value, or a text to replace")
+        selected = set(names)
+        stored = await self.stored() if EXCLUDE in given else ()
+        shared = shared_days(schedule for schedule in stored if schedule.name in selected)
 
         def change(name: str, old: Schedule | None) -> Schedule:
-            replaced = _replaced(there(old, name), *replace, request.warnings) if replace else {}
-            return with_cells(name, there(old, name), replaced | given, self.catalog, Style())
+            schedule = there(old, name)
+            row = (_replaced(schedule, *replace, request.warnings) if replace else {}) | given
+            if EXCLUDE in row:
+                row[EXCLUDE] = exclude_cell(schedule, row[EXCLUDE], shared, self.now_unix_ms)
+            return with_cells(name, schedule, row, self.catalog, Style())
 
         request = _Request("edit")
         changes = {name: partial(change, name) for name in names}
@@ -419,7 +426,7 @@ def _rows(table: Table, request: _Request) -> dict[str, dict[str, str]]:
         for at, each in enumerate(table.headings)
     ]
     if twice := [each for each in columns if each and columns.count(each) > 1]:
-        raise _invalid(f"the column {twice[0]} is there twice")
+        raise _invalid(f"the column {twice[0]} appears twice; delete one of them")
     found = {}
     for number, cells in table.rows.items():
         row = {column: cell for column, cell in zip(columns, cells, strict=False) if column}
@@ -433,7 +440,7 @@ def _rows(table: Table, request: _Request) -> dict[str, dict[str, str]]:
             if stray:
                 raise _invalid(f"{stray[0]!r:.50} is in a column without a heading")
             if not name:
-                raise _invalid("it has no name")
+                raise _invalid("the column name is empty")
             if check_name("name", name) in found:
                 raise _invalid(f"row {request.rows[name]} has the same name")
         except Misuse as error:
@@ -446,7 +453,7 @@ def _rows(table: Table, request: _Request) -> dict[str, dict[str, str]]:
 def _replaced(schedule: Schedule, old: str, new: str, warnings: list[str]) -> dict[str, str]:
     """Return the cells that change if a text is replaced in what people read.
 
-    Numbers are replaced only as a whole, so that mending the price 3.90 leaves 13.90 alone.
+    Numbers are replaced only as a whole, so that correcting the price 3.90 leaves 13.90 alone.
     """
     texts = {"title": schedule.title, "description": schedule.description}
     for name, value in split_encoded(schedule.job.args)[0].items():

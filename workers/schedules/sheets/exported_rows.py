@@ -68,14 +68,14 @@ def merge_with_export(
     base, ours, theirs = dict(versions[0][1]), kind.fields(present), kind.fields(wanted)
     editors = last_editors(kind, since)
     failures = {why_set_back(it.edit.action) for it in since}
-    taken_back = []
+    reverted = []
     for name, last in editors.items():
         is_new = not any(same(it.get(name, ABSENT), theirs.get(name, ABSENT)) for _, it in versions)
         is_own = (last.edit.by, last.edit.user) == author
         is_withdrawn = last.edit.what == "undo" and (is_own or last.edit.why in failures)
         is_exported = same(base.get(name, ABSENT), theirs.get(name, ABSENT))
         if is_own and not is_new and last.edit.action in imports:
-            taken_back.append(name)  # or it is an older copy of the file, which must change nothing
+            reverted.append(name)  # or it is an older copy of the file, which must change nothing
         if is_new and is_own and (is_withdrawn or last.edit.action in imports):
             base[name] = ours.get(name, ABSENT)
         elif not (is_new or is_exported or is_withdrawn):
@@ -83,7 +83,7 @@ def merge_with_export(
             base[name] = object()
     fields, conflicts = merge(base, ours, theirs, kind.groups(ours, theirs))
     new = kind.build(present.name, fields) if changed_fields(ours, fields) else present
-    stays = {*taken_back} & {*changed_fields(fields, theirs)}
+    stays = {*reverted} & {*changed_fields(fields, theirs)}
     conflict = ""
     if stays and conflicts <= stays:
         conflict = f"it goes back to an earlier {labels(stays)}, as an old copy of the file would"

@@ -21,6 +21,7 @@ from coord.workers.schedules.sheets.imported_rows import (
     last_imported,
     merge_with_base,
     merge_without_base,
+    with_fields,
 )
 from coord.workers.schedules.sheets.rows import REVISION, Style, with_cells
 from coord.workers.timetable.calendar import as_stored
@@ -130,6 +131,8 @@ class RowImporter:
     async def _choose(self, name: str, merged: MergedRow) -> RowResult:
         """Apply the user's choice. Without a conflict, "file" stands for the whole row."""
         choice = self.choices.get(name, "file" if self.overwrite else merged.default)
+        if merged.has_edits and merged.conflict:
+            merged = await self._keep_missing_columns(name, merged)
         if merged.has_edits and (self.overwrite or not merged.conflict):
             try:
                 merged = evolve(merged, file=await self._apply(name, merged.file))
@@ -137,6 +140,22 @@ class RowImporter:
                 if choice == "file":
                     raise
         return RowResult(merged, choice)
+
+    async def _keep_missing_columns(self, name: str, merged: MergedRow) -> MergedRow:
+        """Complete the file's side of a conflict from the current schedule, not from the base.
+
+        One setting can span several columns, as a cron rule spans `days` and `time`. A file that
+        has only `time` must not bring back the old days.
+        """
+        current = merged.current
+        if current is None or merged.file is None:
+            return merged
+        disputed = changed_fields(self.kind.fields(current), self.kind.fields(merged.file))
+        try:
+            row = self.kind.fields(await self._apply(name, current))
+            return evolve(merged, file=with_fields(self.kind, current, row, disputed))
+        except Misuse:  # the row fits only the base, and the conflict shows all that would change
+            return merged
 
     async def _apply(self, name: str, old: Schedule | None) -> Schedule:
         """Return what a row makes of a schedule, in the stored form, so that the two compare."""

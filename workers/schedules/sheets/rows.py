@@ -113,6 +113,11 @@ def date_order_of(rows: Iterable[Mapping[str, str]]) -> DateOrder:
     return date_order(day for cell in cells for day in _split_dates(cell))
 
 
+def read_dates(text: str, order: DateOrder) -> list[str]:
+    """Return the dates of a list in ISO 8601, or raise Misuse."""
+    return [read_date(day, order) for day in _split_dates(text)]
+
+
 def _split_dates(text: str) -> list[str]:
     """Split a list of dates, but not at the comma of "Mar 1, 2027"."""
     return re.split(r"[,;]?\s*\n|;|,(?! ?(?:\d\d){1,2} *(?:[,;\n]|$))", text)
@@ -154,7 +159,7 @@ def with_cells(
     stored = cells_of(old, catalog, style.decimal_mark or ".") if old else {}
     stored = {column: _comparable(cell) for column, cell in stored.items()}
     given = {}
-    for column, cell in row.items():
+    for column, cell in _with_parameter_names(row, old, catalog).items():
         with _in_column(column):
             is_same = _comparable(cell) == stored.get(column, "")
             given[column] = stored.get(column, "") if is_same else _tidied(column, cell, style)
@@ -183,8 +188,25 @@ def with_cells(
         return new
     with _in_column(RETRY_FOR):
         if given.get("max_attempts"):
-            raise _invalid("it takes the place of max_attempts; empty one of them")
+            raise _invalid("retry_for and max_attempts cannot both be set; clear one of them")
         return with_retry_for(new, guess(cell_text(given[RETRY_FOR])), catalog)
+
+
+def _with_parameter_names(
+    row: Mapping[str, str], old: Schedule | None, catalog: Catalog
+) -> dict[str, str]:
+    """Return a row whose argument columns have the same case as the function's parameters."""
+    function = cell_text(row.get("job", "").strip()) or (old.job.name if old else "")
+    signature = catalog.signature(function)
+    exact = [ARGS + parameter.name for parameter in signature.parameters] if signature else []
+    by_lower_case = {column.lower(): column for column in exact}
+    renamed: dict[str, str] = {}
+    for heading, cell in row.items():
+        column = heading if heading in exact else by_lower_case.get(heading.lower(), heading)
+        if cell and renamed.get(column):
+            raise _invalid(f"two columns set the same argument, {column}; delete one of them")
+        renamed[column] = cell or renamed.get(column, "")
+    return renamed
 
 
 def _cell(name: str, value: object, decimal_mark: str) -> str:
@@ -211,7 +233,7 @@ def _tidied(column: str, cell: str, style: Style) -> str:
     if _FAILED_FORMULA.fullmatch(cell):
         raise _invalid(f"{cell} is a failed formula; type ' before a text that begins with = + -")
     if cell == HIDDEN:
-        raise _invalid(f"{HIDDEN} stands for a value that this schedule does not have; enter it")
+        raise _invalid(f"the cell says {HIDDEN}, but no value is stored; enter the real value")
     if column in DATE_COLUMNS:
         return read_date(cell_text(cell), style.dates)
     if column in _DATE_TIME_COLUMNS:
@@ -235,9 +257,11 @@ def _settings(changed: Mapping[str, str], style: Style) -> dict[str, Any]:
                 value = cell_text(read_text(cell)) if kind is str else guess(_number(cell, style))
                 if get_origin(kind) is tuple and not isinstance(value, list):
                     if column == "exclude":
-                        value = [read_date(day, style.dates) for day in _split_dates(text)]
+                        value = read_dates(text, style.dates)
                     else:
-                        value = [part.strip() for part in re.split("[,;]", text)]
+                        value = [
+                            part.strip() for part in re.split("[,;]", cell_text(read_text(cell)))
+                        ]
                 settings |= checked_settings({column: value})
     return settings
 
@@ -263,9 +287,6 @@ def _arguments(
     for column, cell in changed.items():
         if (name := column.removeprefix(ARGS)) == column:
             continue
-        name = next(
-            (it for it in (name, *shapes) if it in shapes and it.lower() == name.lower()), name
-        )
         if not cell:
             args.pop(name, None)
             continue
@@ -291,7 +312,7 @@ def _argument(
     if kinds & {"int", "float", "Decimal"}:
         text = _number(cell, style)
         if text.lower().lstrip("+-") in ("nan", "inf", "infinity"):
-            raise _invalid(f"{text} is no number")
+            raise _invalid(f"{text} is not a finite number")
     elif "bool" in kinds:
         text = read_truth(text)
     elif "datetime" in kinds:
@@ -300,6 +321,8 @@ def _argument(
         text = read_date(text, style.dates)
     elif "time" in kinds:
         text = time.fromisoformat(read_time(text)).isoformat()
+    elif not kinds and isinstance(cell, NumberCell):
+        text = cell.shown or text  # 01067 is a postcode, as in a CSV file
     return catalog.read(function, {name: text})[name]
 
 

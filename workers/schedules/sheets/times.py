@@ -71,7 +71,7 @@ def when_settings(stored: Mapping[str, str], given: Mapping[str, str]) -> dict[s
         raise _invalid(f"it has {has}; give either a date, or days such as {DAILY} or Mon-Fri")
     if kinds[0] not in ("date", "days"):
         if "time" in cells:
-            raise _invalid(f"it is due by {kinds[0]}, so a time needs days or a date instead")
+            raise _invalid(f"time cannot be combined with {kinds[0]}; use it with days or a date")
         return cells
     if not (clock := given.get("time", stored.get("time"))):
         raise _invalid("it needs a time, such as 09:00")

@@ -9,7 +9,7 @@ import io
 import re
 import warnings
 import zipfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -18,7 +18,7 @@ from typing import Any
 
 from coord.durations import exact_text
 from coord.errors import ErrorCode, Misuse
-from coord.workers.schedules.sheets.cells import NumberCell
+from coord.workers.schedules.sheets.cells import NumberCell, date_order
 from coord.workers.schedules.sheets.csv_file import (
     ROWS_MAX,
     TITLE_ROWS_MAX,
@@ -27,12 +27,16 @@ from coord.workers.schedules.sheets.csv_file import (
 
 UNPACKED_BYTES_MAX = 64 * 1024 * 1024
 COLUMNS_MAX = 256
+CELLS_MAX = ROWS_MAX * COLUMNS_MAX  # including empty cells that only have a format
 _EXCEL_ROWS_MAX = 1_048_576
 _ROWS_PER_TURN = 200
+_ZERO = (0, time(), timedelta())  # in the format of a number, a time and a duration
 _EXACT_DIGITS = 15  # spreadsheets round longer numbers
 # Colours, padding and locales in a number format, which add nothing to the value shown.
 _FORMAT_STYLING = re.compile(r"\[(?!\$[^-])[^\]]*\]|[_*].|\\ ")
 _PLAIN_FORMAT = re.compile(r"General|@|", re.IGNORECASE)
+# A control character such as a carriage return, or the two UTF-16 halves of an emoji.
+_ESCAPED = re.compile(r"_x00[01][\dA-F]_|_xD[89AB][\dA-F]{2}__xD[C-F][\dA-F]{2}_")
 
 
 def is_workbook(data: bytes) -> bool:
@@ -70,7 +74,7 @@ async def read_workbook(data: bytes, sheet: str = "") -> tuple[Table, list[str]]
             chosen = _choose_sheet(values.worksheets, sheet)
             others = [other.title for other in values.worksheets if other is not chosen]
             skipped = f"only the sheet {chosen.title!r} was read, not {', '.join(others):.200}"
-            table = await _read_sheet(chosen, formulas[chosen.title])
+            table = await _read_sheet(chosen, formulas[chosen.title], _is_calculated(data))
             return table, [skipped] if others and not sheet else []
     except Misuse:
         raise
@@ -86,6 +90,13 @@ def _check_size(data: bytes) -> None:
     with zipfile.ZipFile(io.BytesIO(data)) as archive:
         if sum(entry.file_size for entry in archive.infolist()) > UNPACKED_BYTES_MAX:
             raise _invalid(f"the workbook unpacks to over {UNPACKED_BYTES_MAX:,} bytes; split it")
+
+
+def _is_calculated(data: bytes) -> bool:
+    """Tell whether formulas have real results. Libraries save 0, and request a calculation."""
+    with zipfile.ZipFile(io.BytesIO(data)) as archive:  # openpyxl reports that request for any file
+        parts = (archive.read(name) for name in archive.namelist() if name.endswith("workbook.xml"))
+        return not any(re.search(rb"fullCalcOnLoad=.(?:1|true)", part) for part in parts)
 
 
 def _choose_sheet(sheets: list[Any], name: str) -> Any:
@@ -115,24 +126,31 @@ def _heading_row(sheet: Any) -> int:
     return 0
 
 
-async def _read_sheet(sheet: Any, formulas: Any) -> Table:
+async def _read_sheet(sheet: Any, formulas: Any, is_calculated: bool) -> Table:
     first = _heading_row(sheet)
     headings: list[str] = []
     remarks: set[int] = set()
     rows: dict[int, list[str]] = {}
+    date_cells: dict[int, list[Any]] = {}  # by column
+    cell_count = 0
     for number, (cells, sources) in enumerate(zip(sheet.rows, formulas.rows, strict=True), 1):
         if len(rows) > ROWS_MAX or number > _EXCEL_ROWS_MAX:
             raise _too_long()
-        if len(cells) > COLUMNS_MAX:
-            raise _invalid(f"row {number} has over {COLUMNS_MAX} columns; delete the unused ones")
+        cell_count += len(cells)
+        _check_width(number, cells, cell_count)
         if number % _ROWS_PER_TURN == 0:
             await asyncio.sleep(0)  # a large sheet takes seconds, and a console must keep answering
         if number < first:
             continue
         row = [
-            str(cell.value or "").strip() if index in remarks else _cell_text(cell, source)
-            for index, (cell, source) in enumerate(zip(cells, sources, strict=True))
+            str(cell.value or "").strip()
+            if index in remarks
+            else _cell_text(cell, source, is_calculated)
+            for index, (cell, source) in enumerate(zip(cells[:COLUMNS_MAX], sources, strict=False))
         ]
+        for index, cell in enumerate(cells[: len(headings)]):
+            if isinstance(cell.value, date) and index not in remarks:
+                date_cells.setdefault(index, []).append(cell)
         while row and not row[-1]:
             row.pop()
         if number == first:
@@ -143,11 +161,40 @@ async def _read_sheet(sheet: Any, formulas: Any) -> Table:
             rows[number] = row + [""] * (len(headings) - len(row))
     if len(rows) > ROWS_MAX:
         raise _too_long()
-    for merged in _merged_ranges(sheet):
-        columns = {*range(merged.min_col - 1, min(merged.max_col, len(headings)))} - remarks
-        if columns and merged.max_row > first and merged.min_row <= max(rows, default=0):
-            raise _invalid(f"the cells {merged} are merged; unmerge them, and fill in each one")
+    for index, dates in date_cells.items():
+        _check_not_swapped(dates, (row[index] for row in rows.values()))
+    _check_not_merged(sheet, {*range(len(headings))} - remarks, first + 1, max(rows, default=0))
     return Table(headings, rows, separator="")
+
+
+def _check_width(row_number: int, cells: tuple[Any, ...], cell_count: int) -> None:
+    if cell_count > CELLS_MAX:
+        raise _invalid(f"the sheet has over {CELLS_MAX:,} cells; clear unused ones, or split it")
+    if any(cell.value is not None for cell in cells[COLUMNS_MAX:]):
+        raise _invalid(f"row {row_number} has over {COLUMNS_MAX} columns; delete the unused ones")
+
+
+def _check_not_swapped(date_cells: list[Any], column: Iterable[str]) -> None:
+    """Reject a column that was entered in another date order than the spreadsheet expected.
+
+    The spreadsheet then converts 3/4/2027 to the wrong date, and keeps 24/4/2027 as text.
+    """
+    if any(cell.value.day > 12 for cell in date_cells):
+        return
+    swapped = next((cell for cell in date_cells if cell.value.day != cell.value.month), None)
+    text = next((text for text in column if date_order([text])), None)
+    if swapped is not None and text is not None:
+        raise _invalid(
+            f"the spreadsheet did not recognize {text!r:.50} as a date, so it may have swapped day "
+            f"and month in {swapped.coordinate}; write all dates of that column like 2027-03-01"
+        )
+
+
+def _check_not_merged(sheet: Any, columns: set[int], first_row: int, last_row: int) -> None:
+    for merged in _merged_ranges(sheet):
+        is_in_rows = merged.max_row >= first_row and merged.min_row <= last_row
+        if is_in_rows and any(merged.min_col <= index + 1 <= merged.max_col for index in columns):
+            raise _invalid(f"the cells {merged} are merged; unmerge them, and fill in each one")
 
 
 def _merged_ranges(sheet: Any) -> Iterator[Any]:
@@ -159,8 +206,9 @@ def _merged_ranges(sheet: Any) -> Iterator[Any]:
             yield CellRange(found[1].decode())
 
 
-def _cell_text(cell: Any, source: Any) -> str:
-    value = cell.value
+def _cell_text(cell: Any, source: Any, is_calculated: bool) -> str:
+    is_placeholder = source.data_type == "f" and cell.value in _ZERO and not is_calculated
+    value = None if is_placeholder and cell.data_type != "b" else cell.value
     if cell.data_type == "e":
         raise _invalid(f"cell {cell.coordinate} has the error {value}; fix its formula")
     match value:
@@ -177,9 +225,11 @@ def _cell_text(cell: Any, source: Any) -> str:
             return _number_cell(cell)
         case date() | time() | timedelta():
             return _time_text(value)
-    # Excel writes control characters, such as a carriage return, as _x000D_.
-    text = re.sub(r"_x(00[01][\dA-F])_", lambda code: chr(int(code[1], 16)), value)
-    return text.strip()
+    return _ESCAPED.sub(_unescape, value).strip()
+
+
+def _unescape(found: re.Match[str]) -> str:
+    return bytes.fromhex(re.sub("[_x]", "", found[0])).decode("utf-16-be")
 
 
 def _number_cell(cell: Any) -> NumberCell:

@@ -159,6 +159,7 @@ async def edit(
     Changes the schedules that you name, or all that match. Either all change or none does.
 
     The columns are those of `coord schedule export`. It shows the changes and asks first.
+    exclude=+DAY adds to the excluded days of each schedule, and exclude=-DAY removes a day.
 
     \b
     Example:
@@ -204,7 +205,7 @@ async def _show_and_apply(
                 {it: msgspec.to_builtins(getattr(plan, it)) for it in shown} | {"action": action}
             )
     if action and form is not Format.JSON:
-        click.echo(f"done; to take it back: coord schedule undo --action {action}")
+        click.echo(f"done; to undo it: coord schedule undo --action {action}")
 
 
 def _print(plan: ChangePlan, form: Format) -> None:

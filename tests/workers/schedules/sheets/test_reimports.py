@@ -207,3 +207,43 @@ def test_alongside_older_workers_imports_work_but_recurring_rules_are_rejected(s
         store.undo("b")
     load(store, SHEET.replace("old", "new"))
     assert texts(store) == {"a": "new a", "b": "new b"}
+
+
+@pytest.mark.parametrize("options", [{"choices": {"a": "file"}}, {"overwrite": True}])
+@pytest.mark.parametrize(
+    ("first", "edit"),
+    [
+        ("days\na,daily", {"days": "Mon-Fri"}),
+        ("date\na,2031-04-01", {"date": "2031-04-02"}),
+        ("date\na,2031-04-01", {"zone": "Asia/Tokyo"}),
+    ],
+)
+def test_a_file_that_wins_does_not_revert_a_column_that_it_lacks(store, first, edit, options):
+    load(store, f"name,{first}")
+    store.apply_plan(store.plan_edit(["a"], edit), by="bob")
+    (change,) = load(store, "name,time\na,10:00", **options).changes
+    assert [(cell.column, cell.after) for cell in change.cells] == [("time", "10:00")]
+
+
+def test_the_case_of_an_arguments_heading_does_not_matter(store):
+    load(store, "name,Args.Text\na,")
+    assert store.find("a").schedule.job.args == {}
+    with pytest.raises(Misuse, match="same argument"):
+        load(store, "name,args.text,args.Text\nb,one,two")
+
+
+def test_a_bulk_edit_does_not_drop_a_schedules_own_excluded_days(store):
+    def exclude(cell, names=("a", "b")):
+        store.apply_plan(store.plan_edit(names, {"exclude": cell}))
+        calendars = [row.schedule.rule.calendar for row in store.list()]
+        return [[day.day for day in calendar.exclude] if calendar else [] for calendar in calendars]
+
+    exclude("2031-05-01")
+    assert exclude("2031-05-02") == [[2], [2]]  # a list that all share can be replaced
+    assert exclude("2031-05-03", ["a"]) == [[3], [2]]
+    with pytest.raises(Misuse, match="would run again on 2031-05-03"):
+        exclude("2031-05-04")
+    assert exclude("+ 4.5.2031, 2031-05-05") == [[3, 4, 5], [2, 4, 5]]
+    assert exclude("-2031-05-04") == [[3, 5], [2, 5]]
+    assert exclude('["2031-05-06"]') == [[6], [6]]
+    assert exclude("-2031-05-06") == [[], []]

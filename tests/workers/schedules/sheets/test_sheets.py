@@ -161,7 +161,7 @@ def test_each_bad_row_is_named_and_nothing_is_changed(kit):
     causes = {
         3: "row 2 has the same name", 4: "column time", 6: "no days", 7: "day and month",
         9: "text", 10: "failed formula", 11: "two ways", 12: "without a heading",
-        13: "letters", 14: "pusch", 15: "no number",
+        13: "letters", 14: "pusch", 15: "not a finite number",
     }  # fmt: skip
     assert [each.row for each in plan.bad_rows] == [*causes]
     assert [each for each in plan.bad_rows if causes[each.row] not in each.error] == []

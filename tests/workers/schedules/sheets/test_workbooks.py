@@ -23,7 +23,7 @@ def store():
     app = App()
 
     @app.job(name="push")
-    async def push(text: str = "", share: float = 0) -> None: ...
+    async def push(text: str = "", share: float = 0, **untyped) -> None: ...
 
     with Kit(app, start="2031-03-03T07:00:00Z") as kit:
         yield kit.schedules
@@ -92,6 +92,7 @@ SAME = {
     "hidden copy": lambda: xlsx(change=lambda sheet: add_copy(sheet, "hidden")),
     "wrong size": lambda: with_xml(xlsx(), rb"A1:H2", b"A1:B1"),
     "formula": lambda: with_xml(xlsx(), rb"<v>1.234", b"<f>1+0.234</f><v>1.234"),
+    "formatted far to the right": lambda: with_cell("AMJ2", None, "0.00"),
     "empty formula": lambda: with_xml(
         xlsx(), rb"</row></sheetData>", rb'<c r="I2" t="str"><f>""</f><v></v></c>\g<0>'
     ),
@@ -100,6 +101,8 @@ REJECTED = {
     "several sheets": lambda: xlsx(change=add_copy),
     "heading 'name'": lambda: xlsx(ROW),
     "F2 has a formula without": lambda: with_cell("F2", "=A2"),
+    "G2 has a formula without": lambda: with_xml(xlsx(), rb"<v>1.234", b"<f>1+0.234</f><v>0"),
+    "swapped day and month in D2": lambda: xlsx(HEAD, ROW, ["b", *ROW[1:3], "24/4/2031", *ROW[4:]]),
     "F2 has the error": lambda: with_cell("F2", "#NULL!"),
     "F2 has been rounded": lambda: with_cell("F2", 12345678901234567),
     "special format": lambda: with_cell("F2", 3.9, '0.00 "€"'),
@@ -137,6 +140,22 @@ def test_a_number_in_a_text_is_read_as_it_is_shown(store, value, layout, text):
     assert schedules(store, with_cell("F2", value, layout))[0].job.args["text"] == text
 
 
+def test_leading_zeros_stay_in_tags_and_in_arguments_without_a_type(store):
+    def pad(sheet):
+        for address in ("D2", "E2"):
+            sheet[address].number_format = "00000"
+
+    head = ["name", "job", "every", "args.zip", "tags"]
+    data = xlsx(head, ["a", "push", "1h", 1067, 1067], change=pad)
+    assert schedules(store, data) == schedules(
+        store, f"{','.join(head)}\na,push,1h,01067,01067".encode()
+    )
+
+
+def test_an_escaped_emoji_is_decoded(store):
+    assert schedules(store, with_cell("F2", "Hi _xD83D__xDE00_"))[0].job.args["text"] == "Hi 😀"
+
+
 def test_a_sheet_can_be_chosen(store):
     assert schedules(store, xlsx(change=add_copy), sheet="sheet copy")[0].name == "other"
 
@@ -146,7 +165,7 @@ def test_an_emptied_last_cell_means_the_default(store):
     assert schedules(store, xlsx(HEAD, ROW[:5]))[0].job.args == {}
 
 
-@pytest.mark.parametrize("limit", ["UNPACKED_BYTES_MAX", "ROWS_MAX"])
+@pytest.mark.parametrize("limit", ["UNPACKED_BYTES_MAX", "ROWS_MAX", "CELLS_MAX"])
 def test_a_workbook_over_a_limit_is_rejected(store, monkeypatch, limit):
     monkeypatch.setattr(workbook, limit, 1)
     with pytest.raises(Misuse, match="split it"):
