@@ -48,11 +48,13 @@ class Expectation:
         is_at_rest: whether no more work will come, so that it can be judged a month later.
         open_counts: the schedules whose counted jobs come at any time, without a `gate_timeout`;
             the doctor cannot tell whose those are, and may advise one.
+        changed_input: the schedules whose input may have changed after they used it.
     """
 
     stuck: tuple[str, ...] = ()
     is_at_rest: bool = False
     open_counts: tuple[str, ...] = ()
+    changed_input: tuple[str, ...] = ()
 
     async def check(self, client: JobClient, places: Places, timer: Timer) -> str:
         """Ask the doctor, and return a name under which to count that.
@@ -66,6 +68,8 @@ class Expectation:
         found = [each for each in found if each.about != "steward"]
         advised = {f"schedule {name}" for name in self.open_counts}
         found = [it for it in found if not (it.about in advised and "gate_timeout" in it.text)]
+        outdated = {(f"schedule {name}", "outdated") for name in self.changed_input}
+        found = [finding for finding in found if (finding.about, finding.problem) not in outdated]
         if missing := set(self.stuck) - {each.about for each in found}:
             raise Violation(f"{sorted(missing)} is stuck, and the doctor says: {found}")
         if found and not self.stuck:

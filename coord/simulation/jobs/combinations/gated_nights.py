@@ -75,6 +75,9 @@ class GatedNights:
         self._done: defaultdict[tuple[object, ...], set[str]] = defaultdict(set)
         """The jobs that have done each piece of work."""
         self._faults: list[str] = []
+        self._changed_input: set[str] = set()
+        if self._policy == "continue" and any(work[0] == "parse" for work in self._broken):
+            self._changed_input.add("report")  # it does not wait for the repair of that item
 
     def __str__(self) -> str:
         drawn = (self._uploaded, self._rows, self._loaded, self._policy, self._ttl_ms)
@@ -163,7 +166,8 @@ class GatedNights:
         )
         if self._faults:
             raise Violation(self._faults[0])
-        self._record.expectations.append(Expectation(open_counts=("load",)))
+        changed = tuple(sorted(self._changed_input))
+        self._record.expectations.append(Expectation(open_counts=("load",), changed_input=changed))
         for condition in (self._uploaded, self._rows):
             self._record.counts[f"gated nights: {type(condition).__name__}"] += _NIGHTS
 
@@ -208,6 +212,10 @@ class GatedNights:
             await jobs.enqueue("rows", job("row", night=night))
             for shop in range(self._shops):
                 await asyncio.sleep(self._luck.random() * NIGHT_MS / 1000 / self._shops)
+                is_early = jobs.site.timer.now_unix_ms() < _FIRST_UNIX_MS + night * NIGHT_MS
+                if night and is_early and not isinstance(self._uploaded, Signal):
+                    # Without partitions, this looks like a late upload for the previous night.
+                    self._changed_input |= {"load", "report"}
                 await jobs.enqueue("uploads", job("upload", night=night, shop=shop))
             if isinstance(self._rows, Arrived):
                 await jobs.enqueue("rows", job("prepare", night=night))
