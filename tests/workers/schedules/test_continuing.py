@@ -743,16 +743,18 @@ def test_an_outdated_day_is_redone_with_its_own_parameters(kit, age):
     assert ran == ["rate 1", "rate 2", "rate 2", "rate 2", "rate 3"]
 
 
-def test_a_stage_that_runs_alone_with_old_parameters_warns_of_them(kit):
+def test_a_stage_runs_alone_with_an_old_default_only_on_request(kit):
     release_rate(1)
     kit.advance(hours=2)
-    for rate in (1, 2):
-        release_rate(rate)
-        warnings: list[str] = []
-        app.schedules.start_backfill("s", DAY, stage="price", warn=warnings.append)
-        kit.run()
-        assert any("own value of rate" in each for each in warnings) == (rate == 2)
+    app.schedules.start_backfill("s", DAY, stage="price")
+    kit.run()
+    release_rate(2)
+    with pytest.raises(Refused, match="old value of rate"):
+        app.schedules.start_backfill("s", DAY, stage="price")
+    app.schedules.start_backfill("s", DAY, stage="price", params={"rate": 1})
+    kit.run()
     assert ran == ["rate 1"] * 3
+    assert len({run.id for run in app.schedules.runs("s")}) == 1
 
 
 @pytest.mark.parametrize("is_approved", [False, True])

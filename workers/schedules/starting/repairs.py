@@ -257,31 +257,47 @@ class Repairs:
         """Return the record that runs one stage: in the pipeline of a good day, or by itself."""
         request, own = self._request, self._last.get(last.due_unix_ms)
         record = replace(record, stage=request.stage)
-        if own is not None and last.state == "done" and not request.params:
+        if own is not None and last.state == "done" and await self._had_requested_params(last):
             has_steps = (await self._notes()).get(own.number, False)
             within = replace(record, continues=str(last.id), without_steps=not has_steps)
             within = replace(within, params=_own_params(self._schedule, last) or None)
             with suppress(UnknownPipeline):
                 prepared = await continuing(self._site, self._schedule, within, again=request.again)
                 self._remarks.update(dict.fromkeys(prepared.warnings))
-                self._remark_on_params(prepared)
+                self._check_params(last, prepared)
                 return within
         names = {call.name for call in check_alone(self._schedule, request.stage).calls}
         if not request.again and last.state != "missing" and await self._knows_durable(names):
             raise _might_repeat(last, f"Stage {request.stage} would run in a new pipeline")
         return record
 
-    def _remark_on_params(self, prepared: PreparedRetry) -> None:
+    async def _had_requested_params(self, last: IntervalRecord) -> bool:
+        """Tell whether a finished pipeline has every parameter value that the request gives."""
+        if not self._request.params:
+            return True
+        kv = only(await self._site.client.get(PipelinePlaces(self._site.places).end(str(last.id))))
+        run = decode_run(kv.value) if kv else None
+        had = readable_params(self._codecs, run.info.params if run and run.info else {})
+        return readable_params(self._codecs, self._request.params).items() <= had.items()
+
+    def _check_params(self, last: IntervalRecord, prepared: PreparedRetry) -> None:
+        """Refuse to run a stage with a former default that nobody has asked for."""
         info = prepared.after.info
         had = readable_params(self._codecs, info.params if info else {})
         current = readable_params(self._codecs, self._schedule.params)
-        if other := [name for name, value in current.items() if had.get(name, value) != value]:
-            text = (
-                f"stage {self._request.stage} runs in a pipeline that keeps its own value of "
-                f"{', '.join(other)}; for that of the schedule, run the whole day with --again "
-                "(again=True)"
+        chosen = {*(last.params or ()), *self._request.params}
+        changed = [
+            name
+            for name, value in current.items()
+            if name not in chosen and had.get(name, value) != value
+        ]
+        if changed:
+            raise Refused(
+                f"stage {self._request.stage} would use the old value of {', '.join(changed)}, "
+                f"because the schedule's default has changed since the run of {_due(last)}. To "
+                "keep the old value, pass it with --param (params=). To use the new value, rerun "
+                "the whole day with --again (again=True) and without --stage"
             )
-            self._remarks[text] = None
 
     async def _continued(
         self, last: IntervalRecord, record: Interval, *, has_steps: bool
