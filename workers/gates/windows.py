@@ -74,6 +74,7 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
             none may, or if that is decided.
         was_skipped: whether the run only continued without the stage, and accepted no input.
         has_signals: whether all its signals were given to the day, or an operator opened its gate.
+        gate_digest: identifies the gate, so that the stage finds this record after a rename.
     """
 
     unix_ms: int
@@ -87,6 +88,7 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
     unsure_unix_ms: int = 0
     was_skipped: Annotated[bool, Since(4, is_optional=True)] = False
     has_signals: Annotated[bool, Since(4, is_optional=True)] = False
+    gate_digest: Annotated[str, Since(4, is_optional=True)] = ""
 
     def put(self, key: bytes) -> TxnOp:
         """Return the operation that stores it."""
@@ -121,6 +123,16 @@ async def read_opening(
     """Return the last opening of a stage for the due time of a run; see `decode_opening`."""
     key = opening_key(places, run.schedule, run.due_unix_ms, stage)
     return decode_opening(only(await client.get(key)))
+
+
+async def read_openings(client: KeyStore, places: Places, run: RunInfo) -> dict[str, Opening]:
+    """Return the last openings for the due time of a run, by stage."""
+    prefix = opening_key(places, run.schedule, run.due_unix_ms)
+    return {
+        kv.key.removeprefix(prefix).decode(): opening
+        for kv in (await client.get(prefix, prefix=True)).kvs
+        if (opening := decode_opening(kv))
+    }
 
 
 def mark_key(places: Places, schedule: str, stage: str) -> bytes:

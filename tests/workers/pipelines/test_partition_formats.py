@@ -4,12 +4,13 @@ from pathlib import Path
 
 import msgspec
 
-from coord.workers import Approval, Stage, State
+from coord.workers import Approval, Stage, State, all_done
 from coord.workers.gates.windows import Opening
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import partition_records
 from coord.workers.pipelines import cause_codes
+from coord.workers.pipelines.gating.run_gates import _gate_digest
 from coord.workers.pipelines.run import Run, StageRun
 from coord.workers.pipelines.spec import JobTemplate
 
@@ -17,11 +18,12 @@ GOLDEN = Path(__file__).parents[2] / "golden" / "partitions-level-4.txt"
 DAILY = Job("upload", partition="2026-03-02/north")
 HOURLY = Job("upload", partition="2026-03-02T13:00:00Z")
 STAGE = StageRun(cause_code=cause_codes.GATE_TIMEOUT, gate_override="closed", needs_approval=True)
+SCAN = Stage("scan", gate=all_done("uploads", 2))
 VALUES = (
     DAILY,
     Stage("s", (JobTemplate("f", partition="{day}"),), gate=Approval("ok"), partition_days_ago=1),
     Run("night", {"s": STAGE}, 5, cause_code=cause_codes.STAGE_FAILED),
-    Opening(5, is_open=True, was_skipped=True, has_signals=True),
+    Opening(5, is_open=True, was_skipped=True, has_signals=True, gate_digest=_gate_digest(SCAN)),
 )
 
 

@@ -5,9 +5,11 @@ have been given to its day. Once a stage has opened for a due time, its input co
 and later runs for that due time do not wait for it again.
 """
 
+import hashlib
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import TypeAlias
 
+import msgspec
 from attrs import evolve
 from msgspec.structs import replace
 
@@ -39,7 +41,7 @@ from coord.workers.gates.windows import (
     counted_leaves,
     mark_key,
     opening_key,
-    read_opening,
+    read_openings,
     success_queues,
 )
 from coord.workers.jobs.fields.unknown_fields import decode_as
@@ -180,13 +182,19 @@ class RunGates:
                 mark = await self._legacy.mark(run, info, stage, counted, now_unix_ms)
                 legacy[stage.name] = counted, mark
         shared = await self._observe(run, stages, partitioned, now_unix_ms)
+        openings: dict[str, Opening] = {}
+        if run.schedule and (partitioned or any(signal_names_of(stage.gate) for stage in stages)):
+            openings = await read_openings(self._client, self._places, info)
         observed = {}
         for stage in stages:
-            accepted = await self._accepted(info, stage, partitioned)
+            accepted = _accepted(run, stage, openings)
             found = await self._with_partitions(info, stage, shared, accepted, tallies)
             found = _with_accepted_signals(stage, found, accepted)
             opening = Opening(
-                now_unix_ms, is_open=True, has_signals=_has_signals(run, stage, found)
+                now_unix_ms,
+                is_open=True,
+                has_signals=_has_signals(run, stage, found),
+                gate_digest=_gate_digest(stage),
             )
             if stage.name in legacy:
                 counted, mark = legacy[stage.name]
@@ -238,16 +246,6 @@ class RunGates:
             partitioned=partitioned,
         )
 
-    async def _accepted(
-        self, run: RunInfo, stage: Stage, partitioned: frozenset[Leaf]
-    ) -> Opening | None:
-        """Return the opening with which a stage has accepted the input of a due time, if any."""
-        can_accept = signal_names_of(stage.gate) or partitioned.intersection(leaves(stage.gate))
-        if not (run.schedule and can_accept):
-            return None
-        opening = await read_opening(self._client, self._places, run, stage.name)
-        return None if opening is None or opening.was_skipped else opening
-
     async def _with_partitions(
         self,
         run: RunInfo,
@@ -277,6 +275,27 @@ class RunGates:
                 found = evolve(found, impossible=found.impossible.union(states))
             found = evolve(found, states={**found.states, **states})
         return found
+
+
+def _accepted(run: Run, stage: Stage, openings: Mapping[str, Opening]) -> Opening | None:
+    """Return the opening with which a stage has accepted the input of a due time, if any.
+
+    A stage without one takes that of a stage which no longer exists and had exactly the same gate.
+    """
+    opening = openings.get(stage.name)
+    if opening is None and not run.is_partial:  # a partial run does not list the other stages
+        former = (
+            candidate
+            for name, candidate in openings.items()
+            if name not in run.stages and candidate.gate_digest == _gate_digest(stage)
+        )
+        opening = max(former, key=lambda candidate: candidate.opened_revision, default=None)
+    return None if opening is None or opening.was_skipped else opening
+
+
+def _gate_digest(stage: Stage) -> str:
+    encoded = msgspec.json.encode((stage.gate, stage.partition_days_ago))
+    return hashlib.sha256(encoded).hexdigest()[:16]
 
 
 def _has_input(stage: Stage, partitioned: Collection[Leaf]) -> bool:
