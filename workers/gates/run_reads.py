@@ -169,6 +169,24 @@ class RuleVersions:
         return self._known[schedule][1]
 
 
+@frozen
+class _Index:
+    """What follows from the `count` newest runs. A search for outdated runs asks once per run."""
+
+    count: int
+    timeline: Timeline
+    last_runs: dict[int, Fired]
+    decided_unix_ms: int
+
+    @classmethod
+    def of(
+        cls, versions: Sequence[RuleVersion], oldest: Sequence[Fired], runs: Sequence[Fired]
+    ) -> "_Index":
+        timeline = Timeline(versions[-1].rule, versions, [*oldest, *runs])
+        regular = (run.firing.due_unix_ms for run in runs if not run.firing.is_requested)
+        return cls(len(runs), timeline, last_runs(runs), max(regular, default=0))
+
+
 class RunHistory:
     """Reads the runs of one schedule, for one moment."""
 
@@ -181,6 +199,8 @@ class RunHistory:
         self._rules = rules
         self._prefix = places.firings(schedule)
         self._newest_first: list[Fired] = []
+        self._lone_stages: dict[int, list[Fired]] = {}
+        self._index: _Index | None = None
         self._pages = Pages(
             client,
             self._prefix,
@@ -201,13 +221,12 @@ class RunHistory:
         dues_in = partial(awaited_dues, own, is_own=is_own, same_day=same_day)
         by_rules = dues_in(Timeline(versions[-1].rule, versions, oldest))
         firings = await self._fired_since(min(own.previous_unix_ms, *by_rules, UNIX_MS_MAX))
-        timeline = Timeline(versions[-1].rule, versions, [*oldest, *firings])
-        dues = dues_in(timeline)
+        if self._index is None or self._index.count != len(firings):
+            self._index = _Index.of(versions, oldest, firings)
+        dues = dues_in(self._index.timeline)
         created_unix_ms = versions[0].at_unix_ms
         forgotten = max((it.firing.fired_unix_ms for it in oldest if it.number > 1), default=0)
-        decided = max(
-            (it.firing.due_unix_ms for it in firings if not it.firing.is_requested), default=0
-        )
+        decided = self._index.decided_unix_ms
 
         def without_run(due: int) -> AwaitedRun:
             if due < created_unix_ms:
@@ -215,7 +234,7 @@ class RunHistory:
             state = "unknown" if due < forgotten else "missing" if due < decided else "coming"
             return AwaitedRun(due, state)
 
-        last = last_runs(firings)
+        last = self._index.last_runs
         runs = await self._read([last[due] for due in dues if due in last], stage, is_own=is_own)
         found = [runs.get(due) or without_run(due) for due in dues]
         if is_own and own.cause == "backfill":
@@ -281,7 +300,10 @@ class RunHistory:
         while not known or known[-1].firing.fired_unix_ms >= unix_ms - DAY_MS_MAX:
             if (page := await anext(self._pages, None)) is None:
                 break
-            known += filter(None, (decode_fired(self._prefix, kv) for kv in page.kvs))
+            for fired in filter(None, (decode_fired(self._prefix, kv) for kv in page.kvs)):
+                known.append(fired)
+                if fired.firing.stage:
+                    self._lone_stages.setdefault(fired.firing.due_unix_ms, []).append(fired)
         return known[::-1]
 
     async def _read(
@@ -314,11 +336,11 @@ class RunHistory:
     async def has_stage_run_since(self, run: Fired, stage: str, revision: int) -> bool:
         """Tell whether a stage (any for "") has succeeded by itself for the due time of a run."""
         due = run.firing.due_unix_ms
+        await self._fired_since(due)
         keys = [
-            self._places.run_outcome(self._schedule, each.number)
-            for each in await self._fired_since(due)
-            if each.firing.due_unix_ms == due and each.number > run.number
-            if each.firing.stage and stage in ("", each.firing.stage)
+            self._places.run_outcome(self._schedule, lone.number)
+            for lone in self._lone_stages.get(due, ())
+            if lone.number > run.number and stage in ("", lone.firing.stage)
         ]
         kvs = filter(None, await read_keys(self._client, keys))
         return any(kv.mod_revision > revision and _outcome(kv).state == "done" for kv in kvs)

@@ -156,7 +156,7 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
 async def _store_facts(store: JobStore) -> Facts:
     read_ms = await _timed_reads(store)
     overview = await read_overview(store)
-    facts = await quick_facts(store, overview)
+    facts = await quick_facts(store, overview, all_runs=True)
     counts, flows, protections = await asyncio.gather(
         _counts(store),
         find_flow_findings(store, [each.name for each in overview.queues if each.suspended]),
@@ -172,8 +172,11 @@ async def _examine_members(
     return members, await find_cluster_facts(store.client, members, timer, compare_all=compare_all)
 
 
-async def quick_facts(store: JobStore, overview: Overview) -> Facts:
-    """Return the facts that a few small reads give, without timing or repeated reads."""
+async def quick_facts(store: JobStore, overview: Overview, *, all_runs: bool = False) -> Facts:
+    """Return the facts that a few small reads give, without timing or repeated reads.
+
+    With `all_runs`, the whole history of each schedule is searched for outdated runs.
+    """
     site = store.site
     facts = Facts(
         unix_ms=overview.unix_ms,
@@ -187,7 +190,7 @@ async def quick_facts(store: JobStore, overview: Overview) -> Facts:
         relays=await read_reports(store),
         holds=await read_holds(store.client, store.places),
         abandoned=tuple(await read_abandoned(store.client, SchedulePlaces(store.places))),
-        runs=await read_run_health(store.site, overview.schedules),
+        runs=await read_run_health(store.site, overview.schedules, all_runs=all_runs),
         acknowledgements=await read_acknowledgements(store.site),
         builds=await read_builds(store),
         successes=await read_last_successes(site),

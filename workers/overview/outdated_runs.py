@@ -1,18 +1,19 @@
 """Finds the schedules that have outdated runs, for the doctor, the console and the metrics."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from weakref import WeakKeyDictionary
 
-from attrs import frozen
+from attrs import define, field, frozen
 
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.gating.outdated import OutdatedSearch
+from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.starting.runs import read_runs
 from coord.workers.schedules.store import Listed
-from coord.workers.timetable.intervals import last_runs, read_fired
+from coord.workers.timetable.intervals import Fired, last_runs, read_fired
 
-RUNS_CHECKED = 100  # the most recently started runs of each schedule
+RUNS_PER_SLICE = 100
 # The console and the metrics ask every few seconds, so the result of a long search is reused.
 RUNS_WITHOUT_REUSE = 100
 REUSE_MS_PER_RUN = 100
@@ -37,38 +38,74 @@ class OutdatedRuns:
     last_number: int
 
 
-_last_results: WeakKeyDictionary[object, dict[bytes, tuple[range, tuple[OutdatedRuns, ...]]]] = (
-    WeakKeyDictionary()
-)
-"""By client and space, the last result and the Unix milliseconds during which it is reused."""
+@define
+class _Progress:
+    """How far repeated checks have worked through the older runs of one schedule."""
+
+    next_index: int = 0
+    outdated_dues: Collection[int] = ()
+
+    def next_dues(self, runs: Mapping[int, Fired]) -> list[int]:
+        """Select the newest runs, those known to be outdated, and the next slice of the others."""
+        dues = sorted(runs, key=lambda due: runs[due].number, reverse=True)
+        start = self.next_index if RUNS_PER_SLICE < self.next_index < len(dues) else RUNS_PER_SLICE
+        self.next_index = start + RUNS_PER_SLICE
+        selected = {*dues[:RUNS_PER_SLICE], *dues[start : self.next_index], *self.outdated_dues}
+        return sorted(selected.intersection(runs))
 
 
-async def read_outdated(site: Site, schedules: Sequence[Listed]) -> tuple[OutdatedRuns, ...]:
-    """Return one entry for each schedule in which a recent run is outdated."""
-    by_space = _last_results.setdefault(site.client, {})
-    valid_unix_ms, result = by_space.get(site.places.space, (range(0), ()))
-    if site.timer.now_unix_ms() in valid_unix_ms:
-        return result
+@frozen
+class _LastCheck:
+    result: tuple[OutdatedRuns, ...] = ()
+    reused_unix_ms: range = range(0)
+    progress: Mapping[str, _Progress] = field(factory=dict)
+
+
+_last_checks: WeakKeyDictionary[object, dict[bytes, _LastCheck]] = WeakKeyDictionary()
+"""By client and space."""
+
+
+async def read_outdated(
+    site: Site, schedules: Sequence[Listed], *, all_runs: bool = False
+) -> tuple[OutdatedRuns, ...]:
+    """Return one entry for each schedule in which a run is outdated.
+
+    Without `all_runs`, a long history is spread over several calls. This is for callers that poll.
+    """
+    by_space = _last_checks.setdefault(site.client, {})
+    last = by_space.get(site.places.space, _LastCheck())
+    if not all_runs and site.timer.now_unix_ms() in last.reused_unix_ms:
+        return last.result
     search = OutdatedSearch(site)
-    found = [await _of_schedule(site, search, listed) for listed in schedules]
+    gated = [listed.schedule for listed in schedules if _has_gate(listed.schedule)]
+    progress = {schedule.name: last.progress.get(schedule.name, _Progress()) for schedule in gated}
+    found = [
+        await _of_schedule(site, search, schedule, progress[schedule.name], all_runs=all_runs)
+        for schedule in gated
+    ]
     result = tuple(filter(None, found))
     now_unix_ms = site.timer.now_unix_ms()
-    reuse_ms = (search.checked_count - RUNS_WITHOUT_REUSE) * REUSE_MS_PER_RUN
-    by_space[site.places.space] = range(now_unix_ms, now_unix_ms + reuse_ms), result
+    reuse_ms = 0 if all_runs else (search.checked_count - RUNS_WITHOUT_REUSE) * REUSE_MS_PER_RUN
+    reused_unix_ms = range(now_unix_ms, now_unix_ms + reuse_ms)
+    by_space[site.places.space] = _LastCheck(result, reused_unix_ms, progress)
     return result
 
 
-async def _of_schedule(site: Site, search: OutdatedSearch, listed: Listed) -> OutdatedRuns | None:
-    schedule = listed.schedule
-    if schedule.pipeline is None or not any(stage.gate for stage in schedule.pipeline.stages):
-        return None
-    after = listed.state.firings - RUNS_CHECKED
-    recent = last_runs(await read_fired(site.client, site.places, schedule.name, after))
+def _has_gate(schedule: Schedule) -> bool:
+    return schedule.pipeline is not None and any(stage.gate for stage in schedule.pipeline.stages)
+
+
+async def _of_schedule(
+    site: Site, search: OutdatedSearch, schedule: Schedule, progress: _Progress, *, all_runs: bool
+) -> OutdatedRuns | None:
+    runs = last_runs(await read_fired(site.client, site.places, schedule.name))
+    dues = list(runs) if all_runs else progress.next_dues(runs)
     outdated = {}
-    for run in await read_runs(site, schedule, list(recent.values())):
+    for run in await read_runs(site, schedule, [runs[due] for due in dues]):
         stages = await search.stale_stages(schedule.name, run.due_unix_ms, run.state, run.id)
         if stages:
             outdated[run.due_unix_ms] = next(iter(stages.values()))
+    progress.outdated_dues = set(outdated)
     if not outdated:
         return None
     due_unix_ms = min(outdated)
@@ -77,5 +114,5 @@ async def _of_schedule(site: Site, search: OutdatedSearch, listed: Listed) -> Ou
         outdated[due_unix_ms].reason,
         outdated[due_unix_ms].origin,
         len(outdated),
-        max(recent[due].number for due in outdated),
+        max(runs[due].number for due in outdated),
     )

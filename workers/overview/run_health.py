@@ -106,7 +106,9 @@ class RunHealth:
     outdated: tuple[OutdatedRuns, ...] = ()
 
 
-async def read_run_health(site: Site, schedules: Sequence[Listed] | None = None) -> RunHealth:
+async def read_run_health(
+    site: Site, schedules: Sequence[Listed] | None = None, *, all_runs: bool = False
+) -> RunHealth:
     """Return the health of schedules and pipelines; `schedules` are all, if the caller has them."""
     jobs = JobStore(site.client, site.places, site.timer)
     pipelines = PipelineStore(site.client, site.places, site.timer)
@@ -126,13 +128,15 @@ async def read_run_health(site: Site, schedules: Sequence[Listed] | None = None)
         opened,
         await read_lost_dues(site, schedules),
         await _carried(site, schedules),
-        await _outdated(site, schedules),
+        await _outdated(site, schedules, all_runs=all_runs),
     )
 
 
-async def _outdated(site: Site, schedules: Sequence[Listed]) -> tuple[OutdatedRuns, ...]:
+async def _outdated(
+    site: Site, schedules: Sequence[Listed], *, all_runs: bool
+) -> tuple[OutdatedRuns, ...]:
     with if_permitted():
-        return await read_outdated(site, schedules)
+        return await read_outdated(site, schedules, all_runs=all_runs)
     return ()
 
 

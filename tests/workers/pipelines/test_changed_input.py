@@ -28,6 +28,8 @@ from coord.workers import (
 )
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lifecycle.partition_records import record_end
+from coord.workers.overview import outdated_runs
+from coord.workers.overview.run_health import read_run_health
 from coord.workers.pipelines.gating.outdated import OutdatedSearch
 from coord.workers.pipelines.run import StageRun, StageState
 from tests.workers.pipelines.sales import BAD, march
@@ -67,6 +69,21 @@ def test_staleness_reaches_the_whole_chain_and_one_backfill_repairs_it(sales, bi
     assert list(sales.rerun()) == ["nightly", "bill", "archive"]
     assert bills == [("bill", 60), ("archive", 60), ("bill", 160), ("archive", 160)]
     assert not any(map(sales.outdated, ("nightly", "bill", "archive")))
+
+
+@pytest.mark.parametrize("is_polled", [False, True])
+def test_old_outdated_runs_are_reported_too(sales, monkeypatch, is_polled):
+    monkeypatch.setattr(outdated_runs, "RUNS_PER_SLICE", 1)
+    for day in (1, 2, 3):
+        sales.send(day, north=10, south=20)
+    sales.kit.advance(days=3)
+    sales.send(1, south=120)
+    if is_polled:
+        site = sales.app.wait(sales.app.store()).site
+        counts = [len(sales.app.wait(read_run_health(site)).outdated) for _ in range(3)]
+        assert counts == [0, 1, 1]
+    else:
+        assert len(problems_of(sales.app, "outdated")) == 1
 
 
 def test_a_regular_run_waits_for_an_upstream_backfill(sales, bills):
@@ -255,6 +272,19 @@ def test_an_opened_gate_runs_on_what_has_arrived_and_stays_accepted(sales, hours
     sales.send(1, north=15)
     sales.rerun()
     assert sales.published == [(1, 10), (1, 15)]
+
+
+@pytest.mark.parametrize(("shops", "totals"), [(2, [10, 15]), (3, [10])])
+def test_a_renamed_stage_keeps_its_accepted_input_if_its_gate_is_the_same(sales, shops, totals):
+    sales.send(1, north=10)
+    sales.kit.advance(hours=4)
+    sales.app.pipelines.open_gate(sales.last_run.id, "scan", "south was closed")
+    sales.kit.run()
+    sales.release(all_done("uploads", shops), name="renamed")
+    sales.send(1, north=15)
+    sales.rerun()
+    assert [total for _, total in sales.published] == totals
+    assert sales.outdated() == []
 
 
 def test_accepted_input_does_not_satisfy_a_count_of_failures(sales):
