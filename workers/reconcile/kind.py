@@ -54,8 +54,8 @@ class Kind(ABC, Generic[T]):
             NotDone: the new one cannot be stored now.
         """
 
-    async def fitted(self, value: T) -> T:
-        """Return a definition as the space can store it now."""
+    def fitted(self, value: T) -> T:
+        """Return a definition in the form in which it is stored."""
         return value
 
     def groups(self, stored: Fields, declared: Fields) -> Iterable[Collection[str]]:

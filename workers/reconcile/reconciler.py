@@ -188,7 +188,7 @@ class Reconciler:
     ) -> tuple[Plan[T], Move]:
         kind, name = definition.kind, definition.name
         if definition.value is not None:
-            definition = evolve(definition, value=await kind.fitted(definition.value))
+            definition = evolve(definition, value=kind.fitted(definition.value))
         record_at = record_key(self.places, kind.name, name)
         keys = (kind.key(name), record_at) if has_record else (kind.key(name),)
         reply = await self.client.txn(success=[ops.get(key) for key in keys])

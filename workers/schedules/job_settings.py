@@ -103,6 +103,18 @@ def as_declared(schedule: Schedule, catalog: Catalog) -> Schedule:
     return replace(made, job=replace(made.job, args=job.args, checked=False))
 
 
+def without_declared_retry(schedule: Schedule, declared: JobOptions | None) -> Schedule:
+    """Return a schedule without a `retry_for` that its job function already declares.
+
+    Its attempts remain, and its worker finds the time among the `declared` options.
+    """
+    job = schedule.job
+    is_own = job.retry_for_ms not in (0, declared and declared.retry_for_ms)
+    if is_own or schedule.pipeline is not None:
+        return schedule
+    return replace(schedule, job=retry_time.with_time(job, 0))
+
+
 def readable_args(
     function: str, stored: Mapping[str, object], catalog: Catalog
 ) -> tuple[dict[str, object], list[str]]:

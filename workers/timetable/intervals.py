@@ -54,8 +54,8 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         without_steps: whether the pipeline that it continues had no recorded steps.
         stage: the only stage that runs; "" for all. Unless it `continues` the last run of its due
             time, it says nothing about that due time.
-        stands_for_unix_ms: for a run for "now", the due time of the failed or missed occurrence
-            whose place it takes; 0 for none.
+        stands_for_unix_ms: the scheduled time of the occurrence that it sends, if that is not its
+            due time: for a run for "now", or for a time of a rule that did not apply then.
     """
 
     due_unix_ms: int
@@ -88,7 +88,7 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def occurrence_unix_ms(self) -> int:
         """The due time of the occurrence that its run belongs to; 0 for an additional run."""
-        return self.due_unix_ms if self.is_decisive else self.stands_for_unix_ms
+        return self.stands_for_unix_ms or (self.due_unix_ms if self.is_decisive else 0)
 
     @property
     def is_for_the_past(self) -> bool:

@@ -115,7 +115,8 @@ def _run_late(
         return
     *replaced, first_used = (replace(version.rule, calendar=None) for version in early)
     for fired in firings:
-        due = fired.firing.occurrence_unix_ms
+        run = fired.firing
+        due = run.due_unix_ms if run.is_decisive else run.stands_for_unix_ms
         is_foreign = 0 < due < early[-1].at_unix_ms and not is_due(first_used, due)
         if is_foreign and any(is_due(rule, due) for rule in replaced):
             yield due

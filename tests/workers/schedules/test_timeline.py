@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from coord.errors import Refused
 from coord.workers import App, Context, Kit, NoRetry, Pipeline, RunTime, Stage, listed
 
 
@@ -48,7 +49,10 @@ def test_all_time_is_loaded_once_across_edits_pauses_and_failures(kit, loader, s
     loader.broken.clear()
     kit.advance(days=2)
     for first in ("2026-01-07", "2026-01-05"):
-        kit.schedules.start_backfill("s", first, failed=True, missing=True)
+        try:
+            kit.schedules.start_backfill("s", first, failed=True, missing=True)
+        except Refused:  # an edit has moved a missed occurrence, so its interval needs consent
+            kit.schedules.start_backfill("s", first, failed=True, missing=True, again=True)
         kit.run()
     loaded = sorted(loader.loaded)
     assert loaded[0] == ("04 00:30", "05 00:30")

@@ -176,13 +176,15 @@ class NewSchedule(Body, frozen=True):
 class ScheduleEdit(ReasonAndRevision, frozen=True):
     """The settings to change. Entries of `args`, `params` and `headers` are merged in.
 
-    `unset` has the names of arguments to delete, or entries such as "params.region". With
-    `next_period`, an occurrence that has already run does not run again at its new time.
+    `unset` has the names of arguments to delete, or entries such as "params.region".
+    By default, an occurrence that has already run does not run again at its new time, but a new
+    `at` always runs. Set `next_period` to false to run the occurrence again, or to true to also
+    prevent a second run at a new `at` on the same day.
     """
 
     settings: Settings = msgspec.field(default_factory=dict)
     unset: tuple[str, ...] = ()
-    next_period: bool = False
+    next_period: bool | None = None
 
 
 class PreviewedEdit(ScheduleEdit, frozen=True):
@@ -198,7 +200,7 @@ class UndoEdit(ReasonAndRevision, frozen=True):
     """
 
     to: int | None = None
-    next_period: bool = False
+    next_period: bool = True
 
 
 class NewRun(Body, frozen=True):
@@ -677,7 +679,7 @@ async def _update(
 ) -> Edited:
     catalog, signed = await catalog_of(request), _signed(request, body, revision=revision)
 
-    next_period = isinstance(body, ScheduleEdit) and body.next_period
+    next_period = body.next_period if isinstance(body, ScheduleEdit) else None
 
     def update(store: ScheduleStore) -> Awaitable[int]:
         return store.update(

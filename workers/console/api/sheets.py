@@ -31,7 +31,7 @@ class Checked(Body, frozen=True, kw_only=True):
 
     why: str = ""
     fingerprint: str = ""
-    next_period: bool = False
+    next_period: bool | None = None
     stop_runs: bool = False
     progress: Annotated[str, msgspec.Meta(max_length=100)] = ""
 

@@ -374,7 +374,7 @@ async function save({ refresh, go }) {
 
 /** Show before and after; return the options of the edit and the warnings, or null unless the person agrees. */
 async function confirmed(current, name, subject, body) {
-  const preview = await post(`${apiPath({ name })}/preview`, body).catch(withoutEffect);
+  const preview = await post(`${apiPath({ name })}/preview`, { ...body, next_period: false }).catch(withoutEffect);
   const { schedule, fields, kind } = current;
   if (!preview.changes.length) {
     notify("Nothing has changed.");

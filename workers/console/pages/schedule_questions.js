@@ -101,7 +101,7 @@ const choice = (name, label, checked = true) =>
 
 export async function readPreview(subject, path, body = {}) {
   const read = (query) => change(subject, `${path}/preview${query}`, body).catch(withoutEffect);
-  const preview = await read("");
+  const preview = await read(path.endsWith("/undo") ? "?next_period=false" : "");
   return { ...preview, once: preview.repeats && (await read("?next_period=true")) };
 }
 

@@ -150,7 +150,7 @@ async function preview(kind, bodyOf, draw) {
   current = work;
   try {
     work.body = await bodyOf();
-    work.preview = await send(work, `${PATH}/${kind}/preview`, work.body, draw);
+    work.preview = await send(work, `${PATH}/${kind}/preview`, { next_period: false, ...work.body }, draw);
     // As in the edit of one schedule, nothing is sent twice unless one clears the box.
     if (current === work && !("next_period" in work.body) && work.preview.changes.some((each) => each.repeats))
       return preview(kind, async () => ({ ...work.body, next_period: true }), draw);

@@ -23,12 +23,10 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import ScheduleChanged, UnknownSchedule
 from coord.workers.interfaces import JobClient, user_of
-from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.unknown_fields import check_known
 from coord.workers.jobs.fleet.format_level import FormatLevel
-from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.jobs.lifecycle.events import LifecycleEvent, emit
 from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.role_fallback import if_permitted
@@ -97,7 +95,7 @@ class EditAuthor:
     withdraws: tuple[int, ...] = ()
     imported: Schedule | None = None
     is_declared: bool = False
-    next_period: bool = False
+    next_period: bool | None = False
     guards: tuple[Compare, ...] = ()
 
 
@@ -177,17 +175,6 @@ class EditContext:
         spec, state = map(only, (await self.client.txn(success=reads)).replies)
         return await self._edited(name, await self.with_user(signed), (spec, state), old, new)
 
-    async def fitted(self, schedule: Schedule, declared: JobOptions | None = None) -> Schedule:
-        """Return a schedule without a `retry_for` that its job function already declares.
-
-        Its attempts remain, and its worker finds the time among the `declared` options.
-        """
-        job = schedule.job
-        is_own = job.retry_for_ms not in (0, declared and declared.retry_for_ms)
-        if is_own or schedule.pipeline is not None:
-            return schedule
-        return msgspec.structs.replace(schedule, job=retry_time.with_time(job, 0))
-
     async def check_storable(
         self,
         old: Schedule | None,
@@ -229,14 +216,19 @@ class EditContext:
         old: Schedule | None,
         new: Schedule,
         *,
-        next_period: bool = False,
+        next_period: bool | None = None,
         state: ScheduleState | None = None,
     ) -> Rescheduled:
         """Return a valid schedule as an edit would store it, and the effect on its occurrences."""
+        if next_period is None:  # programs give a one-time schedule a new time to run it again
+            next_period = not isinstance(new.rule, Once)
         if old is None and (next_period or gaps_of(new.rule)):  # a removed one may be coming back
             edits = await read_last_edits(self.client, self.places, new.name, 2)
             old = edits[0].schedule if edits else None
-        if old is None or not changes_times(old.rule, new.rule):
+        if old is None:
+            return Rescheduled(new)
+        loses_gaps = not {*gaps_of(old.rule)} <= {*gaps_of(new.rule)}
+        if not (changes_times(old.rule, new.rule) or (next_period and loses_gaps)):
             return Rescheduled(new)
         site = site_of(self)
         series = await read_series(site, old, state)

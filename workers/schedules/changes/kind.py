@@ -18,7 +18,7 @@ from coord.workers.reconcile.merge import Fields
 from coord.workers.schedules.changes.edits import EditAuthor, EditContext, tell
 from coord.workers.schedules.changes.history import pauses_in_force, read_history
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
-from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args
+from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args, without_declared_retry
 from coord.workers.schedules.pauses.stops import with_pause
 from coord.workers.schedules.schedule import Schedule, decode, encode
 from coord.workers.schedules.settings import MAPPINGS, WHEN, settings_of, with_settings
@@ -112,10 +112,10 @@ class ScheduleKind(Kind[Schedule]):
         check_schedule(schedule)
         return schedule
 
-    async def fitted(self, value: Schedule) -> Schedule:
+    def fitted(self, value: Schedule) -> Schedule:
         """See Kind."""
         declared = self.catalog.options(value.job.name) if value.job.retry_for_ms else None
-        return await self.context.fitted(value, declared)
+        return without_declared_retry(value, declared)
 
     def groups(self, stored: Fields, declared: Fields) -> Iterable[Collection[str]]:
         """Keep the parts of unlike rules apart, and likewise the arguments of unlike functions."""
@@ -161,10 +161,10 @@ class ScheduleKind(Kind[Schedule]):
         """See Kind."""
         if new is not None:
             await self.context.check_storable(old, new, declared_names=self.declared_names)
+        if old is not None and new is not None:
             tell(name, (await self.context.reschedule(old, new)).warnings, None)
-        return await self.context.prepare(
-            name, EditAuthor("set" if new else "remove", by, why, is_declared=True), old, new
-        )
+        author = EditAuthor("set" if new else "remove", by, why, is_declared=True, next_period=None)
+        return await self.context.prepare(name, author, old, new)
 
     def _comparable(self, function: str, args: Mapping[str, object]) -> dict[str, object]:
         plain, encoded = split_encoded(args)

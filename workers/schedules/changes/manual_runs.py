@@ -28,7 +28,6 @@ from coord.workers.errors import (
     NotEnded,
     NothingToRetry,
     PipelineRuns,
-    Repetition,
     ScheduleChanged,
     StillFilling,
     UnknownSchedule,
@@ -46,15 +45,14 @@ from coord.workers.pipelines.repair import carry_out, warnings_of
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
 from coord.workers.pipelines.store import PipelineStore, repair, stage_names
+from coord.workers.schedules.changes.covered_holes import CoveredHoles
 from coord.workers.schedules.changes.edits import EditContext, tell
 from coord.workers.schedules.changes.edits import site_of as site_of
 from coord.workers.schedules.changes.history import Version, read_history
 from coord.workers.schedules.changes.occurrence_status import (
     is_in_backfill,
-    needs_interval,
     read_series,
     read_status,
-    why_covered,
 )
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.schedule import (
@@ -114,7 +112,6 @@ Day: TypeAlias = date | datetime | str
 """A whole day or one time, also as ISO 8601 text; without an offset, in the schedule's zone."""
 
 _RECORDS_BYTES_MAX = 512 * 1024  # of a backfill, which is written again at each of its steps
-_AGAIN_HINT = "To run its original interval as well, pass --again (again=True)"
 
 log = logging.getLogger("coord.workers")
 
@@ -267,7 +264,7 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
     options = _bound_to_occurrence(options, series)
     firings = series.firings
     guards: Sequence[Compare] = ()
-    warnings: list[str] = []
+    covered = CoveredHoles(site, series)
     if options.due is None:
         due = options.occurrence_unix_ms
         if due > series.now_unix_ms or not series.exists(due):
@@ -284,7 +281,7 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
         start, due = await _only_interval(context, schedule, firings, options.due, now)
         last = await _record_of(context, known, firings, start, due)
         if last.is_hole and not options.again:
-            guards, warnings = await _check_hole(site, series, due)
+            guards = await covered.check(due)
     rerun = Rerun(given, options.again, stage_names(options.removed), options.stage)
     if last.state in ("waiting", "running"):
         if rerun.only_repairs and (retry := await _retry_of_living(site, last.id, rerun.removed)):
@@ -292,29 +289,16 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
         if not (rerun.again and (overlap or schedule.overlap is Overlap.ALLOW)):
             raise NotEnded(name, str(last.id), is_same_due=True)
     repairs = Repairs(site, known, firings, context.codecs, rerun)
-    fire = await repairs.next_run(last, Cause.RUN)
+    fire = covered.with_occurrence(await repairs.next_run(last, Cause.RUN))
+    if fire.stands_for_unix_ms and is_in_backfill(known, fire.stands_for_unix_ms):
+        raise Refused(under_way_text(last))
     fire, retry = replace(fire, params=(fire.params or {}) | given), None
     if fire.continues:
         with nullcontext() if fire.stage else if_permitted():
             retry = await continuing(site, schedule, fire)
     overlap = overlap or (bool(known.standing) and _waits_for_itself(schedule))
-    warnings += await repairs.warnings([fire])
+    warnings = await repairs.warnings([fire])
     return _Decided(known, fire, retry, overlap, warnings, guards)
-
-
-async def _check_hole(site: Site, series: Series, due: int) -> tuple[Sequence[Compare], list[str]]:
-    """Return the conditions and warnings for filling a hole, or refuse to repeat its occurrence."""
-    guards: Sequence[Compare] = ()
-    if any(fired.firing.is_for_now for fired in series.runs_of(due)):
-        guards = (await read_status(site, series, due)).guards
-    why = await why_covered(site, series, due)
-    if why and not needs_interval(series, due):
-        raise Refused(f"{why}, so nothing was started. {_AGAIN_HINT}")
-    return guards, [_repetition(why)] if why else []
-
-
-def _repetition(why: str) -> Repetition:
-    return Repetition(f"{why}; this runs its original interval as well")
 
 
 def _bound_to_occurrence(options: RunOptions, series: Series) -> RunOptions:
@@ -348,10 +332,9 @@ async def _decide_for_now(
     if is_in_backfill(known, due):
         warning = f"this is an additional run; a backfill will run the occurrence of {when}"
         return evolve(additional, warnings=[warning])
-    again = "" if needs_interval(series, due) else " --again"
     warning = (
         f"this run replaces the unsent occurrence of {when}, but has a different interval; "
-        f"to run the original interval as well, pass --due {when}{again}"
+        f"to run the original interval as well, pass --due {when} --again"
     )
     if options.repair:
         try:
@@ -548,7 +531,9 @@ async def select_dues(
     if not after < until <= context.timer.now_unix_ms():
         raise _invalid("a backfill needs a start before its end, and an end in the past")
     site, rule = site_of(context), unpaused(known.schedule.rule)
-    firings = await read_firings(context.client, context.places, known.schedule.name)
+    series = await read_series(site, known.schedule, known.state, all_runs=True)
+    firings = series.firings
+    covered = CoveredHoles(site, series)
     given = _overrides(known.schedule, request.params, context.codecs)
     removed = stage_names(request.removed)
     rerun = Rerun(given, request.again, removed, request.stage, request.outdated)
@@ -556,7 +541,8 @@ async def select_dues(
     warnings: list[str] = []
     if request.is_selective:
         holes = await _holes(context, known, firings, request)
-        holes, warnings = await _without_covered(site, known, request, holes)
+        if not request.again:
+            holes, warnings = await covered.for_backfill(holes, repeats=False)
         records = await repairs.next_runs(holes, Cause.BACKFILL)
     elif request.again and not request.stage:
         records = [requested(rule, due) for due in _all_dues(rule, after, until)]
@@ -565,35 +551,15 @@ async def select_dues(
     else:
         times = {due: interval_start(rule, due) for due in _all_dues(rule, after, until)}
         chosen = await read_intervals(site, evolve(known, backfill=None), firings, times)
-        chosen, warnings = await _without_covered(site, known, request, chosen)
+        if not request.again:
+            chosen, warnings = await covered.for_backfill(chosen, repeats=True)
         if busy := [each for each in chosen if each.state in UNDER_WAY]:
             count = "1 due time is" if len(busy) == 1 else f"{len(busy)} due times are"
             warnings.append(f"{count} left out: {under_way_text(busy[0])}")
         free = (each for each in chosen if each.state not in UNDER_WAY)
         records = await repairs.next_runs(free, Cause.BACKFILL)
     warnings += await repairs.warnings(records)
-    return {each.due_unix_ms: each for each in records}, warnings
-
-
-async def _without_covered(
-    site: Site, known: ScheduleSnapshot, request: BackfillRequest, records: list[IntervalRecord]
-) -> tuple[list[IntervalRecord], list[str]]:
-    """Drop the holes whose occurrences run at another time; return the rest, and warnings."""
-    if request.again:
-        return records, []
-    series = await read_series(site, known.schedule, known.state, all_runs=True)
-    kept = []
-    warnings: list[str] = []
-    for record in records:
-        why = await why_covered(site, series, record.due_unix_ms) if record.is_hole else ""
-        # A backfill of a whole period repeats successful runs too.
-        if why and request.is_selective and not needs_interval(series, record.due_unix_ms):
-            warnings.append(f"{why}, so the backfill skips it. {_AGAIN_HINT}")
-            continue
-        if why:
-            warnings.append(_repetition(why))
-        kept.append(record)
-    return kept, warnings
+    return {record.due_unix_ms: covered.with_occurrence(record) for record in records}, warnings
 
 
 async def _holes(
@@ -694,7 +660,7 @@ async def _store_backfill(
         guards = [ops.modified(context.places.spec(name), "==", known.revision), ops.missing(key)]
         if not request.again:
             latest = await known_schedule(context, name)
-            if await _was_run_since(context, known, times):
+            if await _was_run_since(context, known, times.values()):
                 continue
             guards += unchanged(context.places, latest)
         if (await context.client.txn(guards, [ops.put(key, encode_backfill(new))])).succeeded:
@@ -750,13 +716,14 @@ async def _fails(site: Site, pipeline: str) -> bool:
 
 
 async def _was_run_since(
-    context: EditContext, known: ScheduleSnapshot, times: Collection[int]
+    context: EditContext, known: ScheduleSnapshot, intervals: Collection[Interval]
 ) -> bool:
     """Tell whether one of some due times has got a run since the schedule was read."""
     assert known.state is not None
     later = await read_firings(
         context.client, context.places, known.schedule.name, known.state.firings
     )
+    times = {interval.stands_for_unix_ms or interval.due_unix_ms for interval in intervals}
     return any((run.firing.stands_for_unix_ms or run.firing.due_unix_ms) in times for run in later)
 
 

@@ -115,6 +115,8 @@ class OccurrenceEditor:
     def _check_upcoming(self, found: Occurrence) -> None:
         if found.due_unix_ms <= self._now:
             raise Refused("its time has passed")
+        if ran := self._series.spent_gaps.get(Gap.skip(found.due_unix_ms)):
+            raise Refused(f"it has already run at {iso(ran, self.schedule.rule.zone)}")
         if found.status == "dropped":
             raise Refused("an edit has dropped it; you can still send it or move it")
 

@@ -14,13 +14,12 @@ from coord.workers.schedules.changes.history import read_last_edits
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.ledger import EDITS_READ
 from coord.workers.schedules.occurrences.series import Series
-from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState
+from coord.workers.schedules.schedule import Schedule, ScheduleState
 from coord.workers.schedules.starting.firing import ScheduleSnapshot
 from coord.workers.schedules.starting.intervals import FAILED, complete_since
 from coord.workers.schedules.starting.pending_intervals import is_owed, owed_by
 from coord.workers.schedules.starting.runs import read_firings, read_runs
 from coord.workers.schedules.starting.stored_form import decode_state
-from coord.workers.timetable.times import iso
 
 RECENT_RUNS = 100
 _REASONS = {
@@ -67,7 +66,7 @@ async def read_status(site: Site, series: Series, due_unix_ms: int) -> Status:
     """Return the status of the occurrence that is scheduled at a time."""
     if due_unix_ms > series.now_unix_ms:
         return Status("upcoming")
-    if not (firings := series.runs_of(due_unix_ms)):
+    if not (firings := series.runs_of(series.original_time(due_unix_ms))):
         if series.is_undecided(due_unix_ms) or is_owed(series.state, due_unix_ms):
             return Status("waiting")
         return Status("not run" if due_unix_ms > complete_since(series.firings) else "unknown")
@@ -83,35 +82,9 @@ async def read_status(site: Site, series: Series, due_unix_ms: int) -> Status:
     return Status("succeeded" if "done" in states else "unknown", guards)
 
 
-async def why_covered(site: Site, series: Series, due_unix_ms: int) -> str:
-    """Return why filling the hole at a past time would repeat its occurrence, or ""."""
-    zone = series.schedule.rule.zone
-    if moved := series.moved_to(due_unix_ms):
-        return f"the occurrence of {iso(due_unix_ms, zone)} was moved to {iso(moved, zone)}"
-    manual = [fired for fired in series.runs_of(due_unix_ms) if fired.firing.is_for_now]
-    for run in await read_runs(site, series.schedule, manual) if manual else ():
-        if run.state not in FAILED:
-            return f"the occurrence of {iso(due_unix_ms, zone)} was run manually as {run.id}"
-    return ""
-
-
-def needs_interval(series: Series, due_unix_ms: int) -> bool:
-    """Tell whether a hole must be repaired even if its occurrence ran with another interval.
-
-    Pipelines and queue_all promise every interval. So does any schedule across edits of its rule,
-    whose editor has not asked to replace a particular run.
-    """
-    schedule = series.schedule
-    if schedule.overlap is Overlap.QUEUE_ALL or schedule.pipeline is not None:
-        return True
-    if series.moved_to(due_unix_ms):
-        for edit in reversed(series.edits):
-            if any(old.was_unix_ms == due_unix_ms != old.due_unix_ms for old in edit.occurrences):
-                return edit.what != "move"
-    return False
-
-
 def is_in_backfill(known: ScheduleSnapshot, due_unix_ms: int) -> bool:
     """Tell whether a backfill, even a paused one, has yet to start a run for a time."""
     pending = owed_by(known.backfill, known.schedule.rule) if known.backfill else ()
-    return any(interval.due_unix_ms == due_unix_ms for interval in pending)
+    return any(
+        due_unix_ms in (interval.due_unix_ms, interval.stands_for_unix_ms) for interval in pending
+    )

@@ -74,7 +74,7 @@ class Planned:
     withdraws: tuple[int, ...] = ()
     imported: Schedule | None = None
     occurrences: tuple[OccurrenceChange, ...] = ()
-    next_period: bool = False
+    next_period: bool | None = False
     guards: tuple[Compare, ...] = ()
 
     @property
@@ -127,7 +127,7 @@ class Planner:
     _actions: dict[str, ScheduleAction | None] = Factory(dict)
 
     async def update(
-        self, plan: Planned, change: Change, *, next_period: bool, keeps_stops: bool = True
+        self, plan: Planned, change: Change, *, next_period: bool | None, keeps_stops: bool = True
     ) -> Planned:
         """Decide a creation, edit or removal; with `keeps_stops`, it ends no pause or skip."""
         old, warnings = plan.before, list[str]()
@@ -144,7 +144,6 @@ class Planner:
             if last.paused and not new.paused:
                 warnings.append("it stays paused until it is resumed")
             new = replace(stops.with_stops_of(new, last), paused=last.paused or new.paused)
-        new = new if keeps_stops and old and new.job == old.job else await self.context.fitted(new)
         plan = await self._rescheduled(plan, new, next_period=next_period)
         warnings += plan.warnings
         await self.context.check_storable(old, there(plan.after, plan.name), warnings.append)
@@ -164,7 +163,9 @@ class Planner:
             case "skip":
                 return evolve(plan, after=gaps.skipping(old, _due_to_skip(old, time, now), now))
             case "unskip":
-                return evolve(plan, after=gaps.ending(old, "skip", now))
+                unskipped = gaps.ending(old, "skip", now)
+                effect = await self.context.reschedule(old, unskipped, next_period=True)
+                return evolve(plan, after=effect.schedule)
         return evolve(plan, after=None) if action == "remove" else plan
 
     async def resume(
@@ -236,7 +237,7 @@ class Planner:
             plan = evolve(plan, warnings=(*plan.warnings, stays))
         return evolve(plan, restores=number)
 
-    async def undo(self, plan: Planned, action: str, *, next_period: bool = False) -> Planned:
+    async def undo(self, plan: Planned, action: str, *, next_period: bool = True) -> Planned:
         """Decide how to take back what an action did to a schedule, but nothing done since."""
         history = await self._history(plan.name)
         if (at := _position(history, action)) is None:
@@ -315,7 +316,9 @@ class Planner:
         warnings = await self.context.warnings(plan.before, there(plan.after, plan.name))
         return evolve(plan, what="undo", warnings=(*plan.warnings, *warnings))
 
-    async def _rescheduled(self, plan: Planned, new: Schedule, *, next_period: bool) -> Planned:
+    async def _rescheduled(
+        self, plan: Planned, new: Schedule, *, next_period: bool | None
+    ) -> Planned:
         effect = await self.context.reschedule(plan.before, as_meant(new), next_period=next_period)
         return evolve(
             plan,

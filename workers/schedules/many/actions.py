@@ -93,7 +93,7 @@ class Actions:
             evolve(it, error=not_permitted(it.name)) if it.name in denied else it for it in plans
         ]
 
-    def updating(self, changes: Mapping[str, Change], *, next_period: bool) -> Decision:
+    def updating(self, changes: Mapping[str, Change], *, next_period: bool | None) -> Decision:
         """Return the decision of `update_many`."""
         return lambda it: self.planner.update(it, changes[it.name], next_period=next_period)
 

@@ -32,12 +32,15 @@ class Ledger:
         self.latest: dict[int, Occurrence] = {}
         self.former_times = defaultdict[int, set[int]](set)
         self._id_of_run: dict[int, int] = {}
+        self._id_of_time: dict[int, int] = {}
         for edit in [*edits][-EDITS_READ:]:
             for record in edit.occurrences:
                 self.latest.pop(record.id, None)  # keeps the newest records last
                 self.latest[record.id] = record
                 self.former_times[record.id].add(record.was_unix_ms)
                 self._id_of_run[record.ran_unix_ms] = record.id
+                self._id_of_time[record.was_unix_ms] = record.id
+                self._id_of_time[record.slot_unix_ms] = record.id
         # Another occurrence may have taken over the time of a dropped one.
         records = sorted(self.latest.values(), key=lambda record: record.status != "dropped")
         self.by_due = {record.due_unix_ms: record for record in records}
@@ -60,6 +63,10 @@ class Ledger:
         """Return the occurrence of a run with this due time; it may have moved since."""
         identity = self._id_of_run.get(due_unix_ms)
         return self.at(due_unix_ms) if identity is None else self.latest[identity]
+
+    def of_former_time(self, unix_ms: int) -> Occurrence | None:
+        """Return the recorded occurrence that last had a time, as its due time or as its slot."""
+        return self.latest.get(self._id_of_time.get(unix_ms, 0))
 
     def due_of(self, identity: int) -> int:
         """Return the time at which an occurrence is scheduled; the reverse of `at`."""

@@ -6,7 +6,7 @@ carry over.
 """
 
 from collections.abc import Iterable, Iterator, Set
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from itertools import islice, pairwise
 from typing import NamedTuple
 
@@ -16,13 +16,16 @@ from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.gaps import gaps_of, is_skipped, moves_of, skipped_dues
-from coord.workers.schedules.schedule import Occurrence, Once, Rule
-from coord.workers.timetable.times import dues, find_zone, offset_at
+from coord.workers.schedules.schedule import Occurrence, Once, Rule, ScheduleState
+from coord.workers.timetable.calendar import Gap
+from coord.workers.timetable.times import dues, find_zone, is_due, offset_at
 
 HOUR_MS = 3_600_000
 UPCOMING_SLOTS = 3  # are near the present, as are all in the next 24 hours
 _CLOSE_MS = 3 * HOUR_MS  # such a shift is the same occurrence even across midnight
 _STEPS_SAMPLED = 8
+_FREQUENCY_STEPS = 30
+_FREQUENCY_TOLERANCE = 0.9  # months and weekends make equally frequent rules differ slightly
 _SLOTS_MAX = 200  # around one time
 
 
@@ -79,7 +82,7 @@ def pairs(series: Series, rule: Rule) -> list[Pair]:
             for found in candidates.values()
         ]
     else:
-        matcher = _Matcher(series, new.zone, old_slots, reach_ms)
+        matcher = _Matcher(series, new, old_slots, reach_ms)
         matched = matcher.match(candidates, _slots(new, spans, margin_ms))
 
     def is_wanted(pair: Pair) -> bool:
@@ -90,10 +93,43 @@ def pairs(series: Series, rule: Rule) -> list[Pair]:
     return list(filter(is_wanted, matched))
 
 
+def scheduled_time(series: Series, due: int) -> int:
+    """Return the scheduled time of the occurrence that a run for a past time would send.
+
+    The two differ if the occurrence has moved, or if a backfill applies a rule to a day on which
+    the schedule had another rule.
+    """
+    if moved := series.moved_to(due):
+        return moved
+    versions = [edit.schedule for edit in series.edits if edit.schedule]
+    if not versions or series.exists(due):
+        return series.original_time(due)
+    if recorded := series.ledger.of_former_time(due):
+        return recorded.due_unix_ms
+    then = series.version_at(due) or versions[0]
+    old = pattern_of(then.rule)
+    patterns = (pattern_of(version.rule) for version in reversed(versions))
+    new = next((pattern for pattern in patterns if is_due(pattern, due)), old)
+    reach_ms = 0 if old == new else min(step_ms(old, due), step_ms(new, due))
+    if not reach_ms:
+        return due
+    plain = Series(replace(then, rule=old), ScheduleState(0), (), (), 0)
+    old_slots = _slots(old, [(due, due)], 2 * reach_ms)
+    candidates = {slot: plain.at(slot) for slot in old_slots}
+    matcher = _Matcher(plain, new, old_slots, reach_ms)
+    for found, slot in matcher.match(candidates, _slots(new, [(due, due)], 2 * reach_ms)):
+        if found and slot == due:
+            current = series.ledger.of_former_time(found.due_unix_ms) or found
+            if series.exists(current.due_unix_ms):
+                return current.due_unix_ms
+    return due
+
+
 class _Matcher:
-    def __init__(self, series: Series, zone: str, old_slots: Set[int], reach_ms: int) -> None:
+    def __init__(self, series: Series, rule: Rule, old_slots: Set[int], reach_ms: int) -> None:
         self._series = series
-        self._zone = zone
+        self._rule = rule
+        self._zone = rule.zone
         self._old_slots = old_slots
         self._reach_ms = reach_ms
 
@@ -130,8 +166,29 @@ class _Matcher:
             days = abs(local_day(slot, self._zone) - local_day(was, rule.zone))
         if slot != was and distance_ms >= self._reach_ms:
             return ()
+        loses_run = False
+        if slot > self._series.now_unix_ms and self._series.has_started(found.due_unix_ms):
+            # This pair would prevent a run. A more frequent rule must still get all runs of each
+            # day, and a daily load must not miss a date.
+            loses_run = self._is_more_frequent
+            is_daily_load = self._series.is_load and self._reach_ms <= DAY_MS
+            is_other_day = local_day(slot, self._zone) != local_day(was, rule.zone)
+            if is_other_day and (loses_run or is_daily_load):
+                return ()
         # Of two equally near slots, it returns to its original one, or else takes the later.
-        return 2, is_leftover, days, distance_ms, slot != found.id, slot < was
+        return 2, is_leftover, days, loses_run, distance_ms, slot != found.id, slot < was
+
+    @cached_property
+    def _is_more_frequent(self) -> bool:
+        now = self._series.now_unix_ms
+        old_ms = _sample_ms(pattern_of(self._series.schedule.rule), now)
+        return _sample_ms(self._rule, now) < old_ms * _FREQUENCY_TOLERANCE
+
+
+def _sample_ms(pattern: Rule, now_unix_ms: int) -> int:
+    """Return how long a rule takes for a fixed number of runs."""
+    slots = _upcoming(pattern, now_unix_ms, _FREQUENCY_STEPS + 1)
+    return slots[-1] - slots[0] if len(slots) > _FREQUENCY_STEPS else UNIX_MS_MAX
 
 
 def _marked(series: Series, rule: Rule, since_unix_ms: int) -> Iterator[Occurrence]:
@@ -141,7 +198,8 @@ def _marked(series: Series, rule: Rule, since_unix_ms: int) -> Iterator[Occurren
         is_current = max(record.slot_unix_ms, record.due_unix_ms) > since_unix_ms
         if is_current and series.exists(record.due_unix_ms):
             yield series.at(record.due_unix_ms)
-    yield from map(series.at, skipped_dues(old, series.now_unix_ms))
+    for due in skipped_dues(old, series.now_unix_ms):
+        yield series.at(series.spent_gaps.get(Gap.skip(due), due))
     slots = {slot for slot, _ in moves_of(rule).items() - series.moves.items()}
     for gap in gaps_of(old):
         if gap.kind == "move" and gap.end_unix_ms > since_unix_ms:

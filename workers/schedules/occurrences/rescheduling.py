@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Literal, TypeAlias
 
-from attrs import frozen
+from attrs import evolve, frozen
 from msgspec.structs import replace
 
 from coord.workers.jobs.job import DAY_MS
@@ -73,6 +73,7 @@ class Rescheduled:
         changes: the nearby occurrences, earliest first.
         warnings: the changes that the editor probably did not intend.
         repeats_in: if an occurrence runs again, the period of the rule, such as "day".
+        spent_gaps: the old gaps that prevent second runs. They apply even if the edit omits them.
     """
 
     schedule: Schedule
@@ -80,6 +81,7 @@ class Rescheduled:
     changes: tuple[OccurrenceChange, ...] = ()
     warnings: tuple[str, ...] = ()
     repeats_in: str = ""
+    spent_gaps: tuple[Gap, ...] = ()
 
 
 def changes_times(old: Rule, new: Rule) -> bool:
@@ -98,10 +100,14 @@ def reschedule(
         next_period: whether an occurrence that has run is kept from running at its new time.
         can_move: whether all workers know moves; otherwise a skip prevents that run.
     """
+    spent_gaps = tuple(series.spent_gaps) if next_period else ()
+    for gap in spent_gaps:
+        if gap not in gaps.gaps_of(new.rule) and gap.first_unix_ms not in gaps.moves_of(new.rule):
+            new = gaps.adding(new, gap, series.now_unix_ms)
     paired = pairs(series, new.rule)
     if pattern_of(series.schedule.rule) != pattern_of(new.rule):
         new = _with_carried_gaps(series, new, paired, next_period=next_period, can_move=can_move)
-    return _Comparison(series, new).result(paired)
+    return evolve(_Comparison(series, new).result(paired), spent_gaps=spent_gaps)
 
 
 def _with_carried_gaps(
@@ -129,13 +135,17 @@ def _with_carried_gaps(
         is_skipped = gaps.is_skipped(shared, due) and not has_started
         is_reused = _is_reused(series, found, new.rule)
         left.add(Gap.move(found.slot_unix_ms, due))
+        left.update(gap for gap, ran in series.spent_gaps.items() if ran == due)
         if is_skipped and due > now and (is_reused or not is_moved):
             left.add(Gap.skip(due))
         if is_reused or slot == due or max(slot, due) <= now:
             continue
-        if is_moved or (has_started and next_period and can_move):
+        if has_started:
+            if next_period:
+                added.append(Gap.move(slot, due) if can_move else Gap.skip(slot))
+        elif is_moved:
             added.append(Gap.move(slot, due))
-        elif is_skipped or (has_started and next_period):
+        elif is_skipped:
             added.append(Gap.skip(slot))
     exact = gaps.gaps_of(gaps.with_exact_skips(shared, now))
     own = [gap for gap in gaps.gaps_of(new.rule) if gap not in gaps.gaps_of(shared)]
@@ -212,7 +222,7 @@ class _Comparison:
         if slot is None and due != was and pattern_of(self._old) != pattern_of(self._new.rule):
             due = None  # that move belongs to the occurrence that has taken over its slot
         if due is None and slot and self._is_free(slot):
-            due = slot
+            due = was if ran == was and gaps.is_skipped(self._new.rule, slot) else slot
         if due is not None and due > self._now:
             return replace(record, due_unix_ms=due, status="scheduled")
         if was <= self._now:

@@ -7,10 +7,11 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from coord.workers.schedules.occurrences.ledger import Ledger
-from coord.workers.schedules.pauses.gaps import is_skipped, moves_of, without_stops
+from coord.workers.schedules.pauses.gaps import gaps_of, is_skipped, moves_of, without_stops
 from coord.workers.schedules.schedule import Edit, Occurrence, Overlap, Schedule, ScheduleState
 from coord.workers.schedules.starting.pending_intervals import is_owed
 from coord.workers.schedules.starting.plan import is_settled_ahead
+from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.intervals import Fired
 from coord.workers.timetable.times import dues, is_due, is_in_pause, previous_due
 
@@ -51,6 +52,11 @@ class Series:
             if due := fired.firing.occurrence_unix_ms:
                 self._runs[due].append(fired)
 
+    @property
+    def is_load(self) -> bool:
+        """Whether the schedule needs every interval, as pipelines and queue_all do."""
+        return self.schedule.overlap is Overlap.QUEUE_ALL or self.schedule.pipeline is not None
+
     def at(self, due: int) -> Occurrence:
         """Return the occurrence that is scheduled at a time, assuming that there is one."""
         found = self.ledger.at(due)
@@ -60,7 +66,26 @@ class Series:
 
     def of_slot(self, slot: int) -> Occurrence:
         """Return the occurrence for a time of the rule, wherever it is scheduled."""
-        return self.at(self.moves.get(slot) or self._past_due_of.get(slot, slot))
+        due = self.moves.get(slot) or self.spent_gaps.get(Gap.skip(slot))
+        return self.at(due or self._past_due_of.get(slot, slot))
+
+    @cached_property
+    def spent_gaps(self) -> dict[Gap, int]:
+        """The gaps at upcoming slots whose occurrences have already run, with their due times.
+
+        These are moves into the past. Below format level 4, edits write skips instead.
+        """
+        possible = {Gap.move(slot, due): due for slot, due in self.moves.items()}
+        for record in self.ledger.latest.values():
+            if record.slot_unix_ms not in self.moves:
+                possible[Gap.skip(record.slot_unix_ms)] = record.due_unix_ms
+        return {
+            gap: possible[gap]
+            for gap in gaps_of(self.schedule.rule)
+            if gap in possible
+            and gap.first_unix_ms > self.now_unix_ms
+            and self.has_started(possible[gap])
+        }
 
     def latest_due(self) -> int | None:
         """Return the time of the most recent occurrence that is not in the future."""
@@ -83,7 +108,7 @@ class Series:
         for edit in self.edits:
             if edit.at_unix_ms >= due and any(due == old.was_unix_ms for old in edit.occurrences):
                 return False  # it was missed, and has moved away since
-        version = self._version_at(due)
+        version = self.version_at(due)
         return version is not None and is_due(without_stops(version.rule), due)
 
     def moved_to(self, due: int) -> int | None:
@@ -94,23 +119,20 @@ class Series:
         for record in reversed(self.ledger.latest.values()):
             if due in self.ledger.former_times[record.id] and not self.exists(due):
                 return record.due_unix_ms
-        # A backfill may apply a later rule to the time before the first run.
-        identity = self._moved_by_slot.get(due)
-        if identity is None or self.exists(due):
-            return None
-        return self.ledger.due_of(identity)
+        return None
 
-    @cached_property
-    def _moved_by_slot(self) -> dict[int, int]:
-        """The identities of individually moved occurrences, by their times under any rule."""
-        moves = (edit for edit in self.edits if edit.what == "move")
-        moved = {record.id for edit in moves for record in edit.occurrences}
-        records = (record for edit in self.edits for record in edit.occurrences)
-        return {record.slot_unix_ms: record.id for record in records if record.id in moved}
+    def original_time(self, due: int) -> int:
+        """Return `due`, unless an edit skipped it because its occurrence ran at another time."""
+        record = self.ledger.of_former_time(due)
+        if record is None or record.slot_unix_ms != due or due in self.ledger.by_due:
+            return due
+        has_run = record.ran_unix_ms == record.due_unix_ms
+        rule = (self.version_at(due) or self.schedule).rule
+        return record.due_unix_ms if has_run and is_skipped(rule, due) else due
 
     def was_stopped(self, due: int) -> bool:
         """Tell whether a skip, a pause or an edit was meant to keep an occurrence from running."""
-        version = self._version_at(due) or self.schedule
+        version = self.version_at(due) or self.schedule
         return (
             version.paused
             or is_in_pause(version.rule, due)
@@ -145,7 +167,8 @@ class Series:
                 until = due - 1
             until = min(until, edit.at_unix_ms)
 
-    def _version_at(self, due: int) -> Schedule | None:
+    def version_at(self, due: int) -> Schedule | None:
+        """Return the schedule as it was at a time; None if it did not exist."""
         if due > self.now_unix_ms or not self.edits:
             return self.schedule
         return next((edit.schedule for edit in reversed(self.edits) if edit.at_unix_ms < due), None)

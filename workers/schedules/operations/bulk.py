@@ -80,7 +80,7 @@ class BulkActions(ScheduleReads):
         by: str = "",
         why: str = "",
         revisions: Mapping[str, int] | None = None,
-        next_period: bool = False,
+        next_period: bool | None = None,
         stop_runs: bool = False,
         progress: Progress | None = None,
     ) -> ActionResult:
@@ -109,7 +109,7 @@ class BulkActions(ScheduleReads):
         return await actions.update([*changes], decide, progress, stop=stop_runs)
 
     async def plan_many(
-        self, changes: Mapping[str, Change], *, next_period: bool = False
+        self, changes: Mapping[str, Change], *, next_period: bool | None = None
     ) -> tuple[Planned, ...]:
         """Return what `update_many` would do to each schedule, or why it would fail."""
         actions = self._actions("edit")
@@ -127,7 +127,7 @@ class BulkActions(ScheduleReads):
         *,
         by: str = "",
         why: str = "",
-        next_period: bool = False,
+        next_period: bool = True,
         stop_runs: bool = False,
     ) -> ActionResult:
         """Take back the action on many schedules that has this id, but nothing that was done since.
@@ -144,7 +144,7 @@ class BulkActions(ScheduleReads):
         actions = self._actions("undo", by, why, await self._catalog())
         return await actions.undo(action, next_period=next_period, stop=stop_runs)
 
-    async def plan_undo(self, action: str, *, next_period: bool = False) -> tuple[Planned, ...]:
+    async def plan_undo(self, action: str, *, next_period: bool = True) -> tuple[Planned, ...]:
         """Return what `undo_action` would change or leave alone; nothing is changed."""
         actions = self._actions("undo", catalog=await self._catalog())
         return tuple(await actions.plan_undo(action, next_period=next_period))
@@ -177,7 +177,7 @@ class BulkActions(ScheduleReads):
         choices: Mapping[str, Choice] | None = None,
         overwrite: bool = False,
         by: str = "",
-        next_period: bool = False,
+        next_period: bool | None = None,
         progress: Progress | None = None,
     ) -> ChangePlan:
         """Return what a CSV or .xlsx file would create and change; nothing is changed.
@@ -210,7 +210,7 @@ class BulkActions(ScheduleReads):
         cells: Mapping[str, str] | None = None,
         *,
         replace: tuple[str, str] | None = None,
-        next_period: bool = False,
+        next_period: bool | None = None,
         progress: Progress | None = None,
     ) -> ChangePlan:
         """Return what one edit would change in many schedules; nothing is changed.
@@ -257,7 +257,7 @@ class BulkActions(ScheduleReads):
         return await actions.update([*rows], expecting(revisions, decide), progress, stop=stop_runs)
 
     async def _sheet_planner(
-        self, next_period: bool, progress: Progress | None, by: str = ""
+        self, next_period: bool | None, progress: Progress | None, by: str = ""
     ) -> SheetPlanner:
         async def stored() -> Sequence[Schedule]:
             return [each.schedule for each in await self.list()]

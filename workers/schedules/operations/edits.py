@@ -14,7 +14,7 @@ from coord.workers.schedules.changes import manual_runs
 from coord.workers.schedules.changes.edits import EditAuthor, tell, there
 from coord.workers.schedules.changes.manual_runs import Day
 from coord.workers.schedules.checks import as_meant, check_schedule, not_permitted
-from coord.workers.schedules.job_settings import as_declared
+from coord.workers.schedules.job_settings import as_declared, without_declared_retry
 from coord.workers.schedules.many.action_plans import Planned
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.operations.reads import ScheduleReads
@@ -56,6 +56,7 @@ class ScheduleEdits(ScheduleReads):
         An identical schedule is left unchanged. A job that has only a name and arguments gets the
         declared options. The pause and the skips are replaced too, with a warning if that ends one.
         To keep them and the edits of people, use `App.schedule` or `edit` instead.
+        An occurrence that has already run is treated as by the default of `edit`.
         The zone "localtime" is stored under its real name. A step longer than its field, as in
         `*/90 * * * *`, is logged.
 
@@ -81,14 +82,21 @@ class ScheduleEdits(ScheduleReads):
             schedule = as_declared(schedule, await self._catalog())
         job = schedule.job
         declared = (await self._catalog()).options(job.name) if job.retry_for_ms else None
-        schedule = await self._context.fitted(schedule, declared)
+        schedule = without_declared_retry(schedule, declared)
         await self._context.check_storable(old, schedule)
-        tell(schedule.name, (await self._context.reschedule(old, schedule)).warnings, None)
-        if old and stops.ends_a_stop(old, schedule, self.timer.now_unix_ms()):
-            tell(schedule.name, ["`set` ends its pause or its skips; `edit` would keep them"], None)
-        return await self._context.put(
-            schedule.name, EditAuthor("set", by, why), schedule, revision
-        )
+        if old is not None:
+            effect = await self._context.reschedule(old, schedule)
+            tell(schedule.name, effect.warnings, None)
+            if stops.ends_a_stop(old, schedule, self.timer.now_unix_ms(), effect.spent_gaps):
+                text = "`set` ends its pause or its skips; `edit` would keep them"
+                tell(schedule.name, [text], None)
+        author = EditAuthor("set", by, why, next_period=None)
+
+        def change(current: Schedule | None) -> Schedule:
+            # The stored schedule may differ only by a gap that prevents a second run.
+            return effect.schedule if old is not None and current == old else schedule
+
+        return await self._context.edit(schedule.name, author, change, revision)
 
     async def edit(
         self,
@@ -98,7 +106,7 @@ class ScheduleEdits(ScheduleReads):
         by: str = "",
         why: str = "",
         revision: int | None = None,
-        next_period: bool = False,
+        next_period: bool | None = None,
         **settings: Any,
     ) -> int:
         """Change some settings of a schedule, and keep all others: `edit("a", cron="0 9 * * *")`.
@@ -107,8 +115,9 @@ class ScheduleEdits(ScheduleReads):
             name: the name of the schedule.
             unset: the names of arguments to delete, or entries such as "params.region".
             by, why, revision: as for `set`.
-            next_period: keep an occurrence that has already run from running at its new time.
-                Otherwise it runs again, and a warning is logged.
+            next_period: by default, an occurrence that has already run does not run again at its
+                new time, but a new `at` always runs. Pass False to run the occurrence again. Pass
+                True to also prevent a second run at a new `at` on the same day.
             settings: those of a file for `coord apply`. The entries of `args`, `params` and
                 `headers` are added to the stored ones.
 
@@ -139,7 +148,7 @@ class ScheduleEdits(ScheduleReads):
         by: str = "",
         why: str = "",
         revision: int | None = None,
-        next_period: bool = False,
+        next_period: bool | None = None,
         warn: Callable[[str], object] | None = None,
     ) -> int:
         """Like `edit`, but store the result of `change(current)`; `current` may be None.
@@ -170,7 +179,7 @@ class ScheduleEdits(ScheduleReads):
         return await self.update(new_name, lambda _: new, by=by, why=why, revision=0)
 
     async def preview(
-        self, old: Schedule | None, new: Schedule, *, next_period: bool = False
+        self, old: Schedule | None, new: Schedule, *, next_period: bool | None = None
     ) -> Preview:
         """Preview an `update` of a valid schedule, without changing anything."""
         effect = await self._context.reschedule(old, as_meant(new), next_period=next_period)
@@ -300,7 +309,7 @@ class ScheduleEdits(ScheduleReads):
         by: str = "",
         why: str = "",
         revision: int | None = None,
-        next_period: bool = False,
+        next_period: bool = True,
         warn: Callable[[str], object] | None = None,
     ) -> int:
         """Restore the previous settings, or those of version `to`, as a new edit from now on.
@@ -323,7 +332,7 @@ class ScheduleEdits(ScheduleReads):
         return await actions.on_one(name, decide, revision, warn)
 
     async def plan_restore(
-        self, name: str, *, to: int | None = None, next_period: bool = False
+        self, name: str, *, to: int | None = None, next_period: bool = True
     ) -> Planned:
         """Return what `undo` would do; nothing is changed."""
         actions = self._actions("undo")

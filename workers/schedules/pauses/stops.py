@@ -4,10 +4,13 @@ Both are stored in one record, so that one condition guards a firing. But whatev
 imports settings takes the stops from the present, and so never starts a schedule.
 """
 
+from collections.abc import Collection
+
 from msgspec.structs import replace
 
 from coord.workers.schedules.pauses import gaps
 from coord.workers.schedules.schedule import FOR_GOOD, Schedule
+from coord.workers.timetable.calendar import Gap
 
 
 def is_paused(schedule: Schedule, now_unix_ms: int) -> bool:
@@ -33,10 +36,10 @@ def has_same_settings(one: Schedule | None, other: Schedule | None) -> bool:
     return with_stops_of(one, other).says_the_same(other)
 
 
-def ends_a_stop(old: Schedule, new: Schedule, now_unix_ms: int) -> bool:
-    """Tell whether replacing a schedule ends its pause, or drops a gap that is not over."""
+def ends_a_stop(old: Schedule, new: Schedule, now_unix_ms: int, kept: Collection[Gap]) -> bool:
+    """Tell whether replacing a schedule ends its pause, or drops an upcoming gap not `kept`."""
     coming = {each for each in gaps.gaps_of(old.rule) if each.end_unix_ms > now_unix_ms}
-    return not new.paused and (old.paused or not coming <= {*gaps.gaps_of(new.rule)})
+    return not new.paused and (old.paused or not coming <= {*gaps.gaps_of(new.rule), *kept})
 
 
 def with_pause(schedule: Schedule, end_unix_ms: int, now_unix_ms: int) -> Schedule:

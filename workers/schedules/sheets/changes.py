@@ -163,7 +163,7 @@ class ChangePlan:
     bad_rows: tuple[BadRow, ...]
     unchanged: int
     warnings: tuple[str, ...]
-    next_period: bool
+    next_period: bool | None
     planned: tuple[Planned, ...] = field(repr=False)
     conflicts: tuple[RowConflict, ...] = ()
     kept_edits: tuple[RowConflict, ...] = ()
@@ -207,7 +207,7 @@ class SheetPlanner:
     unsettled: Mapping[str, str]
     catalog: Catalog
     now_unix_ms: int
-    next_period: bool
+    next_period: bool | None
     progress: Progress | None
 
     async def of_file(self, data: bytes, options: ImportOptions) -> ChangePlan:

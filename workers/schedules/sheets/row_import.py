@@ -74,10 +74,10 @@ class RowImporter:
         context = self.kind.context
         history = await read_history(context.client, context.places, name)
         if merged := await self._merge_exported(name, history, present):
-            return evolve(await self._choose(name, merged), is_exported=True)
+            return evolve(self._choose(name, merged), is_exported=True)
         base = last_imported(self.kind, history, self.author)
-        merged, wanted = await self._merge_imported(name, history, base, present)
-        result = await self._choose(name, merged)
+        merged, wanted = self._merge_imported(name, history, base, present)
+        result = self._choose(name, merged)
         is_open = merged.conflict and result.choice == "current" and name not in self.choices
         next_base = merged.open_base if is_open else wanted
         if result.schedule is None or next_base is None or not self._differ(base, next_base):
@@ -92,7 +92,7 @@ class RowImporter:
         revision, is_from_here = self.origin.read(name, cell)
         since = [version for version in history if version.revision >= revision]
         if since and since[0].revision == revision and (exported := since[0].edit.schedule):
-            wanted = await self._apply(name, exported)
+            wanted = self._apply(name, exported)
             if exported == present and not since[1:]:
                 return MergedRow(wanted, wanted)
             imports = await self._imports_among(since[1:])
@@ -102,46 +102,46 @@ class RowImporter:
         if not (is_from_here and is_gone):
             return None
         try:
-            wanted = await self._apply(name, present)
+            wanted = self._apply(name, present)
         except Misuse:  # such as a hidden value, which was deleted with the schedule
             if self.overwrite or self.choices.get(name) == "file":
                 raise
             return MergedRow(present, None, _DELETED)
         return MergedRow(present, wanted, _DELETED if wanted != present else "")
 
-    async def _merge_imported(
+    def _merge_imported(
         self, name: str, history: Sequence[Version], base: Schedule | None, present: Schedule | None
     ) -> tuple[MergedRow, Schedule]:
         """Return the merge against the last import, and the schedule that the row describes."""
         if base is None or (present and not self._differ(base, present)):
-            wanted = await self._apply(name, present)
+            wanted = self._apply(name, present)
             if base is None and present is not None:
                 return merge_without_base(self.kind, history, present, wanted), wanted
             return MergedRow(wanted, wanted), wanted
         try:
-            wanted = await self._apply(name, base)
+            wanted = self._apply(name, base)
         except Misuse:  # the row may rely on an edit, such as a new function
-            wanted = await self._apply(name, present)
+            wanted = self._apply(name, present)
             return MergedRow(present, wanted, _UNCOMPARABLE if wanted != present else ""), wanted
         if present is not None:
             return merge_with_base(self.kind, history, base, present, wanted), wanted
         conflict = f"{did(history[-1], 'removed')} since the last import, but the file changes it"
         return MergedRow(None, wanted, conflict if self._differ(base, wanted) else ""), wanted
 
-    async def _choose(self, name: str, merged: MergedRow) -> RowResult:
+    def _choose(self, name: str, merged: MergedRow) -> RowResult:
         """Apply the user's choice. Without a conflict, "file" stands for the whole row."""
         choice = self.choices.get(name, "file" if self.overwrite else merged.default)
         if merged.has_edits and merged.conflict:
-            merged = await self._keep_missing_columns(name, merged)
+            merged = self._keep_missing_columns(name, merged)
         if merged.has_edits and (self.overwrite or not merged.conflict):
             try:
-                merged = evolve(merged, file=await self._apply(name, merged.file))
+                merged = evolve(merged, file=self._apply(name, merged.file))
             except Misuse:  # the row no longer fits the edits, which matters only if it must win
                 if choice == "file":
                     raise
         return RowResult(merged, choice)
 
-    async def _keep_missing_columns(self, name: str, merged: MergedRow) -> MergedRow:
+    def _keep_missing_columns(self, name: str, merged: MergedRow) -> MergedRow:
         """Complete the file's side of a conflict from the current schedule, not from the base.
 
         One setting can span several columns, as a cron rule spans `days` and `time`. A file that
@@ -152,12 +152,12 @@ class RowImporter:
             return merged
         disputed = changed_fields(self.kind.fields(current), self.kind.fields(merged.file))
         try:
-            row = self.kind.fields(await self._apply(name, current))
+            row = self.kind.fields(self._apply(name, current))
             return evolve(merged, file=with_fields(self.kind, current, row, disputed))
         except Misuse:  # the row fits only the base, and the conflict shows all that would change
             return merged
 
-    async def _apply(self, name: str, old: Schedule | None) -> Schedule:
+    def _apply(self, name: str, old: Schedule | None) -> Schedule:
         """Return what a row makes of a schedule, in the stored form, so that the two compare."""
         cells = {column: cell for column, cell in self.rows[name].items() if column != REVISION}
         new = with_cells(name, old, cells, self.kind.catalog, self.style)
@@ -166,7 +166,7 @@ class RowImporter:
         if new.rule.calendar is not None:
             check_schedule(new)
             new = replace(new, rule=replace(new.rule, calendar=as_stored(new.rule.calendar)))
-        return new if old and new.job == old.job else await self.kind.context.fitted(new)
+        return new
 
     async def _imports_among(self, versions: Sequence[Version]) -> set[str]:
         """Return the actions of some edits that were imports."""

@@ -9,7 +9,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import accumulate, chain, takewhile
+from itertools import accumulate, chain
 
 from attrs import evolve, field, frozen
 from msgspec.structs import replace
@@ -380,8 +380,9 @@ class Repairs:
         """Tell whether the current backfill will start a new run for an interval."""
         backfill, due = self._known.backfill, record.due_unix_ms
         coming = owed_by(backfill, self._schedule.rule) if backfill else ()
-        until = takewhile(lambda each: each.due_unix_ms <= due, coming)
-        return any(each.due_unix_ms == due and not each.continues for each in until)
+        return any(
+            due in (run.due_unix_ms, run.stands_for_unix_ms) and not run.continues for run in coming
+        )
 
     async def _notes(self) -> dict[int, bool]:
         if self._noted is None:
@@ -476,13 +477,20 @@ def conditions_of(purge: Sequence[TxnOp]) -> list[Compare]:
 
 
 async def _has_succeeded(site: Site, schedule: str, fire: Interval) -> bool:
-    """Tell whether the run to be replaced is done; its job tells only if the history cannot.
+    """Tell whether the run to be replaced has succeeded.
 
-    The job of a stopped run may be done, and that of a good run may have left no ending.
+    Raises:
+        Refused: the history has dropped the run, and its job does not show a failure. The job of a
+            stopped run may be done too, and that of a successful run may have been deleted.
     """
     fired = await read_fired_for(site.client, site.places, schedule, fire.due_unix_ms)
     number = next((it.number for it in fired if it.job_id == fire.replaces), 0)
     (outcome,) = await read_outcomes(site, [(schedule, number, fire.replaces)])
+    if not number and outcome.state not in FAILED:
+        raise Refused(
+            f"the history no longer shows whether job {fire.replaces} was retried successfully. "
+            "To run its due time anyway, use `coord schedule run` with --due and --again"
+        )
     return outcome.state == "done"
 
 

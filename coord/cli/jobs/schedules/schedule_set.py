@@ -16,7 +16,7 @@ from coord.recipes.parts.timer import WallTimer
 from coord.workers.app import json_form
 from coord.workers.schedules.checks import check_schedule
 from coord.workers.schedules.pauses.gaps import copy_of
-from coord.workers.schedules.schedule import Once, Schedule
+from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.times import dues, iso
 from coord.workers.views.schedule_text import COLUMNS, as_json, line, row, zone_of
@@ -82,8 +82,6 @@ async def set_(
     async with using_catalog(store.client, store.places.space, checks=checks) as catalog:
         said = Said(name, app, arguments, options, catalog)
         schedule = said.schedule(base)
-    if next_period is None:  # scripts set a one-time schedule again in order to run it again
-        next_period = not isinstance(schedule.rule, Once)
     if dry_run:
         check_schedule(schedule)
         preview = await store.preview(old, schedule, next_period=next_period)

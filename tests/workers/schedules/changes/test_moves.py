@@ -28,7 +28,7 @@ def kit():
 def test_a_run_belongs_to_the_day_of_its_own_zone(kit, line, old, hour, new, told):
     kit.schedules.edit("a", cron=line, zone=old)
     kit.advance(days=1, hours=hour)
-    (change,) = kit.schedules.plan_edit(["a"], {"zone": new}).changes
+    (change,) = kit.schedules.plan_edit(["a"], {"zone": new}, next_period=False).changes
     assert [each[:17].strip() for each in change.warnings] == told
 
 

@@ -172,9 +172,9 @@ def test_a_due_time_that_was_marked_as_done_is_not_retried(shop):
 @pytest.mark.parametrize(
     ("edit", "is_refused"),
     [
-        ({"cron": "0 12 * * *"}, True),
+        ({"cron": "0 12 * * *", "next_period": False}, True),
         ({"at": "2031-03-03T12:00"}, True),
-        ({"cron": "0 12 * * *", "next_period": True}, False),
+        ({"cron": "0 12 * * *"}, False),
         ({"cron": "0 9,12 * * *"}, False),
     ],
 )

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from coord.errors import Refused
 from coord.simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld
 from coord.testing.local import settle
-from coord.workers.errors import Repetition
 from coord.workers.jobs.job import DAY_MS, Job, JobId, JobOutcome, decode_job
 from coord.workers.jobs.lifecycle.transitions import end_held
 from coord.workers.jobs.run_info import run_of
@@ -41,7 +40,8 @@ class Reminder:
     ran_at: int = 0
     sent: int = 0
     id: str = ""
-    former_slots: set = field(default_factory=set)
+    is_recorded: bool = False
+    former_times: set = field(default_factory=set)
     jobs: list = field(default_factory=list)
 
     def outcome(self, now):
@@ -64,7 +64,6 @@ class Office:
         self.period_days = 7 if self.kind == "weekly" else 1
         self.setting = self.new_setting()
         self.earlier_settings = []
-        self.left_by_edits = set()
         self.is_provider_down = False
         self.move_minutes = iter(range(1, 40))
 
@@ -99,7 +98,9 @@ class Office:
     async def work(self):
         await self.world.advance_to("2027-03-25T12:50")
         self.created = self.now
-        self.reminders = [Reminder(at, at, at > self.now) for at in self.slots(self.setting)]
+        self.reminders = [
+            Reminder(at, at, at > self.now, id=f"s/{iso(at)}") for at in self.slots(self.setting)
+        ]
         rule = Cron(self.line(self.setting), self.zone)
         await self.store.set(Schedule("s", Job("f"), rule, overlap=Overlap.ALLOW, catch_up_ms=1000))
         await self.world.steward()
@@ -112,24 +113,31 @@ class Office:
         await self.repair_holes()
 
     async def repair_holes(self):
-        """Check that a backfill of the holes selects no reminder that was sent, and none twice."""
-        first = iso(self.created)
-        warnings = []
-        times = await self.store.start_backfill(
-            "s", first, failed=True, missing=True, max_running=1, warn=warnings.append
-        )
-        for time in times:
-            due = round(time.timestamp() * 1000)
-            if due in self.left_by_edits:  # a load needs this interval, so coord only warns
-                moved = f"of {iso(due, self.zone)} was moved"
-                if any(isinstance(text, Repetition) and moved in text for text in warnings):
-                    continue
+        """Backfill the holes, and then send what is left. Each reminder must go out once."""
+        self.is_provider_down = False
+        for hole in await self.store.intervals("s", iso(self.created), holes=True):
             # Before its first run, a schedule is backfilled at the times of a later rule.
-            (reminder,) = (r for r in self.reminders if due in (r.time, r.slot, *r.former_slots))
-            reminder.sent += 1
-            assert reminder.sent == 1
+            due = hole.due_unix_ms
+            (reminder,) = (r for r in self.reminders if due in (r.time, r.slot, *r.former_times))
+            try:
+                started = await self.store.start_backfill(
+                    "s", hole.due, hole.due, failed=True, missing=True, warn=len
+                )
+            except Refused:
+                started = ()
+            if started:
+                assert reminder.time <= self.now
+                await self.deliver(reminder, due=due)
+            else:
+                assert reminder.sent or reminder.time != due
+        for reminder in self.reminders:
+            if reminder.exists and reminder.time <= self.now:
+                result = await self.store.act_on_occurrences("send", [reminder.id])
+                if result.done:
+                    await self.deliver(reminder)
+                assert reminder.sent == 1, result
 
-    async def deliver(self, *expected):
+    async def deliver(self, *expected, due=0):
         """Run all waiting jobs, which must be those of the expected reminders."""
         await settle()
         assert len(await self.world.waiting()) == len(expected)
@@ -140,7 +148,7 @@ class Office:
             (held,) = (await client.claim(queue.ready, queue.held_by("w"), lease)).kvs
             job = decode_job(held.value)
             job_id = JobId("default", held.key.rpartition(b"/")[2].decode())
-            assert run_of(job).due_unix_ms == reminder.time or run_of(job).cause == "run"
+            assert run_of(job).due_unix_ms == (due or reminder.time) or run_of(job).cause == "run"
             state = State.DEAD if self.is_provider_down else State.DONE
             ending = end_held(
                 PLACES, job_id, job, "w", JobOutcome(state, "f", held.create_revision)
@@ -175,12 +183,12 @@ class Office:
         if self.random.random() < 0.5:
             old = (await self.store.find("s")).schedule
             new = replace(old, rule=replace(old.rule, line=line))
-            preview = await self.store.preview(old, new, next_period=True)
+            preview = await self.store.preview(old, new)
             assert preview.occurrences
-            await self.store.edit("s", cron=line, next_period=True)
+            await self.store.edit("s", cron=line)
         else:
             row = f'name,cron\ns,"{line}"'.encode()
-            plan = await self.store.plan_import(row, next_period=True)
+            plan = await self.store.plan_import(row)
             await self.store.apply_plan(plan)
             if not plan.changes:  # the row is as last imported, or conflicts with an edit
                 return
@@ -190,34 +198,42 @@ class Office:
 
     async def undo(self):
         if self.earlier_settings:
-            preview = await self.store.plan_restore("s", next_period=True)
+            preview = await self.store.plan_restore("s")
             if preview.is_change and preview.after.rule.line != preview.before.rule.line:
-                await self.store.undo("s", next_period=True)
+                await self.store.undo("s")
                 self.change_rule(self.earlier_settings.pop(), preview.occurrences)
 
     def change_rule(self, setting, preview):
+        third = min(
+            [slot for slot in self.slots(rule) if slot > self.now][2]
+            for rule in (self.setting, setting)
+        )
+        horizon = max(third, self.now + DAY_MS)
         self.setting = setting
         before = {reminder.time: reminder for reminder in self.reminders if reminder.exists}
         before |= {reminder.ran_at: reminder for reminder in self.reminders if reminder.ran_at}
         for reminder, slot in zip(self.reminders, self.slots(setting), strict=True):
             is_pinned = reminder.is_pinned and max(reminder.slot, reminder.time) > self.now
-            if reminder.time > self.now + DAY_MS and not (is_pinned or reminder.is_skipped):
-                reminder.id = ""  # a distant, untouched occurrence may get a new ID
+            # The manual's rule: only a distant, untouched occurrence is named after its new time.
+            is_near = min(reminder.slot, slot) <= horizon
+            if reminder.exists and (is_near or reminder.is_skipped or reminder.is_recorded):
+                reminder.is_recorded |= slot != reminder.slot
+            else:
+                reminder.id = f"s/{iso(slot)}"
             if not is_pinned and reminder.ran_at != reminder.time:
                 if slot > self.now:
-                    self.left_by_edits.add(reminder.time)
                     reminder.time = slot
                     reminder.exists = True
                 elif reminder.time > self.now:
                     reminder.time = reminder.ran_at or slot
             reminder.is_pinned = is_pinned and slot != reminder.time
-            reminder.former_slots.add(reminder.slot)
+            reminder.former_times.add(reminder.slot)
             reminder.slot = slot
         for change in preview:
             (reminder,) = (r for r in self.reminders if r.time == change.after_unix_ms)
             assert change.effect == "added" or before[change.before_unix_ms] is reminder
             assert (change.effect in RUNS) == (reminder.outcome(self.now) == "planned")
-            assert reminder.id in ("", change.occurrence)
+            assert reminder.id == change.occurrence
 
     async def act(self):
         reminder = self.random.choice(self.nearby())
@@ -239,7 +255,7 @@ class Office:
         assert len(result.done) == len(preview.done) == is_possible, result
         if not is_possible:
             return
-        reminder.id = ids[0]
+        reminder.is_recorded |= action in ("move", "send")
         is_undoable = is_upcoming or reminder.outcome(self.now) == "failed"
         if result.action and is_undoable and self.random.random() < 0.25:
             undone = await self.store.undo_action(result.action)
@@ -287,7 +303,7 @@ class Office:
             (iso(other.time), other.outcome(self.now)) for other in same_day if other.exists
         )
         (line,) = (line for line in lines if line.due_unix_ms == reminder.time)
-        assert reminder.id in ("", line.occurrence)
+        assert reminder.id == line.occurrence
         return line
 
     async def check(self):
@@ -296,9 +312,9 @@ class Office:
         rule = (await self.store.find("s")).schedule.rule
         assert [*dues(rule, self.now, until)] == [r.time for r in self.planned(until)]
         for reminder in self.nearby():
-            line = await self.listed(reminder)
-            if reminder.time < self.now + DAY_MS:
-                reminder.id = line.occurrence
+            await self.listed(reminder)
+        for reminder in self.reminders:
+            reminder.former_times.add(reminder.time)
 
 
 async def play(seed):

@@ -148,10 +148,12 @@ def test_a_repair_does_not_repeat_what_runs_at_another_time(kit, dead, how, hour
     assert sent[1:] == ["03 09:00"]
 
 
-def test_an_incremental_load_still_gets_its_interval(kit, dead):
+def test_an_incremental_load_gets_a_replaced_interval_on_request(kit, dead):
     kit.schedules.edit("s", overlap="queue_all")
     kit.schedules.run("s", warn=len)
-    kit.schedules.start_backfill("s", "2031-03-03", failed=True, warn=len)
+    with pytest.raises(Refused, match="could send an occurrence twice"):
+        kit.schedules.start_backfill("s", "2031-03-03", failed=True)
+    kit.schedules.start_backfill("s", "2031-03-03", failed=True, again=True)
     kit.advance(hours=1)
     assert sent == ["03 10:00", "03 09:00"]
 
@@ -314,7 +316,7 @@ def test_an_edit_of_the_previous_release_still_keeps_a_moved_run_dead(kit, dead,
     monkeypatch.setattr(
         "coord.workers.schedules.changes.edits.Edit", lambda occurrences, **fields: Edit(**fields)
     )
-    kit.schedules.edit("s", cron="0 12 * * *")
+    kit.schedules.edit("s", cron="0 12 * * *", next_period=False)
     with pytest.raises(NotReplayable, match="was moved"):
         app.jobs.replay(dead)
 

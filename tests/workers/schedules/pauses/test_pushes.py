@@ -141,7 +141,9 @@ async def test_a_waiting_due_time_waits_for_the_end_of_the_pause(world: Schedule
 async def test_a_moved_push_warns_or_begins_tomorrow(world: ScheduleWorld) -> None:
     await started(world)
     await world.advance_to("2026-11-22T12:30")
-    preview = await world.schedules.preview(NOON, replace(NOON, rule=Cron("0 20 * * *")))
+    preview = await world.schedules.preview(
+        NOON, replace(NOON, rule=Cron("0 20 * * *")), next_period=False
+    )
     assert preview.repeats_in == "day"
     assert "has already run" in preview.warnings[0]
     await world.schedules.edit("s", cron="0 20 * * *", next_period=True)

@@ -301,7 +301,7 @@ def test_a_new_time_keeps_the_days_and_makes_no_other_rule_daily(kit):
 def test_a_move_within_the_day_warns_and_can_leave_out_the_second_run(kit):
     imported(kit, HEAD + "a,push,daily,9:00,Hi\n")
     kit.advance(hours=10)
-    (change,) = kit.schedules.plan_edit(["a"], {"time": "18:00"}).changes
+    (change,) = kit.schedules.plan_edit(["a"], {"time": "18:00"}, next_period=False).changes
     assert change.repeats
     assert "runs again" in change.warnings[0]
     kit.schedules.apply_plan(kit.schedules.plan_edit(["a"], {"time": "18:00"}, next_period=True))

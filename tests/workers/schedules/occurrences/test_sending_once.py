@@ -1,0 +1,203 @@
+"""By default, neither an edit nor a repair sends an occurrence twice."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from coord.errors import Misuse, Refused
+from coord.simulation.jobs.harness.schedule_world import PLACES, in_world
+from coord.workers import App, Context, Cron, Job, Kit, Pipeline, Schedule, Stage, listed
+from coord.workers.errors import Repetition
+from coord.workers.jobs.errors import NotReplayable
+from coord.workers.schedules.pauses.gaps import gaps_of
+from coord.workers.schedules.schedule import Overlap
+
+app = App()
+sent = []
+starts = []
+
+
+@app.job(name="push", max_attempts=1)
+async def push(ctx: Context) -> None:
+    sent.append(f"{ctx.run.due:%d %H:%M}")
+    starts.append(f"{ctx.run.interval[0]:%d %H:%M}")
+
+
+PIPELINE = Pipeline("p", (Stage("a", listed(push.call())),))
+
+
+def daily(line):
+    return Schedule("s", Job("push"), Cron(line), overlap=Overlap.ALLOW)
+
+
+ENTRANCES = {
+    "declare": lambda line: app.schedule("s", line, push.call()),
+    "overwrite": lambda line: app.schedule("s", line, push.call(), overwrite=True),
+    "pipeline": lambda line: app.schedule("s", line, PIPELINE, overlap="queue_all"),
+    "set": lambda line: app.schedules.set(daily(line)),
+    "update": lambda line: app.schedules.update("s", lambda _: daily(line)),
+    "update_many": lambda line: app.schedules.update_many({"s": lambda _: daily(line)}),
+}
+
+
+@pytest.fixture
+def kit():
+    sent.clear()
+    starts.clear()
+    with Kit(app, start="2031-03-03T08:00:00Z") as kit:  # a Monday
+        yield kit
+
+
+@pytest.mark.parametrize("entrance", ENTRANCES)
+def test_a_new_time_sends_once_and_loses_no_interval(kit, entrance, caplog):
+    store = ENTRANCES[entrance]
+    store("0 9 * * *")
+    kit.advance(hours=2)
+    store("0 12 * * *")
+    store("0 13 * * *")
+    revision = kit.schedules.find("s").revision
+    store("0 13 * * *")  # the program starts again
+    assert kit.schedules.find("s").revision == revision
+    kit.advance(hours=28)
+    assert sent == ["03 09:00", "04 13:00"]
+    assert starts == ["02 09:00", "03 09:00"]
+    assert not kit.schedules.intervals("s", holes=True)
+    assert "schedule s:" not in caplog.text
+
+
+def test_an_edit_sends_again_on_request(kit):
+    app.schedule("s", "0 9 * * *", push.call())
+    kit.advance(hours=2)
+    kit.schedules.edit("s", cron="0 11 * * *")
+    kit.schedules.edit("s", cron="0 12 * * *", next_period=False)
+    kit.advance(hours=3)
+    assert sent == ["03 09:00", "03 12:00"]
+
+
+def test_a_new_time_of_a_one_time_schedule_always_runs(kit):
+    for hour in (9, 11):
+        app.schedule("s", datetime(2031, 3, 3, hour, tzinfo=UTC), push.call())
+        kit.advance(hours=2)
+    kit.schedules.edit("s", at="2031-03-03T13:00")
+    kit.advance(hours=2)
+    assert sent == ["03 09:00", "03 11:00", "03 13:00"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "then"),
+    [
+        ("0 9 * * *", "0 6,11 * * *", "03 11:00"),
+        ("0 9 * * *", "30 * * * *", "03 09:30"),
+        ("0 9 * * *", "0 10,12 * * *", "03 12:00"),
+        ("0 9 * * MON", "0 9 * * TUE-FRI", "04 09:00"),
+    ],
+)
+def test_a_more_frequent_rule_gets_all_runs_of_each_day(kit, old, new, then):
+    app.schedule("s", old, push.call())
+    kit.advance(minutes=70)
+    app.schedule("s", new, push.call())
+    kit.advance(days=1)
+    assert sent[:2] == ["03 09:00", then]
+
+
+def test_a_nightly_pipeline_that_moves_past_midnight_misses_no_date(kit):
+    app.schedule("s", "0 23 * * *", PIPELINE)
+    kit.advance(hours=15, minutes=30)
+    app.schedule("s", "0 1 * * *", PIPELINE)
+    kit.advance(hours=26)
+    assert sent == ["03 23:00", "04 01:00", "05 01:00"]
+
+
+@in_world
+async def test_an_edit_sends_once_while_an_older_worker_runs(world):
+    store = world.schedules
+    await world.steward()
+    await world.client.put(PLACES.workers + b"old", b"")
+    await store.set(daily("0 12 * * *"))
+    await world.advance_to("2026-11-22T12:01")
+    for hour in (13, 14, 14):
+        await store.set(daily(f"0 {hour} * * *"))
+    await store.unskip("s")
+    assert (await store.act_on_occurrences("restore", "s/2026-11-22T14:00Z")).rejected
+    assert [gap.kind for gap in gaps_of((await store.find("s")).schedule.rule)] == ["skip"]
+    await world.advance_to("2026-11-22T14:01")
+    assert (await store.act_on_occurrences("send", "s/2026-11-22T14:00Z")).rejected
+    await world.advance_to("2026-11-23T14:01")
+    assert await world.dues() == ["2026-11-22T12:00:00Z", "2026-11-23T14:00:00Z"]
+
+
+@pytest.mark.parametrize("work", [push.call(), PIPELINE], ids=["job", "pipeline"])
+def test_the_hole_that_an_edit_leaves_is_filled_only_on_request(kit, work):
+    app.schedule("s", "0 9 * * *", work)
+    kit.fail_next("push", OSError("503"))
+    kit.advance(hours=2)
+    kit.schedules.edit("s", cron="0 12 * * *", next_period=False)
+    kit.advance(hours=3)
+    with pytest.raises(Refused, match=r"was moved.*--again"):
+        kit.schedules.start_backfill("s", "2031-03-03", failed=True)
+    with pytest.raises(Refused, match=r"was moved.*--again"):
+        kit.schedules.run("s", due="2031-03-03T09:00")
+    kit.schedules.mark_done("s", "2031-03-03T09:00", reason="sent at noon")
+    assert kit.schedules.start_backfill("s", "2031-03-03", failed=True) == ()
+    assert sent == ["03 12:00"]
+
+
+@pytest.mark.parametrize("hour", [8, 10])
+def test_an_edit_before_the_first_run_leaves_one_occurrence_a_day(kit, hour):
+    app.schedule("s", "0 9 * * *", push.call(), paused=True)
+    kit.advance(days=4, hours=4)
+    kit.schedules.edit("s", cron=f"0 {hour} * * *", paused=False)
+    kit.schedules.start_backfill("s", "2031-03-04", "2031-03-04", missing=True)
+    assert kit.schedules.act_on_occurrences("send", "s/2031-03-04T09:00Z").rejected
+    kit.advance(minutes=1)
+    assert kit.schedules.act_on_occurrences("send", "s/2031-03-04T09:00Z").rejected
+    assert [line.outcome for line in kit.schedules.day("2031-03-04").due_times] == ["done"]
+    assert sent == [f"04 {hour:02}:00"]
+
+
+def test_a_time_of_the_new_rule_counts_for_the_occurrence_of_its_day(kit):
+    app.schedule("s", "0 9 * * *", push.call())
+    kit.fail_next("push", OSError("503"))
+    kit.advance(days=4, hours=4)
+    kit.schedules.edit("s", cron="0 10 * * *")
+    with pytest.raises(Refused, match="was run for 2031-03-04T09:00"):
+        kit.schedules.run("s", due="2031-03-04T10:00")
+    warnings = []
+    kit.schedules.plan_backfill("s", "2031-03-04", warn=warnings.append)
+    assert isinstance(warnings[0], Repetition)
+    kit.schedules.run("s", due="2031-03-03T10:00")
+    kit.run()
+    with pytest.raises(NotReplayable):
+        app.jobs.replay(kit.schedules.runs("s")[0].id)
+    with pytest.raises(Refused, match="was run"):
+        kit.schedules.start_backfill("s", "2031-03-03", failed=True)
+
+
+def test_a_backfill_of_all_times_skips_a_replaced_occurrence(kit):
+    app.schedule("s", "0 9 * * *", push.call())
+    kit.fail_next("push", OSError("503"))
+    kit.advance(hours=2)
+    kit.schedules.run("s", warn=len)
+    assert kit.schedules.plan_backfill("s", "2031-03-03") == ()
+
+
+def test_a_backfill_does_not_guess_about_a_run_that_the_history_has_dropped(kit, caplog):
+    app.schedule("s", "0 9 * * *", push.call(), keep_runs=10)
+    kit.fail_next("push", OSError("503"))
+    kit.advance(hours=2)
+    dead = kit.schedules.runs("s")[0].id
+    kit.schedules.start_backfill("s", "2031-03-02", failed=True, missing=True)
+    kit.schedules.pause_backfill("s")
+    app.jobs.replay(dead)
+    kit.advance(days=14)
+    assert dead not in [run.id for run in kit.schedules.runs("s")]
+    kit.schedules.resume_backfill("s")
+    kit.advance(hours=1)
+    assert sent.count("03 09:00") == 1
+    assert "the history no longer shows" in caplog.text
+
+
+def test_an_interval_that_may_mean_months_is_rejected(kit):
+    app.schedule("s", "0 9 * * *", push.call())
+    with pytest.raises(Misuse, match="minutes or months"):
+        kit.schedules.edit("s", every="1M")

@@ -1,0 +1,139 @@
+"""Keeps a request for a past interval from repeating an occurrence that runs at another time.
+
+Such an interval is a "covered hole". It has no successful run, but its occurrence was moved, or was
+sent with a different interval. Only a request with `again` runs it.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from coord.errors import Refused
+from coord.protocol.requests import Compare
+from coord.workers.errors import Repetition
+from coord.workers.jobs.site import Site
+from coord.workers.schedules.changes.occurrence_status import read_status
+from coord.workers.schedules.occurrences.pairing import scheduled_time
+from coord.workers.schedules.occurrences.series import Series
+from coord.workers.schedules.starting.intervals import FAILED, IntervalRecord, complete_since
+from coord.workers.schedules.starting.runs import read_runs
+from coord.workers.timetable.intervals import Interval, last_runs
+from coord.workers.timetable.times import iso
+
+_AGAIN_HINT = "To run its original interval as well, pass --again (again=True)"
+_NAMED_MAX = 10  # due times in one message
+
+
+class CoveredHoles:
+    """Checks the intervals of one request. The series must include all stored runs."""
+
+    def __init__(self, site: Site, series: Series) -> None:
+        self._site = site
+        self._series = series
+        self._last_runs = last_runs(series.firings)
+        self._complete_since = complete_since(series.firings)
+
+    def with_occurrence(self, run: Interval) -> Interval:
+        """Record in a requested run which occurrence it sends, if that has another time."""
+        due = run.due_unix_ms
+        if not run.is_decisive or self._series.moved_to(due):
+            return run
+        scheduled = self._scheduled(due)
+        is_other = due != scheduled <= self._series.now_unix_ms
+        return replace(run, stands_for_unix_ms=scheduled) if is_other else run
+
+    async def check(self, due: int) -> Sequence[Compare]:
+        """Return the conditions for filling one hole.
+
+        Raises:
+            Refused: it is covered.
+        """
+        scheduled = self._scheduled(due)
+        guards: Sequence[Compare] = ()
+        if any(run.firing.due_unix_ms != due for run in self._series.runs_of(scheduled)):
+            guards = (await read_status(self._site, self._series, scheduled)).guards
+        if why := await self._why_covered(due, scheduled):
+            raise Refused(f"{why}, so nothing was started. {_AGAIN_HINT}")
+        return guards
+
+    async def for_backfill(
+        self, records: Sequence[IntervalRecord], *, repeats: bool
+    ) -> tuple[list[IntervalRecord], list[str]]:
+        """Return the intervals that a backfill may run, and warnings.
+
+        `repeats` tells whether the backfill asks for successful runs too.
+
+        Raises:
+            Refused: an interval is covered, and skipping it could lose data.
+        """
+        kept: list[IntervalRecord] = []
+        warnings: list[str] = []
+        repeated: list[str] = []
+        conflicts: list[str] = []
+        taken = {record.due_unix_ms for record in records}
+        for record in records:
+            due = record.due_unix_ms
+            scheduled = self._scheduled(due) if record.is_hole else due
+            why = await self._why_covered(due, scheduled) if record.is_hole else ""
+            if scheduled != due and scheduled in taken:
+                why = why or f"{self._name(due)} is the same as {self._name(scheduled)}"
+            elif why and repeats and scheduled != due and scheduled in self._last_runs:
+                repeated.append(why)  # it ran regularly, under an earlier rule
+                why = ""
+            if not why:
+                kept.append(record)
+                taken.add(scheduled)
+            elif self._may_skip(due, scheduled):
+                warnings.append(f"{why}, so the backfill skips it. {_AGAIN_HINT}")
+            else:
+                conflicts.append(why)
+        if conflicts:
+            name = self._series.schedule.name
+            raise Refused(
+                f"the backfill could send an occurrence twice: {_listed(conflicts)}. Nothing was "
+                f"started. Run each such interval with `coord schedule run {name} --due TIME "
+                "--again` (again=True), or skip it with `coord schedule mark-done`. Then start "
+                "the backfill again"
+            )
+        if repeated:
+            warnings.append(Repetition(f"this repeats earlier runs: {_listed(repeated)}"))
+        return kept, warnings
+
+    def _scheduled(self, due: int) -> int:
+        if run := self._last_runs.get(due):
+            return self._series.ledger.of_run(run.firing.occurrence_unix_ms).due_unix_ms
+        return scheduled_time(self._series, due) if due > self._complete_since else due
+
+    async def _why_covered(self, due: int, scheduled: int) -> str:
+        """Return why filling a hole would repeat its occurrence, or ""."""
+        series = self._series
+        if scheduled != due and (
+            series.moved_to(due)
+            or (await read_status(self._site, series, scheduled)).state in ("upcoming", "waiting")
+        ):
+            return f"{self._name(due)} was moved to {iso(scheduled, series.schedule.rule.zone)}"
+        # If its own run came after a success, somebody has already asked for the repetition.
+        own = self._last_runs.get(due)
+        others = [run for run in series.runs_of(scheduled) if not own or run.number > own.number]
+        for run in await read_runs(self._site, series.schedule, others):
+            if run.state not in FAILED:
+                how = "manually" if scheduled == due else f"for {iso(run.due_unix_ms, run.zone)}"
+                return f"{self._name(due)} was run {how} as {run.id}"
+        return ""
+
+    def _may_skip(self, due: int, scheduled: int) -> bool:
+        """Tell whether somebody has replaced this very run, so that its interval is not needed."""
+        if self._series.is_load:
+            return False
+        for edit in reversed(self._series.edits):
+            if any(old.was_unix_ms == due != old.due_unix_ms for old in edit.occurrences):
+                return edit.what == "move"
+        return any(run.firing.is_for_now for run in self._series.runs_of(scheduled))
+
+    def _name(self, due: int) -> str:
+        return f"the occurrence of {iso(due, self._series.schedule.rule.zone)}"
+
+
+def _listed(reasons: Sequence[str]) -> str:
+    more = f"; and {len(reasons) - _NAMED_MAX} more" if len(reasons) > _NAMED_MAX else ""
+    return "; ".join(reasons[:_NAMED_MAX]) + more
