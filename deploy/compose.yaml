@@ -1,4 +1,4 @@
-# One server with TLS and log-ins: a member, workers, the console and a continuous backup.
+# One server with TLS and login: a member, workers, the console and a continuous backup.
 #
 #     APP=shop APP_DIR=/srv/app docker compose -f deploy/compose.yaml up -d
 #
@@ -7,12 +7,12 @@ name: coord
 
 x-service: &service
   image: coord
-  # The service set-up builds it. No registry has it, or else another project under this name.
+  # The `set-up` service builds this image. Never pull it: in a registry, this name is not coord's.
   pull_policy: never
   restart: unless-stopped
   # Otherwise coord is process 1, for which Linux drops a TERM that arrives while it starts.
   init: true
-  # The check of the image asks the port of a member.
+  # The image's health check only works for members.
   healthcheck: {disable: true}
   depends_on:
     member: {condition: service_healthy}
@@ -67,7 +67,7 @@ services:
     # If your jobs need other packages, build an image FROM coord that has them, or pull it yourself.
     image: ${APP_IMAGE:-coord}
     entrypoint: [coord, worker, start, --app, "${APP:?name the module of your App}", --queues, "*", --grace, "60", --preload]
-    # TERM goes to the worker alone. After --grace, it waits this long for jobs that cannot run again.
+    # SIGTERM goes only to the worker. After --grace, it waits this long for jobs that cannot be restarted.
     stop_grace_period: 3600s
     working_dir: /srv/app
     environment:
@@ -97,7 +97,7 @@ services:
       COORD_ENDPOINTS: /secrets/backup/backup.conn
     volumes: [backup-secrets:/secrets/backup:ro, backup:/backup]
 
-  # The doctor reports a check that fails or does not come.
+  # `coord doctor` reports a verification that failed or is overdue.
   daily-check:
     <<: *service
     entrypoint: [sh, -c]
@@ -106,7 +106,7 @@ services:
       COORD_ENDPOINTS: /secrets/backup/backup.conn
     volumes: [backup-secrets:/secrets/backup:ro, backup:/backup]
 
-  # As root, who alone may read the key of the authority. Services notice the new files by themselves.
+  # Runs as root, because only root can read the CA key. Services reload the new files automatically.
   renewal:
     <<: *service
     user: root

@@ -13,7 +13,7 @@ with coord.connect() as client:
     print("at start", config)
 
     with client.watch(PREFIX, prefix=True, start_revision=start.revision + 1) as changes:
-        client.put(PREFIX + "rate", "250")  # somebody at a console
+        client.put(PREFIX + "rate", "250")  # simulates an operator's edit
         client.put(PREFIX + "host", "10.0.0.7")
         client.delete(PREFIX + "host")
         seen = 0

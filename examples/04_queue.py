@@ -17,7 +17,7 @@ async def main() -> None:
         careless = Consumer(queue, careless_session, "careless")
         (lost,) = await careless.take()
         print("careless holds", lost.body.decode())
-        await careless_session.close()  # it "dies": the item is back in its place in line
+        await careless_session.close()  # simulates a crash: the item returns to the queue
 
         async with client.session(ttl=5) as session:
             careful = Consumer(queue, session, "careful")

@@ -22,7 +22,7 @@ async def main() -> None:
                         print(instance.address, dict(instance.metadata))
                     balancer = Balancer(instances, Policy.WEIGHTED)
                     print("picked", *(balancer.pick().address for _ in range(3)))
-                # The big one has stopped: off the list at once, and its lease revoked.
+                # The big instance has stopped, which removes it from the list immediately.
                 await instances.until(lambda: len(instances.living) == 1)
                 print("picked", *(balancer.pick().address for _ in range(3)))
             await instances.until(lambda: not instances.living)

@@ -20,7 +20,7 @@ async def main() -> None:
         async with config:
             print("at start", rate.value, hosts.value)
 
-            await client.put(PREFIX + "rate", "250")  # somebody at a console
+            await client.put(PREFIX + "rate", "250")  # simulates an operator's edit
             await client.put(PREFIX + "hosts", '["10.0.0.7"]')
             await config.until(lambda: hosts.value == ["10.0.0.7"])
             print("followed", rate.value, hosts.value)

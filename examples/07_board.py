@@ -29,7 +29,7 @@ async def main() -> None:
                 break
         await awake.aclose()
 
-        # The other one was asleep all the while; its bookmark is where it goes on.
+        # The other client was offline. It catches up from its bookmark.
         napping = board.follow(start)
         missed: list[Notice] = []
         while len(missed) < 3:

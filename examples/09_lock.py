@@ -21,13 +21,13 @@ async def main() -> None:
 
             next_one = asyncio.create_task(lock.acquire(ann))
             last_one = asyncio.create_task(lock.acquire(bob))
-            await doomed.close()  # its process "dies"
+            await doomed.close()  # simulates a crash of the holder
             ann_holds = await next_one
             print("ann came first; her token is greater:", ann_holds.token > lost.token)
             print("the dead one may write:", (await client.txn([lost.guard()], write)).succeeded)
             print("ann may write:", (await client.txn([ann_holds.guard()], write)).succeeded)
 
-            once_more = await lock.acquire(ann)  # the same session may enter again
+            once_more = await lock.acquire(ann)  # the lock is reentrant within a session
             await once_more.release()
             print("ann let go once, bob holds it:", last_one.done())
             await ann_holds.release()

@@ -14,7 +14,7 @@ async def main() -> None:
         queue = Queue(client, PREFIX + "queue/")
         for body in ("parse", "link"):
             await queue.put(body)
-        check = await queue.put("check the input")  # it came last, and is to run first
+        check = await queue.put("check the input")  # added last, but must run first
 
         condition = AllOf(
             (
@@ -31,7 +31,7 @@ async def main() -> None:
             print(f"  waits for {part.condition.replace(check, 'ID')}: {part.value}")
 
         taking = asyncio.create_task(consumer.take())
-        await queue.put("publish")  # the fourth
+        await queue.put("publish")  # the fourth item
         print("without the signal, open:", await gate.passed())
         await client.put(PREFIX + "go", "said ann")
         (item,) = await taking

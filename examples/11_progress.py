@@ -26,7 +26,7 @@ async def main() -> None:
             Reporter(client, first, PREFIX, by="w1") as of_first,
             Reporter(client, second, PREFIX, by="w2") as of_second,
         ):
-            for done in range(1, 101):  # as often as one likes: the newest always arrives
+            for done in range(1, 101):  # frequent reports are cheap; the newest always arrives
                 of_first.report("parse", done, 200, f"file {done}")
             of_second.report("upload", 5, 50)
             await until(board, lambda: rolled_up(board.tasks.values()).done == 105)
@@ -34,7 +34,7 @@ async def main() -> None:
             whole = rolled_up(board.tasks.values())
             print(f"all together: {whole.done} of {whole.total}, {whole.message}")
 
-            await second.close()  # w2 "dies", and what it reported goes with it
+            await second.close()  # simulates a crash of w2, which removes its reports
             await until(board, lambda: "upload" not in board.tasks)
             of_first.report("parse", 200, 200)
             await until(board, lambda: board.tasks["parse"].done == 200)

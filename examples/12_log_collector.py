@@ -23,14 +23,14 @@ async def main() -> None:
         await client.delete(PREFIX, prefix=True)
 
         async def collect(share: Share) -> None:
-            # What a collector writes carries its guard: one that lost the machine is refused.
+            # The guard rejects this write if the machine has moved to another collector.
             await client.txn([share.guard()], [ops.put(f"examples/lines/{share.item}", "...")])
-            await asyncio.Event().wait()  # here it would read lines, until the machine moves
+            await asyncio.Event().wait()  # a real collector reads logs here until it is cancelled
 
         first, second = (Partitioner(client, PREFIX, name, ttl=5) for name in ("c1", "c2"))
         async with Live(client, PREFIX + "claims/") as claims:
             for number in range(1, 5):
-                await first.add(f"10.0.0.{number}")  # anybody may, at any time
+                await first.add(f"10.0.0.{number}")  # any client can add items at any time
             running = asyncio.create_task(first.run(collect))
             await claims.until(lambda: holders(claims) == {"c1": 4})
             print("alone, c1 holds all 4")

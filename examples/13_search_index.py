@@ -18,7 +18,7 @@ async def main() -> None:
             print("s1 builds" if name == "s1" else "the next in line builds")
             if name == "s1":
                 half_way.set()
-                await asyncio.Event().wait()  # it never gets to the end
+                await asyncio.Event().wait()  # this build never finishes
             return "all that can be found"
 
         async def search(name: str) -> Built:

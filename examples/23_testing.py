@@ -30,7 +30,7 @@ def ask(ctx: Context) -> str:
 
 
 def main() -> None:
-    logging.getLogger("workers").setLevel(logging.ERROR)  # what fails here fails on purpose
+    logging.getLogger("workers").setLevel(logging.ERROR)  # hide the intentional failures
     with Kit(app, start="2026-03-01T08:00:00") as kit:
         print("one:", send.enqueue("ann").result())
         print("spawned:", invite.enqueue(["bob", "eve"]).result(), sent)

@@ -24,7 +24,7 @@ def index(pages: list[Page]) -> list[int | Exception]:
 
 
 def main() -> None:
-    logging.getLogger("workers").setLevel(logging.CRITICAL)  # what fails here fails on purpose
+    logging.getLogger("workers").setLevel(logging.CRITICAL)  # hide the intentional failures
     with Kit(app) as kit:
         handles = [index.enqueue(f"/page/{n}", "word " * n) for n in range(230)]
         kit.run()

@@ -41,7 +41,7 @@ def add_up(file: str) -> int:
 
 @app.job
 def publish(ctx: Context, sums: list[int]) -> None:
-    # Named after the run's day, so that a repetition replaces its own report and no other.
+    # Named after the run's day, so that a repeated run replaces only its own report.
     Path(f"{ctx.run.day}.report").write_text(f"{sum(sums)} sold")
 
 
@@ -61,7 +61,7 @@ app.periodic(
 
 
 def main() -> None:
-    logging.disable(logging.ERROR)  # what fails here fails on purpose
+    logging.disable(logging.ERROR)  # hide the intentional failures
     with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder), pager() as url:
         app.webhook(url, "deadline.missed")
         with Kit(app, start="2026-04-02T00:00:00+02:00") as kit:

@@ -61,7 +61,7 @@ def add_up(ctx: Context, sales: list[int]) -> None:
 
 @app.job
 def load_orders(ctx: Context) -> None:
-    write(f"orders-{ctx.run.due.timestamp():.0f}", ctx.run.due.hour)  # stands for a query
+    write(f"orders-{ctx.run.due.timestamp():.0f}", ctx.run.due.hour)  # simulates a query
 
 
 @app.job
@@ -89,7 +89,7 @@ def render(ctx: Context, shop: str) -> str:
 
 @app.job
 def send(invoice: str) -> None:
-    with Path("invoices").open("a") as sent:  # stands for a mail, which must go out once
+    with Path("invoices").open("a") as sent:  # simulates an email, which must be sent once
         sent.write(f"{invoice}\n")
 
 
@@ -126,7 +126,7 @@ for name, line, work in schedules():
 
 
 def main() -> None:
-    logging.disable(logging.ERROR)  # what fails here fails on purpose
+    logging.disable(logging.ERROR)  # hide the intentional failures
     start = datetime(2026, 3, 30, 6, tzinfo=UTC) - timedelta(minutes=15)
     with (
         tempfile.TemporaryDirectory() as folder,

@@ -11,7 +11,7 @@ from typing import Any
 import zmq
 from msgspec import msgpack
 
-HEAD = b"CO\x01\x02"  # before every message between a client and a node
+HEAD = b"CO\x01\x02"  # the header of every message between a client and a node
 WRITER = 2 + secrets.randbits(62)
 READY, HELD, DONE = (
     f"coord/queue/plain/{place}/".encode() for place in ("ready", "held/me", "done")
@@ -45,7 +45,7 @@ def write(*op: Any) -> Any:
     return receive(2)[4][0]
 
 
-write(11)  # opens the writer, as number 0
+write(11)  # write number 0 registers this writer
 send(4, 1, b"plain/", b"plain0")  # a watch of every key that begins with plain/
 receive(6)
 print("put at revision > 1:", write(1, b"plain/greeting", b"hello")[1] > 1)
@@ -56,11 +56,11 @@ job = {"name": "greet", "args": {"who": "world"}}
 write(1, READY + b"5", json.dumps(job).encode(), 0, False, False, False, True)
 
 lease = write(8, 10_000)[1]
-key, value, token, *_ = write(5, READY, HELD, lease)[2][0]  # ours until done, or the lease ends
+key, value, token, *_ = write(5, READY, HELD, lease)[2][0]  # claims a job under our lease
 item = key[len(HELD) :]
 print("took:", json.loads(value)["name"], json.loads(value)["args"])
 ending = {"state": "done", "name": "greet", "token": token, "attempt": 1, "result": "hello world"}
-kept = write(8, 60_000)[1]  # for as long as anybody may ask for the result
-still_ours = [key, 1, 0, token]  # compare: was made by our claim
+kept = write(8, 60_000)[1]  # a lease that keeps the result for a minute
+still_ours = [key, 1, 0, token]  # condition: our claim still holds the key
 steps = [[2, key], [1, DONE + item, json.dumps(ending, separators=(",", ":")).encode(), kept]]
 print("completed:", write(4, [still_ours], steps)[2])

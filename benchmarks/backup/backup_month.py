@@ -127,9 +127,9 @@ def follow(history: History, days: int) -> dict[str, float]:
     return {
         "index": history.index,
         "start s": saved_s[0] - began_s,
-        "start processor s": processor_s[0] - before_s,
+        "start CPU s": processor_s[0] - before_s,
         "upkeep s": saved_s[-1] - saved_s[0],
-        "upkeep processor s": processor_s[-1] - processor_s[0],
+        "upkeep CPU s": processor_s[-1] - processor_s[0],
         "longest pause s": max(after - before for before, after in pairwise(saved_s)) - STEP_S,
     }
 
@@ -146,7 +146,7 @@ def measure(what: str, history: History, days: int) -> dict[str, float]:
         assert replay.restore(archive, listing).store.revision == listing.spans[-1].last_revision
     return {
         "s": time.monotonic() - began_s,
-        "processor s": time.process_time() - before_s,
+        "CPU s": time.process_time() - before_s,
         "objects": len(listing.names),
     }
 

@@ -73,7 +73,7 @@ def main(rounds: int, trips: int, tasks: int, brokers: str) -> None:
                 trip.setdefault(side.name, []).extend(taken)
                 sent.setdefault(side.name, []).append(sending)
                 ended.setdefault(side.name, []).append(ending)
-    click.echo(f"{os.cpu_count()} processors, load {os.getloadavg()[0]:.1f}")
+    click.echo(f"{os.cpu_count()} CPUs, load {os.getloadavg()[0]:.1f}")
     click.echo(f"{'broker':14}{'trip p50, ms':>14}{'p99, ms':>10}{'sent /s':>10}{'ended /s':>10}")
     for name, taken in trip.items():
         p50, p99 = statistics.median(taken) * 1000, statistics.quantiles(taken, n=100)[98] * 1000

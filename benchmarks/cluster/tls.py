@@ -4,7 +4,7 @@
 
 Two ports of nodes that send everything back, each in a process of its own, and one client. Counted
 are messages there and back, by how many are under way at once, and connections made one after
-another; besides, the processor time that each took at both ends together.
+another; besides, the CPU time that each took at both ends together.
 """
 
 import multiprocessing

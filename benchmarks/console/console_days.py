@@ -2,7 +2,7 @@
 
 python -m benchmarks.console.console_days [--schedules 20000] [--days 4] [--against PYTHON]
 
-Each figure is for one request to a console: the time until its answer, and the processor time that
+Each figure is for one request to a console: the time until its answer, and the CPU time that
 console and member have used for it, which depends less on other work on the machine.
 
 With --against, only the first request is measured: new consoles of this and of another environment
@@ -39,7 +39,7 @@ from coord.workers.schedules.starting.stored_form import encode_state
 from coord.workers.timetable.intervals import Cause, Interval
 from coord.workers.timetable.times import dues
 
-TICK_S = 0.01  # of processor times
+TICK_S = 0.01  # of CPU times
 ZONES = ("Europe/Berlin", "Asia/Shanghai", "Asia/Kolkata", "America/New_York")
 REQUESTS = {
     "yesterday": "due-times?day=yesterday",
@@ -100,7 +100,7 @@ def measure(
 def show(what: str, *samples: tuple[float, float]) -> None:
     """Print the medians."""
     wall_s, cpu_s = map(statistics.median, zip(*samples, strict=True))
-    click.echo(f"{what}: {wall_s:.2f} s; processor {cpu_s:.2f} s")
+    click.echo(f"{what}: {wall_s:.2f} s; CPU {cpu_s:.2f} s")
 
 
 def first_request_s(endpoints: str, member: int, python: str, path: str) -> float:
@@ -120,7 +120,7 @@ def compare(endpoints: str, member: int, other: str, rounds: int) -> None:
         own_s, other_s = map(statistics.median, zip(*pairs, strict=True))
         ratios = sorted(own / max(theirs, TICK_S) for own, theirs in pairs)
         click.echo(
-            f"{day}, at first: processor {own_s:.2f} s beside {other_s:.2f} s; "
+            f"{day}, at first: CPU {own_s:.2f} s beside {other_s:.2f} s; "
             f"ratio {statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
         )
 

@@ -197,7 +197,7 @@ def _console(endpoints: str, port: int) -> Iterator[Callable[[str], bytes]]:
 
 
 def _processor_s() -> float:
-    """Return the processor time of this process and all below it, also of those that have ended."""
+    """Return the CPU time of this process and all below it, also of those that have ended."""
     own = psutil.Process()
     return float(sum(sum(each.cpu_times()[:4]) for each in (own, *own.children(recursive=True))))
 
@@ -210,7 +210,7 @@ def measure(endpoints: str, port: int) -> dict[str, dict[str, float]]:
     def timed(name: str) -> Iterator[None]:
         used_s, began_s = _processor_s(), time.perf_counter()
         yield
-        taken = {"s": time.perf_counter() - began_s, "s of processor": _processor_s() - used_s}
+        taken = {"s": time.perf_counter() - began_s, "s of CPU": _processor_s() - used_s}
         before = figures.get(name, taken)
         figures[name] = {unit: min(each, before[unit]) for unit, each in taken.items()}
 

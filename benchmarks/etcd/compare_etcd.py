@@ -112,7 +112,7 @@ class Bench:
         self.etcd.stop()
 
     def idle_cores(self) -> dict[str, float]:
-        """Return the processor time each cluster uses while nobody asks anything, in cores."""
+        """Return the CPU time each cluster uses while nobody asks anything, in cores."""
         pids = {
             "coord": [int(node["pid"]) for node in self.coord.nodes],
             "etcd": children(os.getpid(), "etcd"),

@@ -16,7 +16,7 @@ from benchmarks.etcd.compare_gateway import Pair
 
 
 def _used_s() -> dict[str, float]:
-    """Return the processor time of the servers so far, by their kind."""
+    """Return the CPU time of the servers so far, by their kind."""
     used = {"etcd": 0.0, "gateways": 0.0, "members": 0.0}
     for process in psutil.Process().children(recursive=True):
         is_gateway = "gateway" in process.cmdline()
@@ -30,7 +30,7 @@ def _used_s() -> dict[str, float]:
 @click.option("--reads", type=click.IntRange(1), default=5_000, help="Reads in a run.")
 @click.option("--base-port", type=int, default=26600)
 def main(rounds: int, reads: int, base_port: int) -> None:
-    """Compare the processor time of a read in etcd and behind coord's gateways."""
+    """Compare the CPU time of a read in etcd and behind coord's gateways."""
     if lacks := missing():
         click.echo(f"skipped: this machine has no {lacks}", err=True)
         return

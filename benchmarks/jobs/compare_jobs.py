@@ -147,7 +147,7 @@ def end_to_end(system: JobSystem, job: str, count: int) -> tuple[float, float]:
 
 
 def in_bulk(system: JobSystem, job: str, count: int) -> tuple[float, float, float]:
-    """Return the rates of `end_to_end`, and the processor time for each job in microseconds."""
+    """Return the rates of `end_to_end`, and the CPU time for each job in microseconds."""
     pids = system.pids()
     before_s = _cpu_by_process(pids)
     began_s = time.perf_counter()

@@ -62,7 +62,7 @@ def samples_of(folder: Path) -> list[KeyValue]:
 
 
 def steps(name: str, step: Callable[[], object]) -> None:
-    """Repeat a step while it returns something true, and tell the processor time."""
+    """Repeat a step while it returns something true, and tell the CPU time."""
     times_ms, more = [], True
     while more:
         began_s = time.process_time()
@@ -72,8 +72,8 @@ def steps(name: str, step: Callable[[], object]) -> None:
 
 
 def store_alone(store: Store) -> None:
-    """Measure the work that a member does between requests, by processor time."""
-    click.echo("processor time of the store alone")
+    """Measure the work that a member does between requests, by CPU time."""
+    click.echo("CPU time of the store alone")
     chunks, feed = store.snapshot(MIB, is_packed=True), Feed(store)
     steps("a snapshot", lambda: next(chunks, None))
     more = PackingSettings(unpacked_keys=150_000)
@@ -165,7 +165,7 @@ def restart(fleet: NodeFleet, client: coord.Client, number: int) -> None:
     wait_for(is_back, PATIENCE_S, lambda: fleet.log(name)[-1000:])
     took_s, used_s = time.monotonic() - began_s, cpu_seconds([pid_of(fleet, name)])
     click.echo(
-        f"  back after kill -9 in {took_s:.1f} s, with {used_s:.1f} s of processor time"
+        f"  back after kill -9 in {took_s:.1f} s, with {used_s:.1f} s of CPU time"
         f" and {resident_bytes(pid_of(fleet, name)) / MIB:,.0f} MiB"
     )
 
@@ -291,7 +291,7 @@ def _measure(fleet: NodeFleet, folder: Path, jobs: int, seconds: int) -> None:
             restart(fleet, client, number)
             pause(seconds / 8)
         asyncio.run(queries(endpoints, jobs))
-    click.echo(f"  load average {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
+    click.echo(f"  load average {os.getloadavg()[0]:.1f} on {os.cpu_count()} CPUs")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The processor time of a no-op job in client, member, worker and children (Linux).
+"""The CPU time of a no-op job in client, member, worker and children (Linux).
 
     python benchmarks/jobs/job_cpu.py [--realistic] [--async] [--alone] [OTHER_PYTHON ...]
 
@@ -34,14 +34,14 @@ used_s: defaultdict[str, float] = defaultdict(float)
 
 @contextmanager
 def counted_as(part: str) -> Iterator[None]:
-    """Count the processor time of a block, less that of the blocks within."""
+    """Count the CPU time of a block, less that of the blocks within."""
     began_s = time.process_time() - sum(used_s.values())
     yield
     used_s[part] += time.process_time() - sum(used_s.values()) - began_s
 
 
 def exact_cpu_s(pids: Iterable[int]) -> float:
-    """Return the processor time of the living threads of other processes."""
+    """Return the CPU time of the living threads of other processes."""
     files = (each for pid in pids for each in Path(f"/proc/{pid}/task").glob("*/schedstat"))
     return sum(int(each.read_text().split()[0]) for each in files) / 1e9
 

@@ -194,7 +194,7 @@ def cost(port: int, jobs: int, seconds: float) -> None:
                 taken_s, cpu_s = time.monotonic() - began_s, cpu_seconds(pids) - cpu_s
         click.echo(
             f"{Limit(at_once)!s:>14}: {done / taken_s:7,.0f} jobs/s, "
-            f"{1e6 * cpu_s / done:4.0f} us of processor time each in node and worker"
+            f"{1e6 * cpu_s / done:4.0f} us of CPU time each in node and worker"
         )
 
 
@@ -266,7 +266,7 @@ def report_ratios(
     rate = statistics.median(b[0] / a[0] for a, b in turns)
     producer, member, worker = (f"{1e6 * each:,.0f}" for each in parts_s)
     click.echo(
-        f"{'in bulk' if in_bulk else 'single'}, {name}: {times:.2f} times the processor time "
+        f"{'in bulk' if in_bulk else 'single'}, {name}: {times:.2f} times the CPU time "
         f"(us: producer {producer}, member {member}, worker {worker})"
         + (f"; {1 / clock_s:,.0f} jobs/s, {rate:.2f} of the free rate" if in_bulk else "")
     )
@@ -285,7 +285,7 @@ def unique(port: int) -> None:
                 app.jobs.enqueue_many(some)
                 marks_s.append(time.process_time() + cpu_seconds(pids))
         free, taken = (1e6 * (marks_s[n + 1] - marks_s[n]) / count for n in (0, 1))
-        click.echo(f"{count:>7,} jobs: {free:.0f} us of processor time each, again {taken:.0f} us")
+        click.echo(f"{count:>7,} jobs: {free:.0f} us of CPU time each, again {taken:.0f} us")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The member's processor time for an empty job, from the first burst into a long run (Linux).
+"""The member's CPU time for an empty job, from the first burst into a long run (Linux).
 
     python -m benchmarks.jobs.long_run [--jobs 400000]
 

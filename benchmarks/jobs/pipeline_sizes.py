@@ -1,7 +1,7 @@
 """What large pipelines cost: many stages, many results, and many stages that wait.
 
 Store, steward and worker are the real ones, in one process and in virtual time. So the figures are
-processor time, without Raft, disk and sockets. Each load checks what it has computed.
+CPU time, without Raft, disk and sockets. Each load checks what it has computed.
 """
 
 import time
@@ -118,7 +118,7 @@ LOADS: dict[str, tuple[Callable[[Kit, int], float], tuple[int, ...]]] = {
 @click.argument("loads", nargs=-1, type=click.Choice(list(LOADS)))
 @click.option("--share", type=float, default=1.0, help="Size of the loads; 1.0 is full.")
 def main(loads: tuple[str, ...], share: float) -> None:
-    """Print the processor time of large pipelines, each at two sizes."""
+    """Print the CPU time of large pipelines, each at two sizes."""
     for name in loads or LOADS:
         load, sizes = LOADS[name]
         for size in (max(2, round(each * share)) if each else 0 for each in sizes):

@@ -1,8 +1,8 @@
 """What waiting costs: many delayed jobs and schedules, and how late they are in the end.
 
-Three nodes, two workers. First 100,000 jobs wait for times hours away: memory, and processor time
+Three nodes, two workers. First 100,000 jobs wait for times hours away: memory, and CPU time
 while nothing happens. Then as many fall due within seconds: how late are they started. Then 10,000
-schedules that fire once a minute each: memory, processor time, how late is a firing. Last a
+schedules that fire once a minute each: memory, CPU time, how late is a firing. Last a
 schedule is edited while 50 clients follow: how long until each of them knows.
 """
 

@@ -88,7 +88,7 @@ def writers(port: int, rows: int) -> dict[str, Callable[[], object]]:
 
 
 def measure(port: int, rows: int) -> dict[str, tuple[float, float]]:
-    """Return the median time and the mean processor time of a commit in ms, by library."""
+    """Return the median time and the mean CPU time of a commit in ms, by library."""
     found = {}
     for library, write in writers(port, rows).items():
         commit: Any = write()
@@ -131,7 +131,7 @@ def main(beside: str | None, rounds: int, rows: int, port: int | None) -> None:
                 found[library, name].append(ms)
     for (library, name), each in sorted(found.items()):
         wall, used = zip(*each, strict=True)
-        click.echo(f"{library}, {name}: {_spread(wall)} ms, processor {_spread(used)} ms")
+        click.echo(f"{library}, {name}: {_spread(wall)} ms, CPU {_spread(used)} ms")
 
 
 def _spread(values: tuple[float, ...]) -> str:

@@ -52,14 +52,14 @@ class Checkout:
         self._stop()
 
     def run(self, load: str) -> dict[str, float]:
-        """Return the figures of one run, and the processor time of all processes."""
+        """Return the figures of one run, and the CPU time of all processes."""
         self._continue()
         pause(AWAKE_S)
         before_s = self._used_s()
         print(load, file=self._process.stdin, flush=True)
         figures: dict[str, float] = self._read()
         self._stop()
-        return figures | {f"{load}, processor s": self._used_s() - before_s}
+        return figures | {f"{load}, CPU s": self._used_s() - before_s}
 
     def close(self) -> None:
         """End all processes."""

@@ -38,7 +38,7 @@ SYSTEMS = {
 }
 JOB_FIGURES = {
     "noop_per_s": "empty jobs completed per second",
-    "noop_cpu_us": "processor time per job in µs",
+    "noop_cpu_us": "CPU time per job in µs",
     "bulk_per_s": "jobs enqueued per second, in bulk",
     "enqueue_per_s": "jobs enqueued per second, one at a time",
     "trip_p50_ms": "one job from enqueue to result, median in ms",

@@ -8,7 +8,7 @@ _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 
 
 def cpu_seconds(pids: Iterable[int]) -> float:
-    """Return the processor time these processes have used so far, all threads together."""
+    """Return the CPU time these processes have used so far, all threads together."""
     total_ticks = 0
     for pid in pids:
         fields = _stat(pid)

@@ -1,7 +1,7 @@
 """What a Django worker with eight children takes, as the guide starts it, beside Celery's (Linux).
 
 The project has Django's admin, the REST framework, boto3 and requests, and coord's worker also runs
-the relay of the outbox. The start is the processor time of all processes until the first task has
+the relay of the outbox. The start is the CPU time of all processes until the first task has
 run and they are at rest. Memory is their proportional share of anonymous pages after 300 tasks.
 The exit code is 1 if coord misses a floor.
 """
@@ -23,8 +23,8 @@ from benchmarks.workers.small_site import IDLE_MS, Site, _used
 
 TASKS = 300
 STEP_S = 0.5
-AT_REST_MS = 15  # of processor time in one step
-MEMORY, START = "memory, MiB", "start: processor time, s"
+AT_REST_MS = 15  # of CPU time in one step
+MEMORY, START = "memory, MiB", "start: CPU time, s"
 MOST_BESIDE_CELERY = {MEMORY: 0.55, START: 1.3}
 COMMANDS = {
     "coord": "manage coord_worker -- --preload -c 8",

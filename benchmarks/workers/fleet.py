@@ -28,7 +28,7 @@ from coord.testing.local_cluster import free_base_port
 
 PEERS = ("celery", "dramatiq")
 BESIDE_CELERY = {"queues-1": (1.25, 1.0), "queues-10": (0.95, 0.8), "queues-50": (1.25, 1.0)}
-"""The most that the processor time and the p95 of the wait may be."""
+"""The most that the CPU time and the p95 of the wait may be."""
 BESIDE_SMALLEST = ("queues-1000", "pattern-1000", "workers-40", "tenants")
 WAKE = "wake-100"
 BACKLOG = "backlog"

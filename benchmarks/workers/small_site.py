@@ -31,9 +31,9 @@ PARTS = ("import", "start", "idle")
 JOBS = 200
 SETTLE_S = 12.0  # after the jobs, for what a worker writes about them
 PATIENCE_S = 60.0
-IMPORT_MS, MODULES = "import: processor time, ms", "import: modules"
-START_MS, START_CPU_MS = "first job: after ms", "first job: processor time, ms"
-IDLE_MS, WAKES, WRITTEN = "idle: processor time, ms/s", "idle: wake-ups/s", "idle: written, KB/s"
+IMPORT_MS, MODULES = "import: CPU time, ms", "import: modules"
+START_MS, START_CPU_MS = "first job: after ms", "first job: CPU time, ms"
+IDLE_MS, WAKES, WRITTEN = "idle: CPU time, ms/s", "idle: wake-ups/s", "idle: written, KB/s"
 MOST_BESIDE_CELERY = {IMPORT_MS: 1.15, START_CPU_MS: 1.15, IDLE_MS: 2.0}
 WRITTEN_KB_S_MAX = 4.0
 

@@ -7,35 +7,35 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is not responding"
 
       - alert: CoordDown
         expr: max by (cluster) (up{job="coord"}) == 0 or absent(up{job="coord"})
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "No member answers: nothing can be read or written"
+          summary: "No member is responding: the cluster cannot serve reads or writes"
 
       - alert: CoordNoLeader
         expr: max by (cluster) (coord_has_leader) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No member knows a leader: nothing can be written"
+          summary: "The cluster has no leader, and cannot accept writes"
 
       - alert: CoordMemberCutOff
         expr: coord_has_leader == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} knows no leader"
+          summary: "{{ $labels.instance }} has no leader"
 
       - alert: CoordLeaderChangesOften
         expr: increase(coord_leader_changes_total[15m]) >= 4
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} leader changes in 15 minutes: look at the disks and the network"
+          summary: "{{ $value }} leader changes in 15 minutes: check the disks and the network"
 
       - alert: CoordMemoryNearlyFull
         expr: >-
@@ -50,7 +50,7 @@ groups:
         expr: max by (cluster) (max_over_time(coord_memory_alarm[5m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "The memory is full: new keys and jobs are refused"
+          summary: "The cluster is out of memory: new keys and jobs are rejected"
 
       - alert: CoordCertificateExpires
         expr: coord_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -79,27 +79,27 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The last check of a backup has failed; `coord backup verify PLACE --publish` names the step that helps"
+          summary: "The last verification of a backup failed; run `coord backup verify PLACE --publish` to see how to fix it"
 
       - alert: CoordBackupNotVerified
         expr: time() - max by (cluster) (coord_backup_check_timestamp_seconds) > 32 * 3600
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A continuous backup was not checked for more than a day; run `coord backup verify PLACE --publish`"
+          summary: "A continuous backup has not been verified for more than a day; run `coord backup verify PLACE --publish`"
 
       - alert: CoordDiskSpaceShort
         expr: coord_space_alarms > 0
         labels: {severity: critical}
         annotations:
-          summary: "A member is short of disk space: new data are refused"
+          summary: "A member is short of disk space: writes that add data are rejected"
 
       - alert: CoordDiskFillsUp
         expr: predict_linear(coord_disk_free_bytes[4h], 4 * 3600) < 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full in four hours"
+          summary: "The disk of {{ $labels.instance }} will be full within four hours at the current rate"
 
       - alert: CoordDiskSlow
         expr: coord_log_sync_slow == 1
@@ -113,7 +113,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} steps back ({{ $labels.kind }}): run coord doctor"
+          summary: "{{ $labels.instance }} is degraded ({{ $labels.kind }}): run coord doctor"
 
       - alert: CoordDiskUneven
         expr: >-
@@ -121,14 +121,14 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "One in a hundred writes takes the disk of {{ $labels.instance }} {{ $value }} s"
+          summary: "The 99th percentile of disk sync time on {{ $labels.instance }} is {{ $value }} s"
 
       - alert: CoordLinkBroken
         expr: coord_peer_silent_seconds > 5 or coord_peer_connected == 0
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} and {{ $labels.peer }} do not reach each other"
+          summary: "{{ $labels.instance }} and {{ $labels.peer }} cannot reach each other"
 
       - alert: CoordPacketsLost
         expr: >-
@@ -137,7 +137,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Packets from {{ $labels.instance }} to {{ $labels.peer }} are lost"
+          summary: "Packets from {{ $labels.instance }} to {{ $labels.peer }} are being lost"
 
       - alert: CoordMemberBehind
         expr: coord_peer_behind_entries > 10000
@@ -151,14 +151,14 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} writes a second fail at {{ $labels.instance }}"
+          summary: "{{ $value }} writes per second are failing on {{ $labels.instance }}"
 
       - alert: CoordLoopStalls
         expr: coord_longest_turn_seconds > 0.5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The loop of {{ $labels.instance }} answered nobody for {{ $value }} s"
+          summary: "The event loop of {{ $labels.instance }} was blocked for {{ $value }} s"
 
   - name: coord-jobs
     rules:
@@ -169,17 +169,17 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "No worker is steward: delays, limits, schedules and gates stand still"
+          summary: "No worker is the steward: delayed jobs, limits, schedules and gates are stalled"
 
-      # The steward judges these as `coord doctor` does, so each ends when its problem is mended or acknowledged.
-      # The patience is the doctor's; `for` only bridges a scrape in which counts lag behind.
+      # The steward runs the same checks as `coord doctor`, so these alerts end when the problem is fixed or acknowledged.
+      # The checks have their own time thresholds; `for` only covers a scrape with outdated counts.
       - alert: CoordJobsWaitLong
         expr: >-
           max by (cluster, name) (coord_problems{kind=~"queue|celery",problem=~"waiting|unserved|deadlocked"})
         for: 1m
         labels: {severity: warning, queue: "{{ $labels.name }}"}
         annotations:
-          summary: "Jobs of {{ $labels.name }} stand still: run coord doctor"
+          summary: "Jobs in queue {{ $labels.name }} are stalled: run coord doctor"
           console: "/queues/{{ $labels.name }}"
 
       - alert: CoordJobsDie
@@ -196,7 +196,7 @@ groups:
         for: 5m
         labels: {severity: warning, queue: "{{ $labels.name }}"}
         annotations:
-          summary: "Durable jobs of {{ $labels.name }} wait for a fix or a decision"
+          summary: "Durable jobs in queue {{ $labels.name }} are waiting for a fix or a decision"
           console: "/errors?queue={{ $labels.name }}"
 
       - alert: CoordSchedulesLate
@@ -204,7 +204,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} schedules are behind their due times"
+          summary: "{{ $value }} schedules are late in starting their runs"
           console: "/schedules"
 
       - alert: CoordRunsLost
@@ -220,7 +220,7 @@ groups:
         for: 1m
         labels: {severity: warning, schedule: "{{ $labels.name }}"}
         annotations:
-          summary: "{{ $labels.name }} skips due times, as its previous run has not ended"
+          summary: "Schedule {{ $labels.name }} is skipping runs, because its previous run has not finished"
           console: "/schedules/{{ $labels.name }}"
 
       # A run can miss its deadline and catch up between two scrapes.
@@ -256,7 +256,7 @@ groups:
         for: 5m
         labels: {severity: critical, outbox: "{{ $labels.name }}"}
         annotations:
-          summary: "The relay of {{ $labels.name }} fails or does not run: its jobs are not enqueued"
+          summary: "The relay of {{ $labels.name }} is failing or not running: its jobs are not being enqueued"
 
       - alert: CoordOutboxStuck
         expr: >-
@@ -264,9 +264,9 @@ groups:
         for: 10m
         labels: {severity: warning, outbox: "{{ $labels.name }}"}
         annotations:
-          summary: "Rows of {{ $labels.name }} are not enqueued: run coord outbox status"
+          summary: "Rows in outbox {{ $labels.name }} are not being enqueued: run coord outbox status"
 
-      # Each job that ends makes room for a moment.
+      # Uses the maximum over five minutes, because each finished job briefly frees some of the quota.
       - alert: CoordQuotaFull
         expr: >-
           max by (cluster, name) (max_over_time(coord_problems{problem="full"}[5m]))

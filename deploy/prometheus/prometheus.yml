@@ -1,4 +1,4 @@
-# What Prometheus needs to know of a cluster of three members and two workers.
+# Prometheus configuration for a cluster of three members and two workers.
 rule_files:
   - coord-alerts.yml
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Start one of the first members of a new cluster. Run it on the machine of each.
+# Start an initial member of a new cluster. Run this on each initial member's machine.
 set -eu
 coord member start --config "/etc/coord/$NAME.toml" --peer "$PEER" --client "$CLIENT" \
     --initial-cluster "$CLUSTER"

@@ -1,4 +1,4 @@
 #!/bin/sh
-# Start a member that comes to a running cluster, and wait until it holds everything.
+# Add a member to a running cluster, and wait until it has caught up.
 set -eu
 coord member start --config "/etc/coord/$NAME.toml" --peer "$PEER" --client "$CLIENT"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Go on with a member elsewhere. Run it on the new machine, which has its data folder by now.
+# Move a member. Copy its data folder to the new machine, and then run this there.
 set -eu
 coord member move "$NAME" "$PEER"
 sh join-member.sh

@@ -1,4 +1,4 @@
 #!/bin/sh
-# Let a member go for good. Run it on its machine.
+# Remove a member permanently. Run this on its machine.
 set -eu
 coord member leave --config "/etc/coord/$NAME.toml"

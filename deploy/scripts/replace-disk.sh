@@ -1,4 +1,4 @@
 #!/bin/sh
-# Go on with an empty disk after the data of a member were lost. Run it on its machine.
+# Rebuild a member on an empty disk after its data was lost. Run this on its machine.
 set -eu
 coord member rejoin --config "/etc/coord/$NAME.toml" --delete

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Take the place of a dead machine. Run it on the new one, with the dead member's name.
+# Replace a dead machine. Run this on the new machine, with the dead member's name.
 set -eu
 coord member replace "$NAME" "$PEER"
 sh join-member.sh

@@ -1,4 +1,4 @@
 #!/bin/sh
-# Begin a new cluster with what one member has, when a majority is lost for good.
+# Create a new cluster from one member's data, after a majority is permanently lost.
 set -eu
 coord member restore --majority-lost --config "/etc/coord/$NAME.toml" --peer "$PEER" --client "$CLIENT"

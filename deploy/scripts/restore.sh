@@ -1,5 +1,5 @@
 #!/bin/sh
-# Begin a new cluster with a saved store. Run it on the machine of each of its first members.
+# Create a new cluster from a backup. Run this on each initial member's machine.
 set -eu
 coord member restore "$FILE" --config "/etc/coord/$NAME.toml" --peer "$PEER" --client "$CLIENT" \
     --initial-cluster "$CLUSTER"

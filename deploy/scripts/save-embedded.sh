@@ -1,5 +1,5 @@
 #!/bin/sh
-# Save this machine's own store and end it. Stop the programs that use it first.
+# Back up this machine's embedded store, and stop it. Stop the programs that use it first.
 set -eu
 unset COORD_ENDPOINTS
 coord snapshot save "$FILE"

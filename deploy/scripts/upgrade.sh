@@ -1,5 +1,5 @@
 #!/bin/sh
-# Update one member, or take it back. Run it on one machine after the other.
+# Upgrade or downgrade one member. Run this on one machine at a time.
 set -eu
 /opt/coord/bin/pip install --upgrade "$PACKAGE"
 coord member restart --config "/etc/coord/$NAME.toml"

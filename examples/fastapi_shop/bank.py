@@ -1,6 +1,6 @@
 """A fake payment provider. A call that repeats an idempotency key has no effect."""
 
-payments: dict[str, int] = {}  # the cents of each payment
+payments: dict[str, int] = {}  # the amount of each payment, in cents
 refunds: dict[str, str] = {}  # the payment of each refund
 
 

@@ -75,10 +75,10 @@ def refund(order: int, payment: str) -> None:
 
 
 @jobs.job(
-    unique=Unique(key="{order}", policy="keep"),  # by which a request finds it
+    unique=Unique(key="{order}", policy="keep"),  # lets a request find the job
     retry_for=timedelta(hours=6),  # survives an outage of the bank
     no_retry_for=[bank.Declined],  # but a declined card is tried once
-    undo_for=[],  # no error refunds the order; it waits for a fix
+    undo_for=[],  # errors do not trigger a refund; the order waits for a fix
 )
 def fulfil(flow: Flow, order: int, cents: int, card: str) -> None:
     try:
@@ -134,7 +134,7 @@ def order(form: Annotated[tuple[str, int, str], Depends(ordered)]) -> RedirectRe
     with trace.get_tracer("shop").start_as_current_span("order"), Session(engine) as session:
         made = Order(item=item)
         session.add(made)
-        session.flush()  # which gives it its id
+        session.flush()  # assigns the order's ID
         outbox.add(session, fulfil.call(made.id, cents, card))  # both are stored, or neither
         session.commit()
     return RedirectResponse("/", 303)

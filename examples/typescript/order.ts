@@ -30,7 +30,7 @@ async function result(id: string): Promise<unknown> {
   }
 }
 
-// The keys name the order, so running this again repeats nothing.
+// The keys contain the order's ID, so running this again creates no duplicates.
 const order = 17;
 const sum = { name: "total", args: { cents: [1200, 3000] }, options: { priority: 7 } };
 const cents = await result(await enqueue(sum, `total-${order}`));

@@ -190,7 +190,7 @@ def test_the_objects_fit_the_schemas_of_kubernetes(version):
         ({"workers": {"mail": {"queues": ["mail"]}}}, "app"),
         ({"users": USERS, **SCALED}, "needs monitoring.prometheusUrl"),
         ({"steward": {"enabled": False}, **SCALED}, "nothing would move delayed jobs"),
-        ({"tls": ON | {"serverSecret": "a"}}, "they share an authority"),
+        ({"tls": ON | {"serverSecret": "a"}}, "they share a certificate authority"),
         ({"users": ON}, "name your own users.secret"),
         ({"backup": {"schedule": "@daily"}}, "a place for the files"),
         ({"backup": {"continuous": ON}}, "needs a place"),
@@ -204,7 +204,7 @@ def test_the_objects_fit_the_schemas_of_kubernetes(version):
         ({"tls": SECRETS}, "set tls.enabled"),
         ({"backup": {"upload": FOREIGN}}, "makes no backups"),
         ({"console": {"ingress": {"className": "a"}}}, "console.ingress.host"),
-        ({"tls": {"certManager": True}}, "switches no TLS on"),
+        ({"tls": {"certManager": True}}, "does not enable TLS"),
         ({"workerDefaults": {"autoscaling": {"minReplicas": 11}}, **SCALED}, "above maxReplicas"),
     ],
 )

@@ -28,7 +28,7 @@ class Load:
     """Between the servers and all their clients."""
     members: int = 1
     affinity: str = "auto"
-    """With this default, a member may poll before it sleeps, which counts as processor time."""
+    """With this default, a member may poll before it sleeps, which counts as CPU time."""
     only_wakes: bool = False
     """Instead of a stream, each slot gets one job, all at once."""
     peers: tuple[str, ...] = ("celery", "dramatiq")
@@ -66,7 +66,7 @@ LOADS = {
     "members-3": Load(queues=10, members=3),
     "members-3-delay": Load(queues=10, members=3, round_trip_ms=20),
     "unpinned": Load(queues=10, affinity="none", peers=()),
-    # The round trip is so long that the processor time of 100 workers hardly counts.
+    # The round trip is so long that the CPU time of 100 workers hardly counts.
     "wake-100": Load(workers=100, slots=1, round_trip_ms=500, only_wakes=True, peers=()),
 }
 

@@ -1,9 +1,9 @@
 nameOverride: ""
 fullnameOverride: ""
-commonLabels: {}  # of all objects and pods
+commonLabels: {}  # added to all objects and pods
 clusterDomain: cluster.local  # for the names in certificates
-openshift: false  # leaves the ids of user and group to the cluster
-extraObjects: []  # objects or texts, rendered as templates
+openshift: false  # let OpenShift assign the user and group IDs
+extraObjects: []  # additional manifests, as objects or strings; rendered as templates
 
 # `members`, `steward`, `console` and each worker also take podLabels, podAnnotations, sidecars,
 # initContainers, volumes, volumeMounts, extraEnv, serviceAccountName and priorityClassName.
@@ -16,29 +16,30 @@ image:
 imagePullSecrets: []
 
 # The prefix of the keys of jobs, for the steward, the console and the roles. It must be the
-# `space` of the workers' application; see workerDefaults.checkSpace. Roles do not follow a change.
+# `space` of the workers' application; see workerDefaults.checkSpace. Changing it does not update existing roles.
 space: coord/
 
 members:
-  # To grow, raise it. To shrink, first run `coord member remove` for the last pod. 0 stops all.
+  # Raise this to add members. Before you lower it, run `coord member remove` for the last pod.
+  # 0 stops all members.
   replicas: 3
-  # The first so many create the cluster, and the others join. Never change it.
+  # The number of members that create the cluster. Further members join it. Never change this.
   initial: 3
-  # Allows fewer replicas than `initial` where the chart cannot see that the cluster exists.
+  # Allows fewer replicas than `initial` when the chart cannot see that the cluster exists.
   shrunk: false
-  # The pause between two members of an upgrade: half of the time for which DNS is cached, so that
-  # clients always know the address of one.
+  # The pause between member restarts during an upgrade. Use half of the DNS cache time, so that
+  # clients always know the current address of at least one member.
   minReadySeconds: 15
-  # How long a deleted pod serves on while the quorum needs it.
+  # How long a deleted pod keeps running while the quorum needs it.
   stopWaitSeconds: 86400
-  # An upgrade that would cost the quorum waits, instead of being refused.
+  # If true, an upgrade that would break the quorum waits instead of being rejected.
   upgradeWhileDown: false
-  # "required": no node gets a second member while another node has none. "preferred": it may.
+  # "required": no node gets a second member while another node has none. "preferred": best effort.
   spread: required
   storage:  # Kubernetes cannot change these later
     size: 8Gi
     storageClassName: ""
-  # A limit for the processor would delay heartbeats.
+  # There is no CPU limit, because throttling would delay heartbeats.
   resources:
     requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 1Gi}
@@ -49,7 +50,7 @@ members:
   tolerations: []
   affinity: {}
 
-# One deployment for each entry. Its image is built FROM that of coord, and has the application.
+# Each entry creates a Deployment. Build its image FROM coord's image, and add your application.
 workers: {}
 #  mail:
 #    app: shop.jobs:app
@@ -57,24 +58,25 @@ workers: {}
 #    queues: [mail]
 #    autoscaling: {enabled: true, minReplicas: 0, maxReplicas: 20}
 
-# What each worker has unless it says otherwise.
+# Defaults for every entry in `workers`.
 workerDefaults:
-  # A worker's extraEnv, envFrom, volumes and volumeMounts add to those here, unless it sets them
-  # to []. Its other lists replace those here, and with `false` all do.
+  # A worker's extraEnv, envFrom, volumes and volumeMounts are added to these defaults, unless it
+  # sets them to []. Its other lists replace the defaults. If false, all lists replace the defaults.
   mergeLists: true
-  # With autoscaling or a changed `space`, a worker does not start in another space.
+  # With autoscaling or a changed `space`, a worker refuses to start if its application uses a
+  # different space.
   checkSpace: true
-  # Whether a worker's processes share one import of the application. Without this value, they do
-  # in a release that `helm install` has made anew with this chart.
+  # Whether a worker's processes share one import of the application. Default: true for a release
+  # that was newly created by `helm install` with this chart, otherwise false.
   # preload: true
   queues: [default]
   slots: 4
   replicas: 1
-  # For running jobs to finish when a pod is stopped; then they return to their queue.
+  # Time for running jobs to finish when a pod stops. Unfinished jobs then return to their queue.
   graceSeconds: 25
-  # For jobs that cannot run again, such as Django tasks. With 0, they only get graceSeconds.
+  # Extra time for jobs that cannot be restarted, such as Django tasks. With 0, they only get graceSeconds.
   stopWaitSeconds: 3600
-  autoscaling:  # needs KEDA; it aims at one pod for each `slots` jobs that are ready or running
+  autoscaling:  # needs KEDA; targets one pod per `slots` ready or running jobs
     enabled: false
     minReplicas: 0
     maxReplicas: 10
@@ -93,7 +95,7 @@ workerDefaults:
   tolerations: []
   affinity: {}
 
-# Moves delayed jobs and fires schedules also while there is no worker, and reports the metrics of jobs.
+# A pod that releases delayed jobs and fires schedules even if no worker is running. It also reports job metrics.
 steward:
   enabled: true
   resources:
@@ -105,78 +107,79 @@ steward:
 console:
   enabled: true
   app: ""  # such as shop.jobs:app, whose codecs then apply to new arguments
-  image: {}  # one that has this application
-  hostNames: []  # those of a proxy of your own in front of it
-  tlsSecret: ""  # with tls.crt and tls.key: the pod itself serves HTTPS
+  image: {}  # an image that contains this application
+  hostNames: []  # the host names of your own reverse proxy, if any
+  tlsSecret: ""  # a secret with tls.crt and tls.key; if set, the pod serves HTTPS
   ingress:
-    host: ""  # creates it
+    host: ""  # set this to create an Ingress
     className: ""
-    tlsSecret: ""  # default: the certificate of the controller
+    tlsSecret: ""  # default: the ingress controller's certificate
     annotations: {}
-    authenticates: false  # it has a log-in of its own, so users.enabled is not required
+    authenticates: false  # set this if the ingress has its own login; users.enabled is then not required
   resources:
     requests: {cpu: 50m, memory: 128Mi}
   nodeSelector: {}
   tolerations: []
   affinity: {}
 
-# The API of etcd v3 beside each member, on port 2379 of the service.
+# Serves the etcd v3 API alongside each member, on port 2379 of the service.
 gateway:
   enabled: false
 
-# Only members reach the peer port.
+# Allows only members to connect to the peer port.
 networkPolicy:
   enabled: true
-  # Who reaches the other ports and the console, beside the pods of this release, as in a policy's
-  # `from`. Include Prometheus, KEDA and the ingress controller. Default: everybody.
+  # Who may connect to the other ports and the console, in addition to the pods of this release.
+  # The format is that of a NetworkPolicy's `from`.
+  # Include Prometheus, KEDA and the ingress controller. Default: everybody.
   clients: []
 
 tls:
-  enabled: null  # for clients; off, but it must be set if you name their secrets
-  allowPlain: false  # also accept clients without TLS, during a switch
-  # TLS between members: required, optional (during a switch) or disabled. Default: required with
+  enabled: null  # TLS for clients. Off by default; set it explicitly if you specify their secrets
+  allowPlain: false  # also accept clients without TLS, during a migration
+  # TLS between members: required, optional (during a migration) or disabled. Default: required with
   # `enabled` and for a new `helm install`; unchanged by `helm upgrade`; disabled in `helm template`.
   peers: ""
   certManager: false  # cert-manager issues and renews the certificates that are not named below
-  # Secrets with ca.crt, tls.crt and tls.key. Those that are not named are generated, once.
+  # Secrets with ca.crt, tls.crt and tls.key. Any that you do not specify are generated once.
   peerSecret: ""
   serverSecret: ""
   clientSecret: ""
 
-# Requires log-ins. The steward's pod creates the users.
+# Requires clients to log in. The steward's pod creates the users.
 users:
-  enabled: null  # off, but it must be set if you name a secret
-  # A secret with the passwords root, worker, enqueuer, operator and viewer. Default: generated, once.
+  enabled: null  # off by default; set it explicitly if you specify a secret
+  # A secret with the passwords of root, worker, enqueuer, operator and viewer. Default: generated once.
   secret: ""
-  generateOffline: false  # also under `helm template`, where each run gives other passwords
+  generateOffline: false  # generate passwords even under `helm template`, where they differ on every run
 
 # Also takes serviceAccountName, podLabels, podAnnotations, volumes, nodeSelector, tolerations and affinity.
 backup:
   schedule: ""  # a cron line in UTC, such as "0 * * * *"
-  claim: ""  # an existing claim for the files
-  keep: 48  # files in that claim
+  claim: ""  # an existing PersistentVolumeClaim for the backup files
+  keep: 48  # the number of files to keep in that claim
   upload: {}  # a container that copies /backups to an object store
-  maxAgeHours: 25  # for the alert
-  # Saves every write, for a restore to any time.
+  maxAgeHours: 25  # alert if the last successful backup is older than this
+  # Saves every write, for point-in-time recovery.
   continuous:
     enabled: false
     url: ""  # such as s3://bucket/coord; default: a folder in the claim
     retention: 7d
     interval: 5s
     verifySchedule: "17 3 * * *"  # a cron line in UTC; the alert expects a check every day
-    takeOver: false  # follow although another cluster has written to this place too
+    takeOver: false  # continue even if another cluster has also written to this location
     keySecret: ""  # a secret whose entry `key` encrypts the backup
     envFrom: []  # credentials for the URL
-    image: {}  # one with the package for the URL, such as s3fs
+    image: {}  # an image with the package that the URL needs, such as s3fs
   resources:
     requests: {cpu: 100m, memory: 256Mi}
 
-# While `from` is set, all members are stopped, and a job restores the volume of one.
+# While `from` is set, all members are stopped, and a job restores the volume of `member`.
 restore:
-  from: ""  # a file in /backups, "continuous", or "survivor" for what that volume has
+  from: ""  # a file in /backups, "continuous", or "survivor" for the data already on that volume
   until: ""  # for "continuous": a time such as 2026-03-01T14:02:59Z
   revision: ""  # or a revision, as a string
-  cluster: ""  # and the id of one, if several have written the backup
+  cluster: ""  # the cluster ID, if several clusters have written to the backup
   hold: false  # no job starts until `coord backup release`
   member: 0
   download: {}  # a container that fetches $(FILE) into /backups; default: the file is in backup.claim
@@ -186,7 +189,7 @@ monitoring:
   enabled: false
   labels: {}
   dashboard: false  # a ConfigMap for Grafana's sidecar; one serves all releases
-  # If set, KEDA asks this Prometheus instead of the console. It must, if there are users.
+  # If set, KEDA queries this Prometheus instead of the console. Required for autoscaling with users.enabled.
   prometheusUrl: ""
 
 podSecurityContext:

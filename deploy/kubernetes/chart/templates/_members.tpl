@@ -24,7 +24,7 @@
 {{- end }}
 {{- end }}
 
-{{/* tls.peers or its default. Members with and without TLS form no quorum, so only a release that is known to be new gets it unasked. */}}
+{{/* tls.peers or its default. Members with and without TLS cannot form a quorum, so only a release that is known to be new gets it unasked. */}}
 {{- define "coord.peerTls" -}}
 {{- if .Values.tls.peers }}{{ .Values.tls.peers }}
 {{- else if .Values.tls.enabled }}required

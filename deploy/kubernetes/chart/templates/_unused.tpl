@@ -2,12 +2,12 @@
 {{- define "coord.unusedSecrets" -}}
 {{- $tls := .Values.tls }}
 {{- if and .Values.users.secret (not (kindIs "bool" .Values.users.enabled)) }}
-users.secret alone requires no log-ins: set users.enabled to true or false.
+users.secret alone does not enable login: set users.enabled to true or false.
 {{- end }}
 {{- if not (kindIs "bool" $tls.enabled) }}
 {{- $isPeerUnused := and $tls.peerSecret (not $tls.peers) (eq (include "coord.peerTls" .) "disabled") }}
 {{- if or $tls.serverSecret $tls.clientSecret $isPeerUnused }}
-The secrets in tls alone switch no TLS on: set tls.enabled to true or false.
+The secrets in tls alone do not enable TLS: set tls.enabled to true or false.
 {{- end }}
 {{- end }}
 {{- end }}

@@ -74,7 +74,7 @@ spec:
     - {name: web, port: 7480}
 {{- if $ingress.host }}
 {{- if not (or .Values.users.enabled $ingress.authenticates) }}
-{{- fail "without users.enabled, every visitor of the console may do everything. If the ingress has a log-in of its own, set console.ingress.authenticates=true" }}
+{{- fail "without users.enabled, every visitor of the console has full access. If the ingress has its own login, set console.ingress.authenticates=true" }}
 {{- end }}
 ---
 apiVersion: networking.k8s.io/v1

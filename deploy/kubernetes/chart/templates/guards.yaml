@@ -22,7 +22,7 @@
   {{- fail "with tls.enabled, tls.peers must be required or optional" }}
 {{- end }}
 {{- if and .Values.tls.certManager (eq $peerTls "disabled") (not .Values.tls.peers) }}
-  {{- fail "tls.certManager alone switches no TLS on here: set tls.enabled or tls.peers" }}
+  {{- fail "tls.certManager alone does not enable TLS here: set tls.enabled or tls.peers" }}
 {{- end }}
 {{- /* Version 0.3.0 has accepted these, so an upgrade only warns, in its notes. */}}
 {{- with and .Release.IsInstall (include "coord.unusedSecrets" .) }}
@@ -38,7 +38,7 @@
 {{- end }}
 {{- range (lookup "apps/v1" "StatefulSet" $namespace "").items }}
   {{- if and (ne .metadata.name $name) (deepEqual .spec.selector.matchLabels (include "coord.selector" (list $ "member") | fromYaml)) }}
-    {{- fail (printf "the members are named %s; as %s they would be a new, empty cluster" .metadata.name $name) }}
+    {{- fail (printf "the members are named %s; renaming them to %s would create a new, empty cluster" .metadata.name $name) }}
   {{- end }}
 {{- end }}
 
@@ -67,7 +67,7 @@
 {{- if and $running $replicas }}
   {{- $change := list (include "coord.installedPeerTls" .) $peerTls }}
   {{- if and (gt $running 1) (has "disabled" $change) (has "required" $change) }}
-    {{- fail "members with and without TLS form no quorum: upgrade with tls.peers=optional first" }}
+    {{- fail "members with and without TLS cannot form a quorum: upgrade with tls.peers=optional first" }}
   {{- end }}
   {{- if and (ne (first $change) (last $change)) (eq (first $change) "optional") (ne (dig "status" "currentRevision" "" $installed) (dig "status" "updateRevision" "" $installed)) }}
     {{- fail "not all members have tls.peers=optional yet: wait for `kubectl rollout status`" }}
@@ -92,7 +92,7 @@
   {{- end }}
   {{- $restarts := ne (get $notes "coord/pod-checksum") (include "coord.memberPod" . | sha256sum) }}
   {{- if and $restarts $ignored (eq (len $ignored) (div (sub (min $running $replicas) 1) 2 | int)) }}
-    {{- $cause := printf "not ready: %s. Restarting another member would cost the quorum, so repair that first" (join ", " $ignored) }}
+    {{- $cause := printf "not ready: %s. Restarting another member would break the quorum, so repair that first" (join ", " $ignored) }}
     {{- if not (first $installed.spec.template.spec.containers).lifecycle }}
       {{- fail $cause }}
     {{- else if not $members.upgradeWhileDown }}

@@ -6,14 +6,14 @@
 {{- end }}
 {{- $made := dict }}
 {{- if and .Values.tls.enabled (ne (empty .Values.tls.serverSecret) (empty .Values.tls.clientSecret)) }}
-{{- fail "name both tls.serverSecret and tls.clientSecret, or neither: they share an authority" }}
+{{- fail "name both tls.serverSecret and tls.clientSecret, or neither: they share a certificate authority" }}
 {{- end }}
 {{- /* Members have an authority of their own, so that no client can pass for one. */}}
 {{- $authorities := dict }}
 {{- range $kind, $authority := dict "peer" "members" "server" "clients" "client" "clients" }}
 {{- if and (include "coord.issues" (list $ $kind)) (not $.Values.tls.certManager) }}
 {{- if and (ne $kind "peer") (ne (empty $found.server) (empty $found.client)) }}
-{{- fail (printf "the secrets %s and %s share an authority: to renew them, delete both" (include "coord.secret" (list $ "server")) (include "coord.secret" (list $ "client"))) }}
+{{- fail (printf "the secrets %s and %s share a certificate authority: to renew them, delete both" (include "coord.secret" (list $ "server")) (include "coord.secret" (list $ "client"))) }}
 {{- end }}
 {{- if not (hasKey $authorities $authority) }}
 {{- $_ := set $authorities $authority (genCA (printf "coord %s" $authority) 3650) }}
@@ -42,7 +42,7 @@ metadata:
   {{- include "coord.metadata" (list $ $kind) | nindent 2 }}
   annotations: {helm.sh/resource-policy: keep}
 {{- if not $isConnected }}
-# Another rendering has other data. For repeated syncs, use tls.certManager or name your own secrets.
+# Each rendering generates different data. For repeated syncs, use tls.certManager or name your own secrets.
 immutable: true
 {{- end }}
 data:
