@@ -7,7 +7,7 @@
     @app.job(queue="mail")
     def send(ctx: Context, to: str) -> int: ...
 
-Names are imported on first use, because many commands need only few of them.
+Names are imported on first use, because many commands need only a few of them.
 """
 
 from coord.lazy_names import lazy_names

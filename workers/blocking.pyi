@@ -77,7 +77,7 @@ class ActivityLog:
         by: str = ...,
         action_id: str = ...,
     ) -> None:
-        """Like `record`, for one change to many."""
+        """Like `record`, for a change that affects several objects."""
     def newest(self) -> Iterator[tuple[str, Activity]]:
         """Yield all records with their ids, newest first."""
 
@@ -177,7 +177,7 @@ class JobStore:
     def activity(self) -> ActivityLog: ...
     @property
     def client(self) -> BlockingProxy:
-        """The client it uses."""
+        """The client that this store uses."""
     @property
     def places(self) -> Places:
         """The keys of the space."""
@@ -254,13 +254,13 @@ class JobStore:
     def counts(self, queue: str) -> dict[State, int]:
         """Return the number of jobs of a queue in each state, all at one revision."""
     def view(self, queue: str) -> QueueView:
-        """Return a queue as it is now: its counts, its limit, and why it is closed, if it is."""
+        """Return a queue's current job counts, its limit, and any reasons why it is closed."""
     def queues(self) -> Sequence[str]:
         """Return the names of all queues that have any data, or that a live worker serves."""
     def pause(self, queue: str, reason: str = ...) -> None:
         """Stop workers from claiming jobs of a queue until it is resumed; running jobs continue."""
     def resume(self, queue: str) -> bool:
-        """Let workers claim again, unless the queue is also closed for another reason."""
+        """Resume a paused queue. It stays closed if something else, such as a gate, closes it."""
     def purge(
         self,
         queue: str,

@@ -437,7 +437,7 @@ def pack(message: ToChild | FromChild) -> bytes:
     """
     body = _encoder.encode(message)
     if len(body) > MESSAGE_BYTES_MAX:
-        raise ValueError(f"a message of {len(body)} bytes; {MESSAGE_BYTES_MAX} are allowed")
+        raise ValueError(f"a message has {len(body)} bytes; the maximum is {MESSAGE_BYTES_MAX}")
     return _LENGTH.pack(len(body)) + body
 
 
@@ -460,7 +460,7 @@ class Frames:
         while (start := at + length_bytes) <= end:
             (size_bytes,) = read_length(buffer, at)
             if size_bytes > MESSAGE_BYTES_MAX:
-                raise FramingError(f"{size_bytes} bytes; {MESSAGE_BYTES_MAX} are allowed")
+                raise FramingError(f"{size_bytes} bytes; the maximum is {MESSAGE_BYTES_MAX}")
             if start + size_bytes > end:
                 break
             at = start + size_bytes

@@ -34,13 +34,14 @@ def command_job(
 ) -> JobType[[str], str]:
     """Declare a job function that runs a command line, and returns the last line of its output.
 
-    The line is split as by a POSIX shell, but no shell runs it. The status 99 skips the job; any
-    other but 0 fails the attempt. A worker that does not allow the program leaves it to others.
+    The line is split using POSIX shell rules, but is not run by a shell. Exit status 99 skips the
+    job. Any other nonzero status fails the attempt. A worker that does not allow the program leaves
+    the job for other workers.
 
     Args:
         app: the application.
-        allow: the programs that may run, spelt as in the lines; "*" for all. By default, those
-            that COORD_ALLOW_COMMANDS of the worker lists, with commas between them.
+        allow: the programs that may run, as written in the command lines; "*" for all.
+            The default is the worker's COORD_ALLOW_COMMANDS, a comma-separated list.
         name: the name of the job function.
         options: its options, as for `App.job`.
     """
@@ -66,7 +67,9 @@ def _words(line: str) -> list[str]:
     if not words:
         raise NoRetry("the command line is empty")
     if operator := re.search(r"[;<>|&`]+|\$[\w({]+", _QUOTED.sub("", line)):
-        raise NoRetry(f"no shell runs a command line; for {operator[0]}, write sh -c '...'")
+        raise NoRetry(
+            f"the command line is not run by a shell; to use {operator[0]}, write sh -c '...'"
+        )
     return words
 
 
@@ -91,7 +94,7 @@ def _run(ctx: Context, words: Sequence[str]) -> str:
         raise Skip(last[0].strip())
     if process.returncode or ctx.cancelled:  # a trap may exit with 0, and the work is incomplete
         said = last[0].strip() or "no output"
-        raise ChildProcessError(f"{words[0]} ended with {process.returncode}: {said}")
+        raise ChildProcessError(f"{words[0]} exited with status {process.returncode}: {said}")
     return last[0].strip()
 
 

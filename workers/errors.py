@@ -14,7 +14,7 @@ from coord.workers.jobs.job import JobId
 
 
 class UnknownFunction(Misuse):
-    """The application has no job of this name."""
+    """The application has no job function with this name."""
 
 
 class AppNotFound(Misuse):
@@ -22,7 +22,7 @@ class AppNotFound(Misuse):
 
 
 class SoftLimitExceeded(Exception):
-    """Raised in a job that has run for its `soft_limit_ms`: clean up and end.
+    """Raised inside a job when it reaches its soft time limit. The job should clean up and exit.
 
     It is not a subclass of ValueError or other common exceptions, so that `except ValueError` does
     not catch it. A job that catches and ignores it continues until its hard limit.
@@ -30,10 +30,12 @@ class SoftLimitExceeded(Exception):
 
 
 class WorkerStopping(BaseException):
-    """Raised in a job whose worker stops: clean up and end. It runs again; no attempt is counted.
+    """Raised inside a job when its worker is shutting down. The job should clean up and exit.
 
-    Like KeyboardInterrupt, it passes `except Exception`. A job may raise it itself once
-    `ctx.stopping` is true, to end at a point of its choice.
+    The job runs again later, and the interrupted attempt is not counted.
+
+    Like KeyboardInterrupt, this is not caught by `except Exception`. Once `ctx.stopping` is true, a
+    job can also raise it to stop at a safe point.
     """
 
 
@@ -49,30 +51,30 @@ class AppNotLoaded(Exception):
 
 
 class UnknownGate(Refused):
-    """There is no gate of this name."""
+    """There is no gate with this name."""
 
 
 class GateFailed(Refused):
-    """A gate has not opened within its timeout, and stays shut until somebody decides."""
+    """A gate did not open within its timeout. It stays closed until an operator intervenes."""
 
 
 class UnknownPipeline(Refused):
-    """There is no pipeline with this id; it may have been deleted after its time."""
+    """There is no pipeline with this ID. It may have been deleted after its retention period."""
 
 
 class PipelineEnded(Refused):
-    """The pipeline has ended; nothing was changed."""
+    """The pipeline has already finished. Nothing was changed."""
 
 
 class PipelineRuns(Refused):
-    """The pipeline has not ended; nothing was changed."""
+    """The pipeline is still running. Nothing was changed."""
 
 
 PipelineStillRunning = PipelineRuns  # the class keeps its name, which stored errors contain
 
 
 class NothingToRetry(Refused):
-    """All jobs in question have succeeded; nothing was changed."""
+    """There is nothing to retry, because all selected jobs have succeeded. Nothing was changed."""
 
 
 class PipelineFailed(CoordError):
@@ -80,7 +82,7 @@ class PipelineFailed(CoordError):
 
 
 class UnknownSchedule(Refused):
-    """There is no schedule of this name."""
+    """There is no schedule with this name."""
 
     def __init__(self, name: str) -> None:
         super().__init__(f"no schedule {name!r}")
@@ -97,18 +99,18 @@ class ScheduleChanged(Refused):
 
 
 class NothingToUndo(Refused):
-    """There is no earlier version, or none with this number."""
+    """The schedule has no earlier version, or no version with the requested number."""
 
 
 class StillFilling(Refused):
-    """The previous backfill has not ended."""
+    """The schedule's previous backfill is still in progress."""
 
 
 BackfillInProgress = StillFilling  # the class keeps its name, which stored errors contain
 
 
 class NoBackfill(Refused):
-    """The schedule has no backfill that has not ended."""
+    """The schedule has no backfill in progress."""
 
     def __init__(self, name: str) -> None:
         super().__init__(f"schedule {name!r} has no backfill in progress")
@@ -122,7 +124,7 @@ class Repetition(str):
 
 
 class NotEnded(DuplicateJob):
-    """The previous job or pipeline of a schedule, `job_id`, has not ended; nothing was enqueued."""
+    """The schedule's previous job or pipeline, `job_id`, is unfinished. Nothing was enqueued."""
 
     def __init__(self, name: str, job_id: str, *, is_same_due: bool = False) -> None:
         super().__init__(cast(JobId, job_id))  # the id of a pipeline is a plain text
@@ -130,5 +132,5 @@ class NotEnded(DuplicateJob):
         problem = f"schedule {name!r}: its previous {kind}, {job_id}, has not ended"
         other = "run concurrently with --overlap (overlap=True)"
         if is_same_due:
-            other = "cancel it. It is for this due time, and has nothing to repair"
+            other = "cancel it. It is already running this occurrence, and has nothing to repair"
         self.args = (f"{problem}; wait for it, or {other}",)

@@ -69,9 +69,9 @@ class Renewal:
     def summary(self, *, is_done: bool) -> str:
         """Return what has happened to the role, or would, for people."""
         if self.standing is Standing.FOREIGN:
-            return "left alone; a later version of coord or another package has made it"
+            return "not changed; it was created by a newer version of coord or by another package"
         if self.after.recipe is None:
-            return "left alone; it is not ready-made" + (self.hint and f", but {self.hint}")
+            return "not changed; it is not a built-in role" + (self.hint and f", but {self.hint}")
         changed = "renewed" if is_done else "would be renewed"
         state = changed if self.standing is Standing.OUTDATED else "up to date"
         return f"{state} ({self.after.recipe.options})"
@@ -82,7 +82,7 @@ class Renewal:
         if self.resembles is None:
             return ""
         command = f"coord role renew {shlex.quote(self.before.name)} {self.resembles.options}"
-        return f"has a part of a ready-made role; to give it the rest, run {command}"
+        return f"has some permissions of a built-in role; to grant the rest, run {command}"
 
 
 def job_spaces(roles: Iterable[RoleInfo]) -> set[bytes]:
@@ -155,7 +155,7 @@ def _permissions_for(recipe: RoleRecipe) -> tuple[Permission, ...]:
         Misuse: the recipe is invalid.
     """
     if (make := _kind(recipe.kind)) is None:
-        raise Misuse(f"no ready-made role {recipe.kind!r}")
+        raise Misuse(f"no built-in role {recipe.kind!r}")
     limits = {"schedules": recipe.schedules, "isolated": recipe.isolated}
     return make(recipe.space, recipe.queues, **{name: it for name, it in limits.items() if it})
 

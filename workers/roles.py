@@ -29,8 +29,8 @@ from coord.workers.schedules.keys import SchedulePlaces
 def viewer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
     """May read everything and change nothing.
 
-    With queues, it reads their jobs, and of the rest only what has no job's data: workers,
-    functions, limits, subscriptions, and the ids in the indexes.
+    With `queues`, the role can read only the jobs of those queues. It can also read the keys that
+    contain no job data: workers, functions, limits, subscriptions, and the IDs in the indexes.
     """
     if not queues:
         return _granting("read", [space])
@@ -73,10 +73,11 @@ def enqueuer(
 
 
 def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
-    """May send signals to durable functions, with queues only to those; may read no job.
+    """May send signals to durable functions, but may not read jobs.
 
-    It reads the receipts of idempotency keys, and the workers with their functions, which tell
-    whether a signal must be encrypted.
+    With `queues`, the role can signal only the jobs of those queues. It can read the receipts of
+    idempotency keys. It can also read the workers and their functions, to find out whether a signal
+    must be encrypted.
     """
     at = Places(space)
     starts = [*map(_id_start, queues)] or [b""]

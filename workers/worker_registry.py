@@ -111,8 +111,8 @@ class WorkerEntry(msgspec.Struct, frozen=True):
             return ""
         oldest = ".".join(map(str, OLDEST_PEER))
         return (
-            f"runs coord {self.version}, and would get jobs, schedules and gates of {VERSION} "
-            f"wrong: stop it, or upgrade it to {oldest} or later"
+            f"runs coord {self.version}, which would mishandle the jobs, schedules and gates of"
+            f" {VERSION}: stop it, or upgrade it to {oldest} or later"
         )
 
     def runs(self, queue: str) -> bool:

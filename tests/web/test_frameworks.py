@@ -114,7 +114,7 @@ def test_the_address_cannot_change_under_a_running_loop(endpoints):
     async def run():
         async with App(endpoints) as jobs:
             jobs.configure(endpoints)
-            with pytest.raises(Misuse, match="an event loop is connected"):
+            with pytest.raises(Misuse, match="an event loop is already connected"):
                 jobs.configure(space="other/")
             assert jobs.places.space == b"coord/"
 

@@ -67,7 +67,7 @@ def test_imports_reach_no_cluster_and_unnoticed_failures_are_shown(start, tmp_pa
     start(*command, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").wait(300)
     log = (tmp_path / "log").read_text()
     assert f"{end} in" in log, log
-    assert "has failed and waits: KeyError: 'tea'" in log
+    assert "has failed and is waiting for a retry: KeyError: 'tea'" in log
     assert 'shop.py", line' in log
 
 

@@ -120,7 +120,7 @@ def test_it_gives_a_silent_connection_up_and_says_so(shop, proxy, driver, caplog
         until(lambda: "has recovered" in caplog.text, lambda: caplog.text)
         until(lambda: relay.relayed == 2, lambda: caplog.text)
     assert shop.orders() == ["before", "after"]
-    assert "has not answered for 1 s; the relay connects again" in caplog.text
+    assert "has not answered for 1 s; the relay will reconnect" in caplog.text
     until(lambda: database_threads() <= before, "a thread is left")
 
 

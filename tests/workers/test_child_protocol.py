@@ -64,5 +64,5 @@ def test_messages_cut_into_pieces_are_put_together(step: int) -> None:
 
 
 def test_a_length_beyond_the_bound_is_not_waited_for() -> None:
-    with pytest.raises(FramingError, match="are allowed"):
+    with pytest.raises(FramingError, match="the maximum is"):
         Frames().feed(struct.pack(">I", MESSAGE_BYTES_MAX + 1))

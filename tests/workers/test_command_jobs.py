@@ -34,10 +34,10 @@ def test_the_last_line_is_the_result_and_99_skips(kit: Kit) -> None:
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("sh -c 'echo no such table >&2; exit 3'", "sh ended with 3: no such table"),
-        ("sh -c 'exit 3'", "sh ended with 3: no output"),
-        ("echo a && echo b", "for &&, write sh -c"),
-        ("echo $HOME", r"for \$HOME, write sh -c"),
+        ("sh -c 'echo no such table >&2; exit 3'", "sh exited with status 3: no such table"),
+        ("sh -c 'exit 3'", "sh exited with status 3: no output"),
+        ("echo a && echo b", "to use &&, write sh -c"),
+        ("echo $HOME", r"to use \$HOME, write sh -c"),
         ("echo 'a", "No closing quotation"),
         (" ", "is empty"),
     ],
@@ -75,6 +75,6 @@ def test_a_cancelled_command_gets_sigterm_and_does_not_count_as_done(tmp_path: P
         id, has_run = "default:1", False
         cancelled = property(lambda _: ready.exists())
 
-    with pytest.raises(ChildProcessError, match="ended with 0"):
+    with pytest.raises(ChildProcessError, match="exited with status 0"):
         command_jobs._run(Cancelling(), [sys.executable, "-c", program, str(ready), str(trapped)])  # type: ignore[arg-type]
     assert trapped.exists()

@@ -49,7 +49,7 @@ def kit():
 def test_a_bound_function_does_not_run_from_another_queue(kit, job, queue):
     ending = app.handle(app.jobs.enqueue(queue, Job(job.name))).wait()  # as another program may
     assert (ending.state, ending.attempt, ran) == (State.DEAD, 1, [])
-    assert f"does not run from the queue {queue}" in ending.cause
+    assert f"is not allowed to run from the queue {queue}" in ending.cause
 
 
 @pytest.mark.parametrize("queue", ["pay", "pay.eu"])

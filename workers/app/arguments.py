@@ -402,7 +402,7 @@ class Signature:
             if wanted is Any:
                 return text
             raise BadArguments(
-                f"{self._name}: argument {each!r}: {text!r} is no {_type_name(wanted)}"
+                f"{self._name}: argument {each!r}: {text!r} is not a valid {_type_name(wanted)}"
             ) from None
 
     def _plain(self, each: str, value: object, *, sorts_numbers: bool = True) -> object:
@@ -423,8 +423,8 @@ class Signature:
         if isinstance(value, tuple) or plain != value:
             self._warned.add(each)
             log.warning(
-                "job %s: argument %r (%s) is passed in plain form, as text or lists; "
-                "annotate it with its type to get it unchanged",
+                "job %s: argument %r (%s) is converted to built-in types such as strings and"
+                " lists; add a type annotation to receive the original type",
                 *(self._name, each, type(value).__name__),
             )
 
@@ -467,7 +467,7 @@ def _usual(parameters: Sequence[inspect.Parameter]) -> tuple[str, ...]:
 
 def _type_name(hint: Any) -> str:
     if hint is bytes:
-        return "base64 text"
+        return "base64 string"
     return hint.__name__ if isinstance(hint, type) else str(hint)
 
 
@@ -576,10 +576,13 @@ class Hints:
 
     def _miss(self, name: str, error: Exception) -> None:
         if name not in self._missed:
-            what = "what it returns" if name == "return" else f"argument {name!r}"
+            what = "its return value" if name == "return" else f"argument {name!r}"
             why = f"its type hint cannot be resolved ({type(error).__name__}: {error})"
             log.warning(
-                "job %s: %s is not checked, and is passed in plain form: %s", self._job, what, why
+                "job %s: %s is not checked, and is passed as built-in types: %s",
+                self._job,
+                what,
+                why,
             )
         self._missed[name] = len(self._globals)
 

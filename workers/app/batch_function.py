@@ -37,7 +37,7 @@ Steps = Generator[object, object, object]
 
 
 class BadOutcomes(Exception):
-    """A batch function did not return one outcome for each job, in their order."""
+    """A batch function did not return one outcome per job, in the same order as the jobs."""
 
 
 class Seat:
@@ -184,7 +184,7 @@ def batch_function(
         signature_of(item)
     except (TypeError, ValueError):
         _refuse(
-            name, f"the arguments of {item!r:.100} are unknown; give a class such as a dataclass"
+            name, f"cannot read the signature of {item!r:.100}; use a class such as a dataclass"
         )
     if inspect.iscoroutinefunction(item):
         _refuse(name, "the item type must be a class or a `def`, not an `async def`")

@@ -155,7 +155,7 @@ class PipelineBuilder:
 
     def _add(self, name: str, sources: dict[str, Any], options: StageOptions) -> Output[Any]:
         if name in self._stages:
-            raise _invalid(f"two stages are named {name!r}; give one a name of its own")
+            raise _invalid(f"two stages are named {name!r}; rename one with name=...")
         fields: dict[str, Any] = dict(options)
         for each in sorted(fields.keys() - StageOptions.__annotations__.keys()):
             known = ", ".join(StageOptions.__annotations__)

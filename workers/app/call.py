@@ -198,7 +198,7 @@ class Call(Generic[R_co]):
         """Return the job to enqueue now.
 
         Raises:
-            BadArguments, Misuse: see `new_job`.
+            BadArguments, Misuse: the arguments or options are invalid.
             StorageUnavailable: a large argument cannot be stored now.
         """
         return self._builder(now_unix_ms)(self.args)
@@ -250,7 +250,7 @@ class Sending:
 
     @contextmanager
     def within(self, hooks: Sequence[EnqueueHook]) -> Iterator[Sequence[Call[Any]]]:
-        """Enter `around_enqueue` of some hooks, and yield the calls after `before_enqueue`."""
+        """Enter each hook's `around_enqueue`, and yield the calls returned by `before_enqueue`."""
         with ExitStack() as stack:
             for each in hooks:
                 stack.enter_context(each.around_enqueue(self))

@@ -181,14 +181,18 @@ class Catalog:
         """
         found = self._accepting(name, args, [each for each in unseen if each != SEAL])
         if self.checks and found and found.needs_app and (args or SEAL not in unseen):
-            raise BadArguments(f"{name} requires encryption; name its application with -A")
+            raise BadArguments(f"{name} requires encryption; specify its application with -A")
         for arg, value in args.items():
             self._check_digits(name, found, arg, value, value)
         self._warn_of_ignored(name, args)
-        why = "this user may not read it" if self.is_hidden else "no worker has declared it yet"
+        why = (
+            "this user may not read its declaration"
+            if self.is_hidden
+            else "no worker has declared it yet"
+        )
         unknown = f"{why}, so it {'' if has_options else 'gets default options and '}is not checked"
         if warning := unknown if found is None else found.warning(args):
-            self.warnings.add(f"job {name}: {warning}; name its application with -A")
+            self.warnings.add(f"job {name}: {warning}; specify its application with -A")
         declared = found.options if found else JobOptions()
         options = declared.changed(changes)
         is_checked = bool(self.checks and self.app and self.app.find(name))

@@ -338,13 +338,13 @@ class Context(HidesPlumbing):
         "stored_id",
     )
     codecs: Codecs | None = None
-    """Those of its application."""
+    """The codecs of the job's application."""
     is_coroutine = False
     """Whether the function is an `async def`."""
     _before_step: Callable[[], None] | None = None
-    """Lets a web framework refuse a call of `step`, by raising in the body."""
+    """A check that a web framework can set to reject a call of `step` by raising an exception."""
     _around_plain_step: Callable[[], AbstractContextManager[None]] | None = None
-    """What a web framework needs around a step that is no coroutine, on the thread of the step."""
+    """A context that a web framework can set around each synchronous step, in the step's thread."""
 
     def __init__(self, running: Running, timer: Timer, hooks: Sequence[EnqueueHook] = ()) -> None:
         self._hooks = hooks
@@ -360,7 +360,7 @@ class Context(HidesPlumbing):
 
     @lazy
     def cancelled(self) -> CancelSignal:
-        """True once the job is asked to end; check it regularly in long loops."""
+        """True once the job is asked to stop. Check it regularly in long loops."""
         return self._running.cancelled
 
     @property
@@ -394,8 +394,8 @@ class Context(HidesPlumbing):
         """
         if (found := run_of(self.job)) is None:
             raise NoRetry(
-                f"{self.name} reads ctx.run, but belongs to no run: start it with `coord schedule "
-                "run`, give its pipeline a due time, or check ctx.has_run"
+                f"{self.name} reads ctx.run, but is not part of a run: start it with `coord"
+                " schedule run`, give its pipeline a due time, or check ctx.has_run"
             )
         if is_shared_by_runs(self.job):
             raise NoRetry(
@@ -412,7 +412,7 @@ class Context(HidesPlumbing):
 
     @property
     def max_attempts(self) -> int:
-        """The number of attempts after which the job is dead."""
+        """The maximum number of attempts. If the last one fails, the job fails permanently."""
         return self._running.job.attempts_max
 
     attempts_max = max_attempts
@@ -464,15 +464,15 @@ class Context(HidesPlumbing):
     def progress(self, done: int, total: int = 0, message: str = "") -> None:
         """Report the progress of the job.
 
-        This is cheap. A newer report may replace this one before it is sent, and the last one is
-        deleted when the job ends.
+        This call is cheap. A newer report may replace this one before it is sent. The last report
+        is deleted when the job ends.
         """
         self._told = (done, total, message)
         self._running.progress(done, total, message)
 
     @property
     def stopping(self) -> CancelSignal:
-        """True once the worker was told to stop: finish soon, or raise WorkerStopping."""
+        """True once the worker is shutting down. Finish soon, or raise WorkerStopping."""
         return self._running.stopping
 
     @property
@@ -501,7 +501,7 @@ class Context(HidesPlumbing):
         self._running.progress(done, total, f"{WAITS_FOR}{job_id}", cause_codes.WAITING_FOR_JOB)
 
     def say(self, message: str | None) -> None:
-        """Replace the message of the last progress report; None restores it."""
+        """Replace the last progress report's message. Pass None to restore the original."""
         done, total, own = self._told
         self._running.progress(done, total, own if message is None else message)
 
@@ -609,7 +609,10 @@ class DurableContext(Context):
 
     def _other_kind(self) -> Misuse:
         kind = "the methods that end in _async" if self.is_async else "the blocking methods"
-        return Misuse(f"{self.name} must use {kind}, or a step", ErrorCode.INVALID_OPTION)
+        return Misuse(
+            f"{self.name} must use {kind}, or make this call inside a step",
+            ErrorCode.INVALID_OPTION,
+        )
 
 
 body_here: contextvars.ContextVar[DurableContext | None] = contextvars.ContextVar(

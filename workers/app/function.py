@@ -152,7 +152,7 @@ class JobType(Generic[P, R]):
         )  # fmt: skip
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
-        """Enqueue a job, blocking; see `enqueue_async`."""
+        """Enqueue a job and return its handle. This is the blocking version of `enqueue_async`."""
         return self._app.enqueue(self.call(*args, **kwargs))
 
     async def enqueue_async(self, *args: P.args, **kwargs: P.kwargs) -> AsyncJobHandle[R]:
@@ -170,7 +170,7 @@ class JobType(Generic[P, R]):
         return await self._app.enqueue_async(self.call(*args, **kwargs))
 
     def find(self, /, **arguments: object) -> JobHandle[R] | None:
-        """Find a job by its unique key, blocking; see `find_async`."""
+        """Find a job by its unique key. This is the blocking version of `find_async`."""
         refuse_in_body("find")
         handle = self._app.wait(self.find_async(**arguments))
         return None if handle is None else JobHandle(self._app.wait, handle)
@@ -243,8 +243,9 @@ def queue_fault(name: str, allowed: tuple[str, ...], queue: str) -> str:
     if not allowed or best_match(allowed, queue) is not None:
         return ""
     return (
-        f"{name} does not run from the queue {queue}: bind_queues allows only "
-        f"{', '.join(allowed)}; declare that queue, or App(bind_queues={{{name!r}: [{queue!r}]}})"
+        f"{name} is not allowed to run from the queue {queue}: bind_queues allows only"
+        f" {', '.join(allowed)}; declare that queue on the function, or use"
+        f" App(bind_queues={{{name!r}: [{queue!r}]}})"
     )
 
 
@@ -310,7 +311,7 @@ def place_of(name: str, function: Callable[..., Any], run_in: RunIn | None) -> R
         # child.
         return "thread" if inspect.iscoroutinefunction(inspect.unwrap(function)) else "child"
     if run_in not in get_args(RunIn):
-        raise Misuse(f"run_in {run_in!r}; child, thread or loop", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"run_in {run_in!r}: must be child, thread or loop", ErrorCode.INVALID_OPTION)
     if is_async is not (run_in == "loop"):
         what = (
             "an async function must run in the event loop"
@@ -372,7 +373,7 @@ def _fault(function: object) -> str:
     try:
         parameters = list(signature_of(function).parameters)
     except (TypeError, ValueError):
-        return "its arguments are unknown; declare a function that calls it"
+        return "its signature cannot be read; declare a function that calls it"
     outside, _, _ = getattr(function, "__qualname__", "").rpartition(".")
     in_class = outside and not outside.endswith("<locals>")
     if in_class and parameters[:1] and parameters[0] in _BOUND:

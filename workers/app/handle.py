@@ -236,7 +236,7 @@ class AsyncJobHandle(Generic[R]):
                     yield StreamItem(value, item.offset, item.step, item.index)
 
     async def progress(self) -> "Progress | None":
-        """Return the last progress report of a job that runs or snoozes; None if there is none."""
+        """Return the latest progress report of a running or snoozed job; None if there is none."""
         from coord.recipes.progress import Progress
 
         store = await self._reached()
@@ -276,7 +276,7 @@ def plain_signal(name: str, value: object) -> object:
     try:
         return to_plain(value)
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
-        raise Misuse(f"signal {name} cannot be kept: {error}", ErrorCode.INVALID_OPTION) from None
+        raise Misuse(f"signal {name} cannot be stored: {error}", ErrorCode.INVALID_OPTION) from None
 
 
 class JobHandle(Generic[R]):
@@ -361,7 +361,7 @@ class JobHandle(Generic[R]):
     def wait_for_state(
         self, name: str, kind: Any = Any, *, until: object = ..., timeout: Duration | None = None
     ) -> Any:
-        """See AsyncJobHandle.wait_for_state; not while an event loop runs in this thread."""
+        """See AsyncJobHandle.wait_for_state. Do not call this from a running event loop."""
         refuse_in_body("wait_for_state")
         self._refuse_to_stop_loop("wait_for_state")
         return self._wait(self._handle.wait_for_state(name, kind, until=until, timeout=timeout))
@@ -369,7 +369,7 @@ class JobHandle(Generic[R]):
     def stream(
         self, name: str = DEFAULT_STREAM, kind: Any = Any, *, offset: int = 0
     ) -> Generator["StreamItem[Any]", None, None]:
-        """See AsyncJobHandle.stream; not while an event loop runs in this thread."""
+        """See AsyncJobHandle.stream. Do not call this from a running event loop."""
         refuse_in_body("stream")
         self._refuse_to_stop_loop("stream")
         items = self._handle.stream(name, kind, offset=offset)
@@ -442,8 +442,8 @@ def _error_of(job_id: JobId, ending: JobOutcome, codecs: Codecs | None) -> Coord
     """Return why an ending has no result; None if it has one."""
     if ending.pages:
         return NotKept(
-            f"job {job_id} has returned a list of {sum(ending.pages)} items, which only its "
-            "pipeline keeps: read it with app.pipelines.results(id, stage)"
+            f"job {job_id} returned a list of {sum(ending.pages)} items, which is stored only in"
+            " its pipeline: read it with app.pipelines.results(id, stage)"
         )
     if ending.state is State.DONE:
         return None
@@ -463,7 +463,7 @@ class JobResult(Generic[R]):
     """The result of one job.
 
     Attributes:
-        handle: the given handle of the job.
+        handle: the handle that you passed in.
         ending: how it ended; None if that is unknown.
         error: why there is no result: a JobFailed if the job did not succeed, an UnknownJob or
             NotKept, or a TimeoutError if it has not ended in time. None if there is a result.
@@ -479,7 +479,7 @@ class JobResult(Generic[R]):
         return self.handle.id
 
     def __iter__(self) -> Iterator[tuple[str, object]]:
-        """Yield all details by name in plain form, so that `dict(each)` is ready for JSON."""
+        """Yield (name, value) pairs, so that `dict(result)` can be serialized as JSON."""
         yield "id", str(self.id)
         yield "ending", dict(self.ending) if self.ending else None
         yield "error", str(self.error) if self.error else None

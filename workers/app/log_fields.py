@@ -26,6 +26,6 @@ class JobLogFields(logging.Filter):
     def __call__(
         self, logger: object, method: str, event: MutableMapping[str, Any]
     ) -> MutableMapping[str, Any]:
-        """Return an event of structlog with the fields."""
+        """Add the fields to a structlog event, and return the event."""
         job = current_job()
         return event if job is None else {**job.log_fields, **event}

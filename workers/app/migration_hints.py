@@ -45,7 +45,7 @@ OF_HANDLE = _by_name(
 )
 _OPTIONS = _by_name(
     {
-        "write max_attempts, which also counts the first": "retries max_retries retry max_tries",
+        "write max_attempts, which counts the first try too": "retries max_retries retry max_tries",
         "write backoff=Backoff(base=10)": "retry_delay default_retry_delay retry_backoff",
         "every exception is retried, except those in no_retry_for": "autoretry_for",
         "write delay": "countdown _defer_by",
@@ -60,7 +60,7 @@ _OPTIONS = _by_name(
 )
 _SETTINGS = _by_name(
     {
-        "coord needs no broker; leave it out, or give endpoints": (
+        "coord needs no broker; omit this argument, or pass endpoints": (
             "broker broker_url backend result_backend connection url host redis_settings"
         ),
         "run tests in Kit(app, eager=True)": "immediate eager is_async task_always_eager",
@@ -90,6 +90,6 @@ def refuse_unknown_settings(given: Iterable[str], known: Collection[str]) -> Non
             from difflib import get_close_matches
 
             near = get_close_matches(name, known, n=1)
-            other = f"write {near[0]}" if near else f"there are {', '.join(known)}"
+            other = f"write {near[0]}" if near else f"valid arguments: {', '.join(known)}"
             detail = f"App has no argument {name!r}; {_SETTINGS.get(name, other)}"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -100,7 +100,9 @@ def encoded_pipeline(pipeline: Pipeline, catalog: Catalog) -> Pipeline:
         return pipeline
     functions = {each.name: app.find(each.name) for each in calls}
     if not all(functions.values()):
-        catalog.warnings.add("the pipeline has jobs of another application, so no codecs apply")
+        catalog.warnings.add(
+            "the pipeline contains jobs of another application, so no codecs are applied"
+        )
         return pipeline
     plain_results = {name for name, each in functions.items() if each and each.plain_result}
     return with_codecs(pipeline, app.codecs, plain_results)

@@ -10,7 +10,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.errors import BadArguments
 
 _MARK = "<placeholder for "  # `repr` has to work, so texts made with it are found by this
-_WAY_OUT = "pass it as a whole argument, and let the job do the rest"
+_WAY_OUT = "pass the placeholder unchanged as an argument, and process its value inside the job"
 _PLAIN = frozenset({int, float, bool, bytes, type(None)})
 
 
@@ -37,7 +37,7 @@ class Placeholder:
 
     def __bool__(self) -> bool:
         raise _invalid(
-            f"{self._text} has no value yet; to branch, let a job take it and raise Skip"
+            f"{self._text} has no value yet; to branch, pass it to a job that raises Skip"
         )
 
     def __getattr__(self, name: str) -> NoReturn:

@@ -106,7 +106,7 @@ def _size_faults(schema: Schema, size: int, keyword: str, unit: str) -> Iterator
     if size < (least := schema.get(f"min{keyword}", 0)):
         yield f"must have at least {least} {unit}"
     if size > (most := schema.get(f"max{keyword}", size)):
-        yield f"must have at most {most} {unit}, and has {size}"
+        yield f"must have at most {most} {unit}, but has {size}"
 
 
 def _object_faults(schema: Schema, value: dict[Any, object]) -> Iterator[str]:

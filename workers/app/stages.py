@@ -40,7 +40,7 @@ def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
     """Convert calls to the jobs of a stage. Unique keys are ignored; see `template`.
 
     Raises:
-        Misuse: a job has a delay or a time; use a stage for that.
+        Misuse: a job has a delay or a start time; delay the stage instead.
     """
     for call in calls:
         _warn_if_unique(call.name, call.options)
@@ -61,7 +61,7 @@ def template(job: JobType[..., Any], **args: object) -> JobTemplate:
 
     Args:
         job: the job function, with its options.
-        args: the arguments already known, in plain form.
+        args: the arguments already known, as built-in types.
 
     Raises:
         Misuse: see `listed`. The `Stage` that gets the job checks all its arguments.
@@ -98,7 +98,8 @@ def arrival_of(call: AppCall[Any]) -> Arrived:
     queue, unique = call.options.queue, call.options.unique
     if unique is None or unique.per_run:
         detail = (
-            f"{call.name} has no unique key to wait for; Arrived(queue, function) takes any call"
+            f"{call.name} has no unique key to wait for; Arrived(queue, function) waits for any"
+            " call of the function"
         )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return Arrived(queue, call.name, unique_hash(call.name, queue, unique, call.args, call.codecs))
@@ -135,8 +136,11 @@ def with_codecs(pipeline: Pipeline, codecs: Codecs, plain_results: Container[str
         passed_on += stage.input_stages
         for call in (call for name in passed_on for call in pipeline.stage(name).calls):
             if call.name not in plain_results:
-                detail = f"stage {stage.name!r}: the cluster passes on the results of {call.name}"
-                detail += ", so it must read them; declare that job with plain_result=True"
+                detail = (
+                    f"stage {stage.name!r}: the cluster passes the results of {call.name} to this"
+                    " stage"
+                )
+                detail += ", so they must not be encoded; declare that job with plain_result=True"
                 raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return changed_calls(pipeline, partial(_encoded, codecs=codecs))
 
@@ -148,7 +152,9 @@ def _encoded(call: JobTemplate, stage: Stage, codecs: Codecs) -> JobTemplate:
     encoded = [name for name in call.args if args[name] is not call.args[name]]
     if without(limits, encoded) != limits or uses_any(partition, encoded):
         what = "the partition" if uses_any(partition, encoded) else "a limit"
-        detail = f"stage {stage.name!r}: {what} is named after both an encoded argument and one"
+        detail = (
+            f"stage {stage.name!r}: the name of {what} cannot use both an encoded argument and one"
+        )
         raise Misuse(f"{detail} that the pipeline adds", ErrorCode.INVALID_OPTION)
     return replace(call, args=args, partition=partition).with_all_limits(limits)
 

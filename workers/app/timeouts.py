@@ -47,4 +47,4 @@ async def explained(
 def _ending(cause: str, code: str) -> str:
     if code in cause_codes.LOSSES:
         return "was lost with its worker"
-    return f"has ended with {line}" if (line := headline(cause)) else "was interrupted"
+    return f"ended with {line}" if (line := headline(cause)) else "was interrupted"

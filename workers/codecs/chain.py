@@ -49,7 +49,10 @@ class Codecs:
         """
         self._codecs = tuple(codecs)
         if not all(isinstance(each, Codec) for each in self._codecs):
-            raise Misuse(f"codecs {self._codecs!r:.200}: of Codec", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                f"codecs {self._codecs!r:.200}: must be a list of Codec objects",
+                ErrorCode.INVALID_OPTION,
+            )
         _check_order(self._codecs)
         decoders = [pair for each in self._codecs for pair in each.decoders.items()]
         self._decoders = dict(decoders)
@@ -219,7 +222,7 @@ def _check_order(codecs: Iterable[Codec]) -> None:
     for each in codecs:
         if is_stored and not isinstance(each, Compression):
             detail = f"large values would be stored without {type(each).__name__}"
-            raise Misuse(f"codecs: {detail}; give LargeValues last", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"codecs: {detail}; put LargeValues last", ErrorCode.INVALID_OPTION)
         is_stored |= isinstance(each, BlobStore)
 
 

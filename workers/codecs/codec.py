@@ -38,7 +38,7 @@ class Codec:
 
         Raises:
             Misuse: the value is too large.
-            StorageUnavailable: it may work later.
+            StorageUnavailable: the storage cannot be reached; a later call may succeed.
         """
         raise NotImplementedError
 
@@ -46,8 +46,8 @@ class Codec:
         """Reverse `encode`, and return the original bytes.
 
         Raises:
-            Undecodable: it never will.
-            StorageUnavailable: it may work later.
+            Undecodable: the value cannot be decoded, and retrying will not help.
+            StorageUnavailable: the storage cannot be reached; a later call may succeed.
         """
         raise NotImplementedError
 

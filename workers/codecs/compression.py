@@ -25,7 +25,7 @@ class Compression(Codec):
     def encode(self, data: bytes, place: bytes) -> bytes | None:
         """See Codec."""
         if len(data) > self._bytes_max:
-            detail = f"{place.decode()} takes {len(data)} bytes; {self._bytes_max} are allowed"
+            detail = f"{place.decode()} takes {len(data)} bytes; the maximum is {self._bytes_max}"
             raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
         if len(data) <= self._above_bytes:
             return None
@@ -33,14 +33,14 @@ class Compression(Codec):
         return packed if len(packed) < _GAIN * len(data) else None
 
     def decode(self, data: bytes, place: bytes) -> bytes:
-        """See Codec. It stops at `bytes_max`, however much more there would be."""
+        """See Codec. Raises Undecodable if the decompressed value would exceed `bytes_max`."""
         unpacker = zlib.decompressobj()
         try:
             plain = unpacker.decompress(data, self._bytes_max + 1)
         except zlib.error as error:
             raise Undecodable(f"it is damaged: {error}") from None
         if len(plain) > self._bytes_max:
-            raise Undecodable(f"it unpacks to more than {self._bytes_max} bytes")
+            raise Undecodable(f"it decompresses to more than {self._bytes_max} bytes")
         if not unpacker.eof:
-            raise Undecodable("its end is missing")
+            raise Undecodable("it is truncated")
         return plain

@@ -85,7 +85,7 @@ class Encryption(Codec):
         return {name: partial(_decrypt, cipher) for name, cipher in self._ciphers.items()}
 
     def fingerprint(self, key: bytes) -> bytes:
-        """See Codec. Without a secret, anyone could try which arguments give a stored hash."""
+        """See Codec. Uses a secret, so that nobody can guess arguments from a stored hash."""
         return hmac.digest(self._hashing, key, "sha256")
 
 

@@ -55,7 +55,7 @@ class LargeValues(BlobStore, Codec):
         """Delete the values last stored more than `age` or `days` ago; return their number.
 
         Raises:
-            StorageUnavailable: some may have been deleted.
+            StorageUnavailable: the storage failed; some values may have been deleted.
         """
         age_s = required("age", to_seconds("age", age, None if days is None else days * 86_400))
         return self.delete_where(_is_value, before_unix_s=time.time() - age_s)

@@ -21,7 +21,7 @@ def stored_params(
     if codecs is not None:
         return codecs.encode_params(plain_params(dict(given))) if codecs.seals else dict(given)
     if any(map(is_encoded, before.values())) and not all(map(is_encoded, given.values())):
-        detail = "the parameters are encrypted; to change them, name the application with -A"
+        detail = "the parameters are encrypted; to change them, specify the application with -A"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return dict(given)
 

@@ -42,7 +42,7 @@ _ORDER = ("error", "warning", "waits", ACKNOWLEDGED)
 _ADVICE = re.compile(f"{SEE}|{FIX}")
 _VARYING = re.compile(
     r"(?<=run of ).*?(?= did not)|, the oldest|; earlier ones: \d+"
-    r"|(?:\w*\d[\w.]* ?(?:(?:job|task|due time)s?(?: (?:is|are|has|have))?|min|[dhms])?\b ?)+"
+    r"|(?:\w*\d[\w.]* ?(?:(?:job|task|scheduled run)s?(?: (?:is|are|has|have))?|min|[dhms])?\b ?)+"
 )
 _COUNTED = re.compile(r"^\d+ x ", re.MULTILINE)
 

@@ -132,7 +132,7 @@ class Operation:
         known = {each.name for each in self.described if each.location == "query"}
         if unknown := request.query_params.keys() - known:
             there = ", ".join(sorted(known)) or "none"
-            raise Misuse(f"unknown parameter {min(unknown)!r:.100}; this operation has: {there}")
+            raise Misuse(f"unknown parameter {min(unknown)!r:.100}; valid parameters: {there}")
         arguments = self._parameters(request, is_lenient=False)
         if kind := self.types.get("body"):
             decode = partial(msgspec.json.decode, type=kind)

@@ -32,7 +32,7 @@ SECURITY_HEADERS = {
     "x-frame-options": "DENY",
 }
 OWN_HEADER = "x-coord-console"  # by which pages tell the console's answers from those of a proxy
-_NEEDS_JSON = "a change must have the content-type application/json"
+_NEEDS_JSON = "a request that changes data must have the content-type application/json"
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
@@ -105,10 +105,13 @@ class RequestGuard:
             return f"unknown host name {name!r:.200}; start the console with --name {name:.200}"
         origin = headers.get("origin")
         if origin is not None and not self._is_own(origin, host):
-            return "the request comes from another page; give the host name of a proxy with --name"
+            return (
+                "the request comes from another site; if you use a proxy, start the console with"
+                " --name and the proxy's host name"
+            )
         is_foreign = headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
         if is_foreign and (path.startswith("/api/") or method != "GET"):
-            return "the request comes from another page"
+            return "the request comes from another site"
         if path.startswith(f"{V1}/"):
             # A page with an outdated token may still read, as nobody.
             return self._check_token(request) if TOKEN_HEADER in headers and method != "GET" else ""
@@ -126,7 +129,8 @@ class RequestGuard:
         valid = (self.token, shared or self.token)
         if not any(secrets.compare_digest(given, token.encode()) for token in valid):
             return (
-                f"a change must have the token from GET /api/session in the header {TOKEN_HEADER}"
+                "a request that changes data must have the token from GET /api/session in the"
+                f" header {TOKEN_HEADER}"
             )
         return ""
 

@@ -50,7 +50,7 @@ _LOG_IN = "login required; programs must send a bearer token from `coord token a
 
 
 class Failure(msgspec.Struct, omit_defaults=True):
-    """Why a request has failed: `error` is for people, and `code` for programs.
+    """An error response. `error` is a message to display, and `code` is for programs to check.
 
     With the code duplicate_job, `job_id` is the job that has the unique key.
     """
@@ -112,8 +112,8 @@ async def decode_body(request: Request, decode: Callable[[bytes], T]) -> T:
         cause = str(error)
     if half := next((each for each in _ESCAPE.finditer(body) if each[1]), None):
         cause = (
-            f"{half[0].decode(errors='replace')} at byte {half.start()} is half of a surrogate "
-            "pair, as when a text is cut in the middle of an emoji"
+            f"{half[0].decode(errors='replace')} at byte {half.start()} is half of a surrogate"
+            " pair, which can happen when a string is cut in the middle of an emoji"
         )
     raise Misuse(f"the body is invalid: {cause}", ErrorCode.INVALID_OPTION)
 

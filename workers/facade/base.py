@@ -76,7 +76,7 @@ class AppBase(HidesPlumbing):
 
     _plumbing = ("before_start", "borrowed", "find", "is_borrowed", "new_jobs", "new_jobs_async")
     outer_hooks: ClassVar[tuple[Hooks, ...]] = ()
-    """Hooks of all applications of this process, outside their own; for instrumentation."""
+    """Hooks for every application in this process, for instrumentation. They are outermost."""
 
     def __init__(
         self,
@@ -140,7 +140,7 @@ class AppBase(HidesPlumbing):
         self._hooks = checked_hooks(hooks)
         given = tuple(codecs)
         if not isinstance(strict, bool):
-            raise Misuse(f"strict {strict!r:.100}: True or False", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"strict {strict!r:.100}: must be True or False", ErrorCode.INVALID_OPTION)
         self.strict = strict
         self.codecs = Codecs(given, strict=strict) if given else None
         self._further_queues = _further_queues(strict if bind_queues is None else bind_queues)
@@ -241,7 +241,7 @@ class AppBase(HidesPlumbing):
 
     @property
     def hooks(self) -> tuple[Hooks, ...]:
-        """All its hooks, outermost first."""
+        """All hooks of the application, outermost first."""
         return self.outer_hooks + self._hooks
 
     @hooks.setter
@@ -259,7 +259,7 @@ class AppBase(HidesPlumbing):
         return cast("JobStore", GuardedStore(store)) if is_for_body else store
 
     def wait(self, work: Coroutine[Any, Any, R]) -> R:
-        """Run a coroutine on the application's own thread and wait for its result."""
+        """Run a coroutine in the application's background thread and wait for its result."""
         body = body_here.set(None)  # that thread may inherit the context, and runs no body
         try:
             return self._connections.wait(work)
@@ -271,8 +271,8 @@ class AppBase(HidesPlumbing):
         """Use another cluster and clock within a `with` block, for the test kit.
 
         Args:
-            connections: replace its own connections; they are not closed.
-            timer: replaces its own timer.
+            connections: used instead of the application's connections; they are not closed.
+            timer: used instead of the application's timer.
         """
         own = self._connections, self.timer
         self._connections, self.timer = connections, timer
@@ -292,7 +292,7 @@ class AppBase(HidesPlumbing):
         return getattr(self._connections, "outboxes", None)
 
     def close(self) -> None:
-        """Close the connections of the blocking methods, which can be used again afterwards."""
+        """Close the connections that blocking methods use. The next call reconnects."""
         self._connections.close()
 
     async def aclose(self) -> None:
@@ -363,7 +363,7 @@ def _cluster_for_django_tests() -> "LocalCluster":
     from coord.testing.local import LocalCluster
 
     logging.getLogger("coord.workers").warning(
-        "a test uses coord outside of a Kit, so its jobs go to a store in memory, and never run"
+        "a test uses coord outside of a Kit, so its jobs go to an in-memory store and never run"
     )
     return LocalCluster()
 
@@ -393,7 +393,10 @@ def _check_connection(endpoints: object, access: Iterable[str]) -> None:
             )
             raise Misuse(f"{detail} App(name=...)", ErrorCode.INVALID_OPTION)
         if endpoints.startswith(("redis", "amqp")) and "://" in endpoints.partition(",")[0]:
-            detail = "coord needs no broker; leave its URL out, or give tcp://host:7412"
+            detail = (
+                "coord needs no broker; omit the broker URL, or pass a coord address such as"
+                " tcp://host:7412"
+            )
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
@@ -401,7 +404,7 @@ def _modules(given: Iterable[str]) -> tuple[str, ...]:
     names: tuple[object, ...] = (given,) if isinstance(given, str) else tuple(given)
     found = tuple(name for name in names if isinstance(name, str) and name)
     if len(found) < len(names):
-        raise Misuse(f"include {given!r:.100}: names of modules", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"include {given!r:.100}: must be module names", ErrorCode.INVALID_OPTION)
     return found
 
 

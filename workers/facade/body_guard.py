@@ -30,7 +30,7 @@ class GuardedStore:
     def __getattr__(self, name: str) -> Any:
         found, kind = getattr(self._store, name), type(self._store)
         if name == "client":
-            refuse_in_body("what is done with the client of a store")
+            refuse_in_body("any request made with a store's client")
         if name not in changing_methods(kind):
             return found
 

@@ -137,7 +137,10 @@ class Connections:
         self.close()
         self._forget_closed()
         if self._by_loop and self._pid == os.getpid():
-            detail = "an event loop is connected; configure first, or await app.aclose()"
+            detail = (
+                "an event loop is already connected; call configure() before connecting, or await"
+                " app.aclose() first"
+            )
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         self._places = places
 

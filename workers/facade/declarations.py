@@ -173,7 +173,7 @@ class Declarations(Schedules):
     def _declare(self, kind: str, name: str, value: object) -> None:
         self._check_always_imported()
         if self._declared.setdefault((kind, name), value) != value:
-            detail = f"the {kind} {name!r} is declared already; give this one another name"
+            detail = f"the {kind} {name!r} is already declared; give this one another name"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
     def _check_always_imported(self) -> None:
@@ -184,7 +184,10 @@ class Declarations(Schedules):
         if modules[0] != "__main__" and not any(
             each == self._module or f"{each}.".startswith(within) for each in modules
         ):
-            detail = f"every worker must see what {modules[0]} declares; write App(include="
+            detail = (
+                f"workers would not import {modules[0]}, which has this declaration; write"
+                " App(include="
+            )
             raise Misuse(f'{detail}["{modules[0]}"])', ErrorCode.INVALID_OPTION)
 
     @property

@@ -62,7 +62,7 @@ def _repeat_launch(path: list[str], argv: list[str]) -> None:
         runpy.run_path(argv[0], run_name="__main__")
     except SystemExit as end:
         if end.code:
-            raise ImportError(f"{argv[0]} has ended with {end.code!r}") from end
+            raise ImportError(f"{argv[0]} exited with {end.code!r}") from end
     finally:
         sys.argv = own
 
@@ -163,8 +163,11 @@ def _is_open_in_oracle(connection: Any) -> bool:
 
 def _refuse_in_atomic(outer: Mapping[str, int]) -> None:
     if any(depth > outer.get(alias, 0) for alias, depth in _depths().items()):
-        detail = "a step within `atomic` would count as done even if that is rolled back"
-        detail += ", as at every wait and retry; put the transaction into the step"
+        detail = (
+            "a step within `atomic` would be recorded as done even if the transaction is rolled"
+            " back"
+        )
+        detail += ", which happens at every wait and retry; put the transaction into the step"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 

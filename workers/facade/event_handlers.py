@@ -44,7 +44,7 @@ class EventHandlers(Registry):
             name: as for `job`.
             run_in: as for `job`.
             options: see JobOptions; `max_attempts` is 25 unless given. Start times, expiry,
-                groups, unique keys and order keys are not possible.
+                groups, unique keys and order keys are not supported.
 
         Raises:
             Misuse: as for `job`; or a type is unknown, or the function does not take one event.
@@ -52,12 +52,14 @@ class EventHandlers(Registry):
         wanted = event_types(types)
         names = (only,) if isinstance(only, str) else tuple(only)
         if not names or not all(isinstance(each, str) for each in names):
-            raise Misuse(f"only {only!r:.100}: names or patterns", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"only {only!r:.100}: must be names or patterns", ErrorCode.INVALID_OPTION)
         given = resolve_options(options)
         if not given.get("retry_for_ms"):
             given.setdefault("attempts_max", DELIVERY_ATTEMPTS)
         if others := [alias_of(each) or each for each in given if each not in _OPTIONS]:
-            raise Misuse(f"an event handler cannot have {others[0]}", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                f"an event handler cannot have the option {others[0]}", ErrorCode.INVALID_OPTION
+            )
 
         def declare(function: Callable[..., Any]) -> JobType[..., Any]:
             handler: JobType[..., Any] = self.job(name=name, run_in=run_in, **given)(function)
@@ -96,7 +98,7 @@ class EventHandlers(Registry):
             http_headers: further headers, such as Authorization.
             timeout: the attempt fails if the receiver sends nothing for this long.
             only: as for `on_event`.
-            name: the name of the handler; each webhook of a space needs its own.
+            name: the name of the handler; it must be unique within the space.
             options: as for `on_event`.
 
         Raises:
@@ -105,7 +107,7 @@ class EventHandlers(Registry):
         from coord.workers.events.webhook import Webhook  # urllib is slow to import
 
         if name in self._jobs:
-            detail = f"there is a job {name!r} already; give this webhook another name="
+            detail = f"a job named {name!r} already exists; give this webhook another name="
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         receiver = Webhook(url, secret, http_headers or {}, seconds("timeout", timeout))
 
@@ -116,7 +118,7 @@ class EventHandlers(Registry):
 
     @property
     def subscriptions(self) -> tuple[Subscription, ...]:
-        """The subscriptions of its event handlers."""
+        """The subscriptions of the application's event handlers."""
         return tuple(self._subscriptions.values())
 
 

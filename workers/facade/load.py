@@ -12,13 +12,14 @@ from coord.workers.facade.importing import import_all, imported, not_found
 
 NAMES_TOLD = 10
 APPS_TOLD = 3
-_FOR_DJANGO = "; for Django, set DJANGO_SETTINGS_MODULE and name coord.django.backends:default"
+_FOR_DJANGO = "; for Django, set DJANGO_SETTINGS_MODULE and use coord.django.backends:default"
 
 
 def load_app(path: str, include: Iterable[str] = ()) -> App:
     """Import an application and the modules that it includes.
 
-    If DJANGO_SETTINGS_MODULE is set, Django is set up first, and its connections are looked after.
+    If DJANGO_SETTINGS_MODULE is set, Django is set up first, and broken or old database connections
+    are closed around each job.
 
     Args:
         path: "package.module:attribute", or only a module. That module, or its submodule `app`,
@@ -64,7 +65,7 @@ def _only_app(name: str) -> App:
         return next(iter(apps))
     if apps:
         there = ", ".join(f"{name}:{attribute}" for attribute in apps.values())
-        raise not_found(f"{name}: {len(apps)} Apps found; name one of them: {there}")
+        raise not_found(f"{name}: {len(apps)} Apps found; specify one of them: {there}")
     public = sorted(each for each in vars(module) if not each.startswith("_"))
     there = ", ".join(public[:NAMES_TOLD]) or "nothing"
     advice = _elsewhere(name) + (_FOR_DJANGO if Path("manage.py").exists() else "")
@@ -80,7 +81,7 @@ def _elsewhere(name: str) -> str:
         for attribute, found in list(vars(module).items())
         if issubclass(type(found), App) and found._module == module_name
     ]
-    return f"; let {name} import {' or '.join(paths[-APPS_TOLD:])}" if paths else ""
+    return f"; make {name} import {' or '.join(paths[-APPS_TOLD:])}" if paths else ""
 
 
 def _apps(module: ModuleType) -> dict[App, str]:

@@ -97,7 +97,7 @@ class Producer(AppBase):
 
     @_takes_a_call
     def enqueue(self, call: Call[R]) -> JobHandle[R]:
-        """Enqueue a call, blocking."""
+        """Enqueue a call. This is the blocking version of `enqueue_async`."""
         if body_here.get() is not None:
             return self.enqueue_many([call])[0]
         self._warn_in_a_loop("enqueue")
@@ -123,7 +123,7 @@ class Producer(AppBase):
         return [self._handle(store, *pair) for pair in zip(sending.ids, given, strict=True)]
 
     def enqueue_many(self, calls: Iterable[Call[Any]]) -> list[JobHandle[Any]]:
-        """Enqueue calls, blocking; see `enqueue_many_async`."""
+        """Enqueue calls. This is the blocking version of `enqueue_many_async`."""
         if (body := self._body()) is not None:
             seen = [hooked(call, self.hooks) for call in calls]
             children = self._children(body.enqueue_recorded(self.new_jobs(seen)), seen)
@@ -157,10 +157,10 @@ class Producer(AppBase):
     def _check_signalled(self, call: Call[Any], name: str) -> None:
         refuse_in_body("signal_or_start")
         if not isinstance(cast("object", call), Call):
-            detail = f"signal_or_start({call!r:.100}): a call, such as digest.call('ann')"
+            detail = f"signal_or_start({call!r:.100}): expected a call, such as digest.call('ann')"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         if (known := self._runnables.get(call.name)) and not known.version:
-            detail = f"job {call.name} takes no signals: its first parameter is not a Flow"
+            detail = f"job {call.name} cannot receive signals: its first parameter is not a Flow"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         if self.strict and (doubt := self._doubt_name(call.name, name)):
             warnings.warn(doubt, stacklevel=3)
@@ -187,7 +187,7 @@ class Producer(AppBase):
         by: str = "",
         idempotency_key: str | None = None,
     ) -> JobHandle[R]:
-        """Signal a durable function or start it, blocking; see `signal_or_start_async`."""
+        """Signal or start a durable function. The blocking version of `signal_or_start_async`."""
         self._check_signalled(call, name)  # in this thread, which has the caller's line
         self._warn_in_a_loop("signal_or_start")
         sent = self._signal_or_start(call, name, value, by, idempotency_key)
@@ -240,7 +240,7 @@ class Producer(AppBase):
         as_ended: bool = False,
         progress: bool = False,
     ) -> Iterator[JobResult[R]]:
-        """Wait for many jobs, blocking; see `results_async`.
+        """Wait for many jobs. This is the blocking version of `results_async`.
 
         Raises:
             Misuse: this call would block the event loop that is running in this thread.
@@ -277,7 +277,7 @@ class Producer(AppBase):
         from coord.workers.jobs.operations import ids  # late, like the job store
 
         if not isinstance(job_id, JobId) and ids.is_row_id(job_id):
-            refuse_in_body("the handle of a row")
+            refuse_in_body("the lookup of an outbox row")
             site = (await self.store()).site
             if (kit := self._kit_outboxes) is not None:
                 await kit.take()
@@ -294,7 +294,7 @@ class Producer(AppBase):
         return self._blocking(self.wait(self.handle_async(job_id)))
 
     def new_jobs(self, calls: Iterable[Call[Any]]) -> list[NewJob]:
-        """Return the jobs for some calls, as of now and with encoded arguments; no hooks run."""
+        """Convert calls to jobs with encoded arguments and the current time. No hooks run."""
         now_unix_ms, codecs = self.timer.now_unix_ms(), self.codecs
         if codecs is not None:  # also for calls that were built by hand
             calls = (call if call.codecs else evolve(call, codecs=codecs) for call in calls)
@@ -338,7 +338,7 @@ class Producer(AppBase):
         """Return the durable function whose body is calling, if there is one."""
         body = body_here.get()
         if body is not None and body.app is not self:
-            detail = f"{body.name} must use the jobs of another application in a step"
+            detail = f"{body.name} can use the jobs of another application only in a step"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         return body
 

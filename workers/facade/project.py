@@ -87,8 +87,9 @@ def claim_space(space: bytes, file: str) -> str:
     if (owner := owner_of(place)) in (None, project):
         return ""
     return (
-        f"the project in {project} shares its jobs with the project in {owner}, because both use "
-        "the default space of the embedded store: the workers of each run the jobs of the other. "
-        'Give this one a space of its own, as in App(space="myproject/"), or set COORD_HOME. If '
-        f"the other one no longer uses that space, delete the link {place.project_link}"
+        f"the project in {project} shares its jobs with the project in {owner}, because both use"
+        " the default space of the embedded store: each project's workers run the other project's"
+        ' jobs. Give this project its own space, as in App(space="myproject/"), or set'
+        " COORD_HOME. If the other project no longer uses that space, delete the link"
+        f" {place.project_link}"
     )

@@ -185,7 +185,9 @@ class Registry(Producer):
         """
         refuse_foreign_options(options)
         if isinstance(cast("object", function), str):
-            detail = f'app.job({function!r:.100}): name the option, as in @app.job(queue="mail")'
+            detail = (
+                f'app.job({function!r:.100}): pass options by keyword, as in @app.job(queue="mail")'
+            )
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         given = JobOptions().changed(options)
         hopeless, bugs = _error_types(no_retry_for), _error_types(suspend_for, "suspend_for")
@@ -342,7 +344,7 @@ class Registry(Producer):
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The names of its job functions, sorted."""
+        """The sorted names of the application's job functions."""
         return tuple(sorted(self._jobs))
 
     @property
@@ -351,10 +353,10 @@ class Registry(Producer):
         return {name: job.default_options.queue for name, job in self._jobs.items()}
 
     def job_type(self, name: str) -> JobType[..., Any]:
-        """Return the job function with a name; import the modules of `include` if it is unknown.
+        """Look up a job function by name, importing the `include` modules if necessary.
 
         Raises:
-            UnknownFunction: there is none; the message lists the existing names.
+            UnknownFunction: no function has this name; the message lists the existing names.
             AppNotFound: one of those modules cannot be imported.
         """
         if name not in self._jobs:
@@ -364,12 +366,12 @@ class Registry(Producer):
         if found is None:
             known = ", ".join(self.names) or "none"
             raise UnknownFunction(
-                f"no job named {name!r}; there are: {known}", ErrorCode.INVALID_OPTION
+                f"no job named {name!r}; known jobs: {known}", ErrorCode.INVALID_OPTION
             )
         return found
 
     def find(self, name: str) -> Runnable | None:
-        """Return the function with a name, ready to run on a worker; None if there is none."""
+        """Look up a function by name, ready to run on a worker; None if it does not exist."""
         found, hooks = self._runnables.get(name), self.hooks
         if found is not None and found.hooks != hooks:
             found = self._runnables[name] = evolve(found, hooks=hooks)
@@ -381,8 +383,8 @@ class Registry(Producer):
         check_function(name, function)
         if name in self._jobs and not Origin.of(function).replaces(self._origins[name]):
             detail = (
-                f"there is a job {name!r} already, {self._origins[name]}; give it or "
-                f"{Origin.of(function)} another name with @app.job(name=...)"
+                f"a job named {name!r} already exists: {self._origins[name]}; give it or"
+                f" {Origin.of(function)} another name with @app.job(name=...)"
             )
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         return name
@@ -431,5 +433,5 @@ def _progress_timeout_ms(timeout: Duration | None) -> int:
 def _error_types(given: object, option: str = "no_retry_for") -> tuple[type[BaseException], ...]:
     found = tuple(given) if isinstance(given, Iterable) else (given,)
     if not all(isinstance(each, type) and issubclass(each, BaseException) for each in found):
-        raise Misuse(f"{option} {given!r:.100}: exception types", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{option} {given!r:.100}: must be exception types", ErrorCode.INVALID_OPTION)
     return found

@@ -96,7 +96,7 @@ class Schedules(Stores):
         overwrite: bool = False,
         **settings: Unpack[ScheduleSettings],
     ) -> int:
-        """Enqueue a call whenever it is due, blocking; see `schedule_async`."""
+        """Create or update a schedule. This is the blocking version of `schedule_async`."""
         refuse_in_body("app.schedule()")
         return self.wait(
             self.schedule_async(
@@ -199,7 +199,7 @@ def with_stated(
         {each: value for each, value in settings.items() if each not in OF_THE_EDIT}
     )
     if again := stated.keys() & {"cron", "every_ms", "repeat", "at", "job", "args", "pipeline"}:
-        detail = f"schedule {schedule.name}: {min(again)} is given by `when` or `call` already"
+        detail = f"schedule {schedule.name}: {min(again)} is already set by `when` or `call`"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return with_settings(schedule.name, schedule, stated, catalog), stated
 

@@ -133,7 +133,7 @@ class ActivityLog:
         by: str = "",
         action_id: str = "",
     ) -> None:
-        """Like `record`, for one change to many."""
+        """Like `record`, for a change that affects several objects."""
         new = Activity(
             unix_ms=self._timer.now_unix_ms(), by=by, action=action, kind=kind, count=len(names),
             names=list(names[:NAMES_MAX]), detail=detail[:DETAIL_CHARS_MAX], action_id=action_id,
@@ -167,7 +167,11 @@ class ActivityLog:
             with if_permitted():  # a signaller may not write here
                 await self._leases.retrying(write)
         except CoordError as error:
-            log.warning("done, but not recorded", action=record.action, error=str(error))
+            log.warning(
+                "the change was made, but not recorded in the activity log",
+                action=record.action,
+                error=str(error),
+            )
 
 
 def recorded(kind: str, action: str = "", *, is_rare: bool = False) -> Callable[[Method], Method]:

@@ -19,7 +19,7 @@ def encode_position(position: object) -> str:
     except (TypeError, ValueError):
         is_exact = False
     if not is_exact or len(encoded) > POSITION_BYTES_MAX:
-        detail = f"position {position!r:.100}: numbers, texts, lists and dicts"
+        detail = f"position {position!r:.100}: must be numbers, strings, lists and dicts"
         detail += f" that take at most {POSITION_BYTES_MAX} bytes as JSON"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     return encoded.decode()

@@ -25,7 +25,7 @@ class MalformedId(UnknownJob, Misuse):
     def __init__(self, given: str, fault: Misuse) -> None:
         super().__init__(given)
         why = str(fault).removeprefix(f"{ERROR_TEXT[ErrorCode.INVALID_OPTION]}: ")
-        self.args, self.code = (f"no job has the malformed {why}"[:300],), fault.code
+        self.args, self.code = (f"malformed {why}"[:300],), fault.code
 
 
 class DuplicateJob(Refused):
@@ -41,7 +41,7 @@ class BeingCancelled(DuplicateJob):
 
     def __init__(self, job_id: JobId) -> None:
         super().__init__(job_id)
-        problem = f"its unique key is taken by job {job_id}, which is cancelled but still runs"
+        problem = f"its unique key is taken by job {job_id}, which is cancelled but still running"
         self.args = (f"{problem}; wait until it has stopped, and enqueue again",)
 
 
@@ -54,9 +54,9 @@ class KeyClash(BadArguments):
     def __init__(self, job: Job, holder: JobId | None = None) -> None:
         template = template_in(job.key_filling)
         super().__init__(
-            f"{job.name}: {repr(template) if template else 'its template'} gives the same unique "
-            f"key as {f'job {holder}' if holder else 'an earlier spawn'} has for other values; "
-            "separate its fields by a character that no value contains"
+            f"{job.name}: {repr(template) if template else 'its template'} gives the same unique"
+            f" key as {f'job {holder}' if holder else 'an earlier spawn'} has, although the values"
+            " differ; separate the template's fields with a character that no value contains"
         )
 
 
@@ -73,7 +73,7 @@ class QuotaExceeded(Refused):
     def __init__(
         self, name: str, quota: Quota, fitting: int = 0, is_too_large: bool = False
     ) -> None:
-        what = "is smaller than this one job" if is_too_large else "has no room"
+        what = "is too small for this job" if is_too_large else "is full"
         super().__init__(f"quota {name} {what}: it allows {quota}")
         self.name = name
         self.quota = quota
@@ -82,7 +82,7 @@ class QuotaExceeded(Refused):
 
 
 class NotReplayable(Refused):
-    """Only a dead job can be replayed; nothing was changed."""
+    """The job cannot be retried, for example because it is not dead. Nothing was changed."""
 
 
 class SignalRefused(Refused):

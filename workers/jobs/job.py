@@ -44,7 +44,7 @@ class JobId(str):
     """A job ID. It is a `str`, so you can send and store it like any other string.
 
     An id consists of the queue and the item, such as "emails:5000000000000012a0000". The item is
-    the last part of the job's key in every place: a rank (one digit for the priority), and the 20
+    the last part of the job's key in every state: a rank (one digit for the priority), and the 20
     hexadecimal digits that the store assigned when the job was enqueued. Items thus sort by
     priority, then by time of arrival.
 
@@ -69,7 +69,7 @@ class JobId(str):
 
     @property
     def priority(self) -> int:
-        """The priority it was enqueued with, 0 to 9; a higher one runs sooner."""
+        """The priority that the job was enqueued with, from 0 to 9. Higher runs sooner."""
         return PRIORITY_MAX - int(self.item[0])
 
     @classmethod
@@ -113,9 +113,10 @@ def rank(priority: object) -> str:
 
 
 class Backoff(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True):
-    """The waits between attempts: base * factor ** (n - 1) after attempt n, at most `max`.
+    """The delay between attempts: base * factor ** (n - 1) after attempt n, at most `max`.
 
-    `jitter` is the random fraction of the wait: with 0.2, it is 80 % to 100 % of the full time.
+    `jitter` is the random fraction of the delay. With 0.2, the delay is 80 % to 100 % of the full
+    time.
     """
 
     base_ms: int = 1_000
@@ -131,8 +132,10 @@ class Backoff(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omi
         """Refuse a `base` without a unit that the maximum would cut off: it was meant in ms."""
         base, max_ms = written.get("base"), fields.get("max_ms", cls().max_ms)
         if isinstance(base, int | float) and isinstance(max_ms, int) and base * 1000 > max_ms:
-            detail = f"base {base} is in seconds, and above the maximum of {max_ms / 1000:g}"
-            raise Misuse(f"{detail}; write {base}ms, or raise max", ErrorCode.INVALID_OPTION)
+            detail = (
+                f"base {base} is read as seconds, which exceeds the maximum of {max_ms / 1000:g}"
+            )
+            raise Misuse(f"{detail}; write {base}ms, or increase max", ErrorCode.INVALID_OPTION)
 
 
 def wait_ms(backoff: Backoff, attempt: int, draw: Callable[[], float]) -> int:
@@ -292,7 +295,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
 
     @property
     def is_durable(self) -> bool:
-        """Whether a durable function has started it, so that it may have a journal."""
+        """Whether the job has started as a durable function, and may therefore have a journal."""
         return FLOW in self.args
 
     @property
@@ -302,17 +305,17 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
 
     @property
     def was_started(self) -> bool:
-        """Whether it was started before, and now waits to run again; it then no longer expires."""
+        """Whether the job has started before and is waiting to run again. It no longer expires."""
         return self.tries > 0 or self.snoozes > 0 or self.started_unix_ms > 0
 
     @property
     def is_staged(self) -> bool:
-        """Whether it belongs to a pipeline, which keeps the endings of its jobs."""
+        """Whether the job belongs to a pipeline, which stores the outcomes of its jobs."""
         return self.group.startswith(PIPELINE_GROUPS)
 
     @property
     def kept_ms(self) -> int:
-        """How long any of its data is stored after its end; 0 for not at all."""
+        """How many milliseconds the job's data is kept after it finishes; 0 if it is not kept."""
         if self.result_ttl_ms or not self.group or self.is_staged:
             return self.result_ttl_ms
         return GROUP_TTL_MS
@@ -322,7 +325,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
         return replace(self.with_run(attempt), tries=attempt.number)
 
     def with_run(self, run: Attempt) -> "Job":
-        """Return the job with one more entry in its history, and no more attempts counted."""
+        """Return a copy with an additional history entry, without counting an attempt."""
         history = [*self.history, run][-HISTORY_MAX:]
         log_chars = sum(len(each.log) for each in history)
         for at, older in enumerate(history[:-1]):
@@ -332,11 +335,11 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
         return replace(self, history=tuple(history))
 
     def overdue_unix_ms(self, start_unix_ms: int) -> int:
-        """Return when its total limit ends, for a run that starts at this time; 0 for never."""
+        """Return when the total time limit ends if a run starts at this time; 0 for never."""
         return self.total_limit_ms and (self.started_unix_ms or start_unix_ms) + self.total_limit_ms
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
-        """Yield all details by name in plain form, so that `dict(job)` is ready for JSON."""
+        """Yield (name, value) pairs, so that `dict(job)` can be serialized as JSON."""
         shown: dict[str, Any] = plain_value(self)
         shown.update(args=plain_value(own_args(self.args)), history=_details(self.history))
         yield from shown.items()
@@ -367,7 +370,7 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
         pages: for a list that is stored in pages with its pipeline, the number of items of each.
             `result_msgpack` is then NOT_INLINE.
         unconsumed_signals: the names of up to 100 signals that a durable function never read.
-        skipped: why it has raised `Skip`; "" if it has not.
+        skipped: the reason passed to `Skip`; "" if the job was not skipped.
         moved_to: the job's new ID, if it was moved to another queue or priority.
         saved_job: internal; what `coord queue uncancel` needs besides the other fields. It is
             empty if the job was too large, and None unless the job was cancelled on request.
@@ -401,7 +404,7 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     cause_code: Annotated[str, Since(4, is_optional=True)] = ""
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
-        """Yield all details by name in plain form, so that `dict(ending)` is ready for JSON."""
+        """Yield (name, value) pairs, so that `dict(outcome)` can be serialized as JSON."""
         shown = msgspec.structs.asdict(self)
         del shown["result_msgpack"], shown["pages"], shown["moved_to"], shown["saved_job"]
         del shown["cause_code"]
@@ -443,7 +446,7 @@ def encode_job(job: Job) -> bytes:
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise not_kept(job.name, job.args, encode, error) from None
     if len(value) > VALUE_BYTES_MAX:
-        detail = f"job {job.name!r} takes {len(value)} bytes; {VALUE_BYTES_MAX} are allowed"
+        detail = f"job {job.name!r} takes {len(value)} bytes; the maximum is {VALUE_BYTES_MAX}"
         raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
     return value
 

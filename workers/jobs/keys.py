@@ -223,7 +223,7 @@ class Places:
 
     @property
     def outbox(self) -> bytes:
-        """The prefix of the receipts for the rows of outboxes."""
+        """The prefix of the receipts that record which outbox rows were enqueued."""
         return self.space + b"outbox/"
 
     @property
@@ -246,11 +246,11 @@ class Places:
         return self.space + b"spawn/"
 
     def spawns_of(self, unique: str) -> bytes:
-        """Return the prefix of these entries for one unique key."""
+        """Return the prefix of the pending spawns for one unique key."""
         return self.spawns + unique.encode() + b"/"
 
     def standing(self, schedule: str) -> bytes:
-        """Return the prefix for the job or pipeline of a schedule that has not ended."""
+        """Return the prefix for a schedule's unfinished job or pipeline."""
         return self.unique(unique_of(schedule))
 
     def backfill(self, schedule: str) -> bytes:
@@ -258,19 +258,22 @@ class Places:
         return self.schedules + b"backfill/" + schedule.encode()
 
     def firings(self, schedule: str) -> bytes:
-        """Return the prefix of the last firings of a schedule."""
+        """Return the prefix of the records of the runs that a schedule recently started."""
         return self.schedules + b"fired/" + schedule.encode() + b"/"
 
     def firing(self, schedule: str, number: int) -> bytes:
-        """Return the prefix of one of them."""
+        """Return the prefix of the record of one started run."""
         return self.firings(schedule) + b"%016x/" % number
 
     def run_outcomes(self, schedule: str) -> bytes:
-        """Return the prefix of their outcomes; a group, as all who end jobs may write those."""
+        """Return the prefix of a schedule's run outcomes.
+
+        It is under the groups prefix, which every role that can finish jobs may write.
+        """
         return self.groups + b"@run/" + schedule.encode() + b"/"
 
     def run_outcome(self, schedule: str, number: int) -> bytes:
-        """Return the key of one of them."""
+        """Return the key of one run's outcome."""
         return self.run_outcomes(schedule) + b"%016x" % number
 
     def run_steps(self, schedule: str, number: int) -> bytes:
@@ -282,11 +285,11 @@ class Places:
         return self.run_outcomes(schedule) + b"stages"
 
     def awaited_schedule(self, schedule: str) -> bytes:
-        """Return the key which tells that stages wait for the runs of a schedule."""
+        """Return the key that records that stages are waiting for a schedule's runs."""
         return self.groups + b"@awaited/" + schedule.encode()
 
     def openings(self, schedule: str) -> bytes:
-        """Return the prefix of what the stages of a schedule's runs have counted."""
+        """Return the prefix that records which jobs the stages of a schedule's runs counted."""
         return self.groups + b"@opening/" + schedule.encode() + b"/"
 
     @property
@@ -299,11 +302,11 @@ class Places:
         return self.pipelines + b"signal/" + schedule.encode() + b"/"
 
     def success_total(self, queue: str = "") -> bytes:
-        """Return the key that lets the successes of a queue be counted; the prefix for ""."""
+        """Return the key that enables counting a queue's successes; for "", the prefix of all."""
         return self.groups + b"@count/total/" + queue.encode()
 
     def successes(self, queue: str = "") -> bytes:
-        """Return the prefix of the recent successes of such a queue, or for "" of all."""
+        """Return the prefix of a queue's recent counted successes; for "", those of all queues."""
         return self.groups + b"@count/done/" + (queue.encode() + b"/" if queue else b"")
 
     def limit(self, name: str) -> bytes:
@@ -332,7 +335,7 @@ class Places:
 
     @property
     def permits(self) -> bytes:
-        """The prefix of the permits to pass slots of limits on."""
+        """The prefix of the permits that let workers hand a limit's slot to the next job."""
         return self.space + b"permit/"
 
     def permit(self, limit: str) -> bytes:
@@ -350,7 +353,7 @@ class Places:
 
     @property
     def quota_usage(self) -> bytes:
-        """The key of the steward's report of the usage."""
+        """The key where the steward reports quota usage."""
         return self.quotas + b"usage"
 
     def rule(self, limit: str) -> bytes:
@@ -358,7 +361,7 @@ class Places:
         return self.limit(limit) + b"rule"
 
     def bucket(self, limit: str) -> bytes:
-        """Return the key with what is left of a limit's rate."""
+        """Return the key of a rate limit's token bucket."""
         return self.limit(limit) + b"bucket"
 
     def ledger(self, limit: str) -> bytes:
@@ -400,12 +403,15 @@ class Places:
 
     @property
     def errors(self) -> bytes:
-        """The prefix of the index of errors; a group, as all who change jobs may write those."""
+        """The prefix of the error index.
+
+        It is under the groups prefix, which every role that can change jobs may write.
+        """
         return self.groups + b"@error/"
 
     @property
     def restarts(self) -> bytes:
-        """The prefix of the notes that functions or stages have started anew; likewise a group."""
+        """The prefix that records restarts of functions and stages, under the groups prefix."""
         return self.groups + b"@restart/"
 
     def errors_of(self, queue: str, kind: str) -> bytes:
@@ -414,7 +420,10 @@ class Places:
 
     @property
     def activity(self) -> bytes:
-        """The prefix of the activity log; a log, as all who change jobs may write those."""
+        """The prefix of the activity log.
+
+        It is under the logs prefix, which every role that can change jobs may write.
+        """
         return self.logs + b"activity/"
 
     @property
@@ -447,7 +456,7 @@ class Places:
 
     @property
     def statistics(self) -> bytes:
-        """The prefix of the counts of workers, oldest first."""
+        """The prefix of the job statistics that workers write, oldest first."""
         return self.space + b"statistics/"
 
     @property
@@ -462,7 +471,7 @@ class Places:
 
     @property
     def last_snoozes(self) -> bytes:
-        """The prefix of the last job of each queue and function that only ever snoozes."""
+        """The prefix that records, per queue and function, the last job that keeps snoozing."""
         return self.statistics + b".last/snoozed/"
 
     @property
@@ -471,11 +480,11 @@ class Places:
         return self.schedules + b"expired/"
 
     def expired_dues_of(self, schedule: str) -> bytes:
-        """Return the prefix of those of one schedule, earliest first."""
+        """Return the prefix of one schedule's expired runs, earliest first."""
         return self.expired_dues + schedule.encode() + b"/"
 
     def expired_due(self, schedule: str, due_unix_ms: int) -> bytes:
-        """Return the key of one of them."""
+        """Return the key of one expired run."""
         return self.expired_dues_of(schedule) + b"%016x" % max(due_unix_ms, 0)
 
     def statistics_at(self, unix_ms: int) -> bytes:
@@ -504,12 +513,18 @@ class Places:
 
     @property
     def histories(self) -> bytes:
-        """The prefix of finished durable functions; a log, as all who delete jobs write those."""
+        """The prefix of the histories of finished durable functions.
+
+        It is under the logs prefix, which every role that can delete jobs may write.
+        """
         return self.logs + b"history/"
 
     @property
     def starts(self) -> bytes:
-        """The prefix of what signals may start; a log, as all who enqueue jobs write those."""
+        """The prefix of the jobs that signals may start.
+
+        It is under the logs prefix, which every role that can enqueue jobs may write.
+        """
         return self.logs + b"start/"
 
     @property
@@ -527,7 +542,7 @@ class Places:
         return self.space + b"forward/"
 
     def forwards_of(self, unique: str) -> bytes:
-        """Return the prefix of these for one unique key."""
+        """Return the part of `forwards` that belongs to one unique key."""
         return self.forwards + unique.encode() + b"/"
 
     @property
@@ -570,7 +585,7 @@ class Places:
 
     @property
     def log_pieces(self) -> bytes:
-        """The prefix of the answers to those requests."""
+        """The prefix of the log chunks that workers send to clients that follow a log."""
         return self.logs + b"piece/"
 
     def log_piece(self, wish: bytes) -> bytes:
@@ -593,21 +608,21 @@ class Places:
 
     @property
     def features(self) -> bytes:
-        """The prefix of what live workers know."""
+        """The prefix of the features that live workers support."""
         return self.space + b"feature/"
 
     @property
     def invitation(self) -> bytes:
-        """The key by which a steward lets producers admit jobs; their roles can read it."""
+        """The key with which the steward allows producers to admit jobs. Producers can read it."""
         return self.features + b"@steward"
 
     def feature(self, name: str) -> bytes:
-        """Return the prefix of the workers that know a feature."""
+        """Return the prefix of the workers that support a feature."""
         return self.features + name.encode() + b"/"
 
     @property
     def recording(self) -> bytes:
-        """The key since whose creation all workers record starts; see `losses`."""
+        """The key whose creation marks when all workers began to record starts; see `losses`."""
         return self.features + b"@recording"
 
     @property
@@ -617,16 +632,16 @@ class Places:
 
     @property
     def tombstones(self) -> bytes:
-        """The prefix of those tombstones after the end of their leases; workers delete them."""
+        """The prefix of worker tombstones whose leases have ended. Workers delete them."""
         return self.features + b"@ended/"
 
     @property
     def holds(self) -> bytes:
-        """The prefix of the reasons why no worker may enter the space."""
+        """The prefix of the holds, which prevent workers from starting in this space."""
         return self.space + b"hold/"
 
     def order(self, worker: str) -> bytes:
-        """Return the key for orders to a worker."""
+        """Return the key for commands sent to a worker."""
         return self.space + b"order/" + worker.encode()
 
     def stacks(self, worker: str) -> bytes:

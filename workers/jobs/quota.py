@@ -55,8 +55,8 @@ class QuotaView:
 
     Attributes:
         name: "space" or "queue.Q".
-        quota: what is allowed.
-        jobs: the number of jobs that wait or run.
+        quota: the configured maximums.
+        jobs: the number of waiting and running jobs.
         size_bytes: their stored size; 0 unless the quota has `max_bytes`.
     """
 
@@ -72,7 +72,7 @@ class QuotaView:
 
     @property
     def is_full(self) -> bool:
-        """Whether one more job of the mean size would be refused."""
+        """Whether one more job of average size would be rejected."""
         mean_bytes = self.size_bytes // max(self.jobs, 1)
         return Usage(self.jobs + 1, self.size_bytes + mean_bytes).share_of(self.quota) > 1
 

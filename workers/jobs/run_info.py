@@ -57,24 +57,24 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def due(self) -> datetime:
-        """The due time, in the zone of the schedule."""
+        """The scheduled time of the run, in the schedule's time zone."""
         return local_time(self.due_unix_ms, self.zone)
 
     @property
     def day(self) -> date:
-        """The day of the due time, in the zone of the schedule."""
+        """The scheduled date of the run, in the schedule's time zone."""
         return self.due.date()
 
     @property
     def interval(self) -> tuple[datetime, datetime]:
-        """The previous due time and this one. The intervals of a rule have no gap or overlap."""
+        """The previous scheduled time and this one. A rule's intervals have no gaps or overlaps."""
         return local_time(self.previous_unix_ms, self.zone), self.due
 
     def params_as(self, kind: type[T]) -> T:
         """Return the parameters as a dataclass, attrs class, TypedDict or msgspec struct.
 
         Raises:
-            Misuse: they do not match it; the message names the parameter.
+            Misuse: the parameters do not match the type; the message names the parameter.
         """
         try:
             return msgspec.convert(self.params, kind)
@@ -131,10 +131,10 @@ def plain_params(params: object) -> dict[str, Any]:
         encoded = msgspec.json.encode(params)
         plain = msgspec.json.decode(encoded, type=dict[str, Any])
     except (msgspec.MsgspecError, TypeError, ValueError, RecursionError) as error:
-        detail = f"params must be JSON values by name: {error}"
+        detail = f"params must be a dict of JSON values: {error}"
         raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
     if len(encoded) > PARAMS_BYTES_MAX:
-        detail = f"params take {len(encoded)} bytes; {PARAMS_BYTES_MAX} are allowed"
+        detail = f"params take {len(encoded)} bytes; the maximum is {PARAMS_BYTES_MAX}"
         raise Misuse(detail, ErrorCode.VALUE_TOO_LARGE)
     return plain
 

@@ -55,7 +55,7 @@ class JobStore:
 
     @property
     def client(self) -> JobClient:
-        """The client it uses."""
+        """The client that this store uses."""
         return self.site.client
 
     @property
@@ -217,12 +217,12 @@ class JobStore:
 
         Args:
             job_id: the job.
-            reason: the cause in its ending.
+            reason: stored as the `cause` of its outcome.
             now: end a durable function like any other job, without its undos.
             by: who cancels a durable function; by default, the user of the cluster or the process.
 
         Returns:
-            CANCELLED if it is cancelled now, HELD if a worker was asked, or the state in which it
+            CANCELLED if it is cancelled now, HELD if it was asked to stop, or the state in which it
             had already ended.
 
         Raises:
@@ -387,13 +387,13 @@ class JobStore:
     async def counts(self, queue: str) -> dict[State, int]:
         """Return the number of jobs of a queue in each state, all at one revision.
 
-        DONE counts all stored endings except those of dead jobs, so it includes cancelled and
+        DONE counts all stored outcomes except those of dead jobs, so it includes cancelled and
         expired jobs.
         """
         return (await queues.view(self.site, queue)).counts
 
     async def view(self, queue: str) -> QueueView:
-        """Return a queue as it is now: its counts, its limit, and why it is closed, if it is."""
+        """Return a queue's current job counts, its limit, and any reasons why it is closed."""
         return await queues.view(self.site, queue)
 
     async def queues(self) -> Sequence[str]:
@@ -407,7 +407,7 @@ class JobStore:
 
     @recorded("queue", is_rare=True)
     async def resume(self, queue: str) -> bool:
-        """Let workers claim again, unless the queue is also closed for another reason.
+        """Resume a paused queue. It stays closed if something else, such as a gate, closes it.
 
         Returns:
             Whether the queue was paused.
@@ -467,7 +467,7 @@ class JobStore:
         """Remove one job as `purge` does.
 
         Raises:
-            Refused: it is unknown or running, has changed meanwhile, or is not dead with
+            Refused: the job is unknown, is running or has changed; or it is not dead and you set
                 `only_dead`. Nothing was done.
         """
         await purge.delete(

@@ -480,7 +480,7 @@ class _Round:
                 continue
             job_id = job_of(ticket)
             if kv is not None:
-                log.error("unreadable job; it stays where it is", job=str(job_id), key=key)
+                log.error("skipping an unreadable job", job=str(job_id), key=key)
             unchanged = ops.modified(key, "==", kv.mod_revision if kv else 0)
             entries = (places.waiting(name) + job_id.encode() for name in chosen[ticket])
             orphans.append(Move((unchanged,), tuple(map(ops.delete, entries))))
@@ -525,7 +525,7 @@ class _Round:
 
     def _cost(self, limit: str, ticket: Ticket, job: Job) -> int:
         if (cost := self._usage.cost(limit, job)) is None:
-            why = "a job has no readable number for the cost of its limit, and counts as 1"
+            why = "a job has no valid cost for its limit; using a cost of 1"
             log.warning(why, job=str(job_of(ticket)), name=job.name, limit=limit)
         return cost or 1
 

@@ -192,7 +192,7 @@ class Revoker:
             try:
                 move = revoke(self._tenure.places, each.id, each.kv, each.job, each.job.limits)
             except Misuse as error:  # the count of its attempts makes it too large
-                log.error("a job stays admitted", job=str(each.id), error=str(error))
+                log.error("cannot release a job's limit slots", job=str(each.id), error=str(error))
             else:
                 moves[each] = Move((self._fence, *move.compare), move.ops)
         freed: dict[str, None] = {}

@@ -108,7 +108,7 @@ def rule_warnings(name: str, rule: Limit) -> list[str]:
     found = []
     if placeholder := _PLACEHOLDER.search(name):
         start, dot, _ = name[: placeholder.start()].rpartition(".")
-        advice = f"; for each value, set the pattern '{start}.*'" if dot else ""
+        advice = f"; to limit each value separately, set the pattern '{start}.*'" if dot else ""
         found.append(f"{placeholder[0]} is plain text here, not a template{advice}")
     if not rule.rate and (rule.burst or rule.period_ms != Limit().period_ms):
         found.append("a burst or period has no effect without a rate")
@@ -130,11 +130,14 @@ def check_rule_name(name: object) -> str:
         return limit_name(name)
     fault, start = "", limit_name(name[:-1] or name)
     if not is_pattern(name) or _WILDCARD.search(name[:-1]):
-        fault = r"a pattern has one *, at its end after a dot, as in 'tenant.*'; a plain * is \x2a"
+        fault = (
+            "a pattern must have exactly one *, at its end after a dot, as in 'tenant.*'; write a"
+            " literal * as \\x2a"
+        )
     elif name.count(".") > PATTERN_DOTS_MAX:
-        fault = f"a pattern has at most {PATTERN_DOTS_MAX} dots"
+        fault = f"a pattern can have at most {PATTERN_DOTS_MAX} dots"
     elif len(start.encode()) > HEAD_BYTES_MAX or not start.endswith("."):
-        fault = f"a pattern has at most {HEAD_BYTES_MAX} bytes before its *"
+        fault = f"a pattern can have at most {HEAD_BYTES_MAX} bytes before its *"
     elif name.startswith(QUEUE):
         fault = "patterns do not apply to queues; set a separate limit for each queue"
     if fault:

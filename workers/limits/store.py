@@ -91,13 +91,13 @@ class LimitView:
 
     @property
     def admitted_text(self) -> str:
-        """Its admitted jobs in words, with their cost."""
+        """The number of admitted jobs and their cost, as text for display."""
         cost = f" ({self.units} {self.rule.cost})" if self.rule and self.rule.cost else ""
         return f"{self.admitted} admitted{cost}"
 
     @property
     def rule_text(self) -> str:
-        """Its rule in words, with the pattern that it comes from."""
+        """The rule, and the pattern that supplies it, as text for display."""
         text = f"{self.rule or 'no rule'}" + (f", from {self.pattern}" if self.pattern else "")
         return f"{text}, paused by a job" if self.is_paused else text
 
@@ -387,8 +387,9 @@ class LimitStore:
         assert isinstance(running, RangeReply)
         if running.count and own.kvs and own.kvs[0].version == 1:
             log.warning(
-                "limit %s does not count the jobs that are running already (%d), even if they "
-                "run again after a lost worker; to be exact, pause the queue until they have ended",
+                "limit %s does not count the jobs that are already running (%d), even if they"
+                " restart after a worker is lost; to enforce the limit strictly, pause the queue"
+                " until those jobs have finished",
                 *(name, running.count),
             )
 

@@ -1,5 +1,5 @@
-"""A manifest is all schedules, gates and limits of one source, for `coord apply`.
+"""Reads and applies the schedules, gates and limits of one source, for `coord apply`.
 
-store     the three kinds in one space: compare, apply, and read what is stored
-document  a manifest as the plain data of a file, and back (no I/O)
+store compares a manifest (all declarations of one source) with the cluster, and applies it document
+converts between a manifest and the data in a file (no I/O)
 """

@@ -133,7 +133,7 @@ def _definition(
         return store.quotas.definition(name, from_data(entry, Quota))
     if section == "gates":
         if entry.setdefault("name", name) != name:
-            raise _invalid("name differs from its heading")
+            raise _invalid("its `name` field differs from the key of the entry")
         check_gate(gate := from_data(entry, Gate))
         return Definition(store.gates, name, gate)
     settings = checked_settings({each: entry[each] for each in entry if each != RETRY_FOR})
@@ -142,7 +142,9 @@ def _definition(
     schedule = with_settings(name, None, settings, store.schedules.catalog)
     if RETRY_FOR in entry:
         if "attempts_max" in settings:
-            raise _invalid(f"{RETRY_FOR} takes the place of max_attempts; give only one of them")
+            raise _invalid(
+                f"{RETRY_FOR} and max_attempts are mutually exclusive; give only one of them"
+            )
         schedule = with_retry_for(schedule, entry[RETRY_FOR], store.schedules.catalog)
     return store.schedules.definition(schedule, settings)
 
@@ -154,7 +156,7 @@ def _entries(section: str, given: object) -> Iterator[tuple[DataPath, str, objec
             f"{section} needs entries by name; for an empty section, write {{}}", (section,)
         )
     if len(given) > ENTRIES_MAX:
-        raise InvalidEntry(f"{len(given)} {section}; {ENTRIES_MAX} are allowed", (section,))
+        raise InvalidEntry(f"{len(given)} {section}; the maximum is {ENTRIES_MAX}", (section,))
     if isinstance(given, dict):
         yield from (((section, str(name)), str(name), given[name]) for name in given)
         return

@@ -83,7 +83,9 @@ def _health_pages(loop: "_Loop", worker: Worker, store: JobStore) -> dict[str, P
         **live,
         "connected": lambda: loop.fault_of(read()),
         "session": lambda: "" if worker.has_session else "no session with the cluster",
-        "not_draining": lambda: "told to end" if worker.shutdown.urgency > Urgency.NONE else "",
+        "not_draining": lambda: (
+            "shutdown was requested" if worker.shutdown.urgency > Urgency.NONE else ""
+        ),
     }
 
     def find_fault(query: Mapping[str, Sequence[str]]) -> str:
@@ -112,7 +114,7 @@ class _Loop:
         """
         started = self._caller.submit(work)
         if started is None:
-            raise Unavailable("the worker is ending", ErrorCode.STOPPING)
+            raise Unavailable("the worker is shutting down", ErrorCode.STOPPING)
         return started
 
     def ask(self, work: Coroutine[Any, Any, T]) -> T:

@@ -101,7 +101,10 @@ def library_of(connection: Any) -> str:
             if library in (*_DRIVERS, "django", "sqlalchemy"):
                 return library
     detail = f"{name} is not a PostgreSQL, MySQL or SQLite connection or session"
-    raise Misuse(f"{detail}; give the one whose transaction you commit", ErrorCode.INVALID_OPTION)
+    raise Misuse(
+        f"{detail}; pass the connection or session whose transaction you commit",
+        ErrorCode.INVALID_OPTION,
+    )
 
 
 def dialect_of(connection: Any) -> str:
@@ -119,7 +122,9 @@ def dialect_of(connection: Any) -> str:
         found = library
     dialect = str(_DRIVERS.get(found, found))
     if dialect not in DIALECTS:
-        raise Misuse(f"{dialect}: PostgreSQL, MySQL or SQLite", ErrorCode.INVALID_OPTION)
+        raise Misuse(
+            f"{dialect} is not supported; use PostgreSQL, MySQL or SQLite", ErrorCode.INVALID_OPTION
+        )
     return dialect
 
 
@@ -296,7 +301,7 @@ def connector(database: Any) -> Connect:
     scheme, colon, rest = str(database).strip().partition(":")
     if not isinstance(database, str) or not colon:
         detail = "the database must be a URL, an engine, or a function that returns a connection"
-        raise Misuse(f"{detail}; such as sqlite:///shop.db", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{detail}, for example sqlite:///shop.db", ErrorCode.INVALID_OPTION)
     try:
         return _from_url(scheme.lower(), rest)
     except Misuse:
@@ -361,7 +366,7 @@ def _from_url(scheme: str, rest: str) -> Connect:
         options = {"connect_args": _UNPREPARED.get(dialect.driver, {})}
         return connector(create(f"{scheme}:{rest}", poolclass=sqlalchemy.NullPool, **options))
     except sqlalchemy.exc.ArgumentError:  # its text may have the password
-        raise Misuse(f"{scheme}: no URL of a database", ErrorCode.INVALID_OPTION) from None
+        raise Misuse(f"{scheme}: not a valid database URL", ErrorCode.INVALID_OPTION) from None
 
 
 def _is_for_pymysql(scheme: str, url: SplitResult) -> bool:

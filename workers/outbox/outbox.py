@@ -104,7 +104,7 @@ class Pending(Generic[R]):
         return await self._enqueue(stored_rows(found).get(self.id))
 
     def enqueue(self, database: Any = None, *, read_row: bool = True) -> JobHandle[R]:
-        """Enqueue it now, blocking; see `enqueue_async`."""
+        """Enqueue the job now. This is the blocking version of `enqueue_async`."""
         database = self._source(database, read_row=read_row)
         if database is None:
             work = self._unread(is_vouched=not read_row)
@@ -220,7 +220,7 @@ class Outbox:
         return report_name(self.table, self._database)
 
     def create_table(self, connection: Any) -> None:
-        """Create the table and on PostgreSQL its trigger, or bring them up to date."""
+        """Create or upgrade the table and, on PostgreSQL, its trigger."""
         connection = bound(_of_kind(connection, "create_table"), self.table.name)
         for statement in self.table.create(dialect_of(connection)):
             execute(connection, statement)
@@ -276,11 +276,11 @@ class Outbox:
         return self._added(pending, given, connection, await database_of_async(connection))
 
     async def find_async(self, row: str) -> JobId | None:
-        """Return the job for the id of a row; None before it is enqueued; see `Pending`."""
+        """Look up a job by its row ID (see `Pending`); None if it has not been enqueued yet."""
         return (await receipts_of(await self.app.store(), [row])).get(row)
 
     def find(self, row: str) -> JobId | None:
-        """Return the job for the id of a row, blocking; see `find_async`."""
+        """Look up a job by its row ID. This is the blocking version of `find_async`."""
         return self.app.wait(self.find_async(row))
 
     def _added(self, pending: Pending[R], given: Any, connection: Any, database: Any) -> Pending[R]:

@@ -135,7 +135,7 @@ class Relay:
         return self.relayed - before
 
     def run(self) -> None:
-        """Relay until `stop` is called. Errors are logged, and the work is tried again."""
+        """Relay rows until `stop` is called. After an error, log it and retry."""
         self._thread, failure = threading.current_thread(), ""
         self._note_start()
         while not self._is_stopping:
@@ -150,7 +150,7 @@ class Relay:
                 previous, failure = failure, f"{type(error).__name__}: {error}"
                 # A lasting error is logged once. SQLAlchemy adds lines with the time of the query.
                 if failure.partition("\n")[0] != previous.partition("\n")[0]:
-                    then = "stops" if self._stopping.done() else "connects again"
+                    then = "stops" if self._stopping.done() else "will reconnect"
                     name = self._table.name
                     log.warning(
                         "cannot enqueue the rows of %s: %s; the relay %s", name, failure, then
@@ -245,7 +245,7 @@ class Relay:
         try:
             self._in_cluster(partial(write_report, is_single=is_single), report)
         except CoordError as error:  # `coord doctor` tells of missing reports
-            log.info("the relay of %s cannot report: %s", self._name, error)
+            log.info("the relay of %s cannot report its status: %s", self._name, error)
         self._next_report_s = time.monotonic() + REPORT_S
 
     def _alone(self, work: Callable[[Any], Any]) -> Any:

@@ -30,7 +30,9 @@ def checked_text(app: App, row: str, new: NewJob) -> str:
     """
     check_job(new.job)
     if not is_row_id(row):
-        raise Misuse(f"row_id {row!r:.100}: 32 hexadecimal digits", ErrorCode.INVALID_OPTION)
+        raise Misuse(
+            f"row_id {row!r:.100}: must be 32 hexadecimal digits", ErrorCode.INVALID_OPTION
+        )
     text = encode_row(new, app.places.space)
     as_relayed = (decode_row(text) if keys_of(new) else None) or new
     if why := refusal(app, row, as_relayed):

@@ -70,7 +70,7 @@ def stall_findings(backlogs: Iterable[Backlog], now_unix_ms: int) -> Iterator[Fi
             text = f"{backlog.what} for {span_text(max(0, now_unix_ms - backlog.since_unix_ms))}"
             if backlog.done:
                 rates = (f"{each * HOUR_MS:,.1f}" for each in (backlog.done, backlog.added))
-                text += ", with {} done and {} added in an hour".format(*rates)
+                text += ", with {} completed and {} added per hour".format(*rates)
             text += (f": {backlog.why}" if backlog.why else "") + backlog.advice
             severity = Severity.WARNING if backlog.done or backlog.is_held else Severity.ERROR
             yield Finding(

@@ -30,9 +30,8 @@ async def find_build(jobs: JobStore, name: str) -> BuildReport:
     if build is None:
         known = ", ".join(other.name for other in (await read_builds(jobs)).reports) or "none"
         detail = (
-            f"no build named {name!r:.200}; there are: {known}. "
-            "A build is listed once its job has started. "
-            "To build the first version, run coord job submit NAME"
+            f"no build named {name!r:.200}; known builds: {known}. A build is listed once its job"
+            " has started. To build the first version, run coord job submit NAME"
         )
         raise Refused(detail, ErrorCode.KEY_NOT_FOUND)
     return build

@@ -235,19 +235,26 @@ def _trouble(build: BuildReport, problem: str, now_unix_ms: int) -> str:
     if build.function:
         return f"no job is computing a version (run coord build rebuild {build.name})"
     if attempt is None or problem == "unbuilt":
-        return "a version is wanted, and no builder runs"
+        return "a rebuild was requested, but no builder is running"
     if problem == "given_up":
         again = shlex.join(("coord", "build", "rebuild", build.name))
-        lost = f"was given up after the loss of {status.crashes} builders, last {attempt.builder}"
+        lost = (
+            f"stopped retrying after {status.crashes} builders were lost, most recently"
+            f" {attempt.builder}"
+        )
         return f"{lost} (to try again: {again})"
     if problem == "stalled":
         running = span_text(status.running_ms(now_unix_ms))
-        usual = f", and the last took {span_text(took)}" if (took := status.stamp.took_ms) else ""
-        return f"seems to hang: {attempt.builder} has computed for {running}{usual}"
+        usual = (
+            f", and the previous build took {span_text(took)}"
+            if (took := status.stamp.took_ms)
+            else ""
+        )
+        return f"seems to hang: {attempt.builder} has been building for {running}{usual}"
     kind = status.error.partition(":")[0]  # the rest may be data of users
     if status.is_running:
         return f"has failed with {kind}, and {attempt.builder} is at attempt {attempt.number}"
-    nobody = "" if build.candidates else ", and no builder runs"
+    nobody = "" if build.candidates else ", and no builder is running"
     return f"has failed with {kind} after attempt {attempt.number} by {attempt.builder}{nobody}"
 
 

@@ -62,7 +62,7 @@ async def _of_space(client: KeyStore, space: bytes) -> list[Backlog]:
             backlog = Backlog(
                 f"celery {own}{'/' * bool(own)}{name}", "waiting", waiting_text(count, "task"),
                 since, DAY_MS if is_held else PATIENCE_MS, count, is_held=is_held,
-                why="its workers are behind" if is_held else "no Celery worker consumes them",
+                why="its workers cannot keep up" if is_held else "no Celery worker consumes them",
                 advice=f"{SEE}celery queues",
             )  # fmt: skip
             backlogs.append(backlog)

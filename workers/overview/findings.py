@@ -56,7 +56,7 @@ def findings(facts: Facts) -> list[Finding]:
         text = "an import or bulk action was interrupted, and may block its schedules; undo it"
         found.append(error("schedules", f"{text} with coord schedule undo --action {action}"))
     if facts.overview is not None:
-        found += [error("hold", f"no worker may enter: {it}").named("held") for it in facts.holds]
+        found += [error("hold", f"workers cannot start: {it}").named("held") for it in facts.holds]
         found += _stalls(facts, facts.overview)
         found += _workers(facts, facts.overview)
         errors = defaultdict[str, list[ErrorGroup]](list)
@@ -96,8 +96,8 @@ def _quotas(facts: Facts) -> Iterator[Finding]:
         if view.is_full:
             causes = ", ".join(sorted(closed.get(view.name, ())))
             drain = f"open its queue (closed by {causes})" if causes else "add workers"
-            helps = f"{drain}, cancel jobs, or raise it: coord quota set {view.name}"
-            text = f"is full ({view}), and refuses new jobs; {helps}"
+            helps = f"{drain}, cancel jobs, or raise the quota: coord quota set {view.name}"
+            text = f"is full ({view}), and rejects new jobs; {helps}"
             yield warning(f"quota {view.name}", text).named("full")
         elif view.share >= QUOTA_SHARE:
             text = f"is {view.share:.0%} used ({view})"
@@ -125,7 +125,10 @@ def _stalls(facts: Facts, overview: Overview) -> Iterator[Finding]:
         is_missed = any("steward" in (each.about, *each.awaits) for each in stalled)
         is_overdue = any(now - each.started_unix_ms > PATIENCE_MS for each in overview.workers)
         if is_missed or is_overdue:
-            text = "there is none: due jobs, limits, schedules and pipelines do not proceed"
+            text = (
+                "no worker is the steward, so delayed jobs, limits, schedules and pipelines are"
+                " stalled"
+            )
             yield error(
                 "steward", f"{text}; live workers: {len(overview.workers)}{FIX}worker start"
             )
@@ -134,7 +137,7 @@ def _stalls(facts: Facts, overview: Overview) -> Iterator[Finding]:
 
 def _workers(facts: Facts, overview: Overview) -> Iterator[Finding]:
     if not overview.workers:
-        yield note("workers", "none lives")
+        yield note("workers", "no workers are running")
     versions = {worker.name: worker.version for worker in overview.workers}
     yield from version_findings("workers", versions)
     for worker in overview.workers:
@@ -147,7 +150,9 @@ def _workers(facts: Facts, overview: Overview) -> Iterator[Finding]:
         times = [worker.started_unix_ms, *(job.started_unix_ms for job in worker.jobs)]
         ahead_ms = max(times) - facts.unix_ms
         if abs(worker.clock_ahead_ms) >= AHEAD_MS:
-            yield warning(about, f"its clock is {off_text(worker.clock_ahead_ms)} the members'")
+            yield warning(
+                about, f"its clock is {off_text(worker.clock_ahead_ms)} the members' clocks"
+            )
         elif ahead_ms > AHEAD_MS:
             text = f"its clock is at least {span_text(ahead_ms)} ahead of this machine's"
             yield warning(about, text)
@@ -157,7 +162,10 @@ def _queue(facts: Facts, queue: QueueFacts, told: set[str]) -> Iterator[Finding]
     view, about = queue.view, f"queue {queue.view.name}"
     ready, parked = view.counts[State.READY], view.counts[State.PARKED]
     if queue.oldest and (ahead_ms := queue.oldest.created_unix_ms - facts.unix_ms) > AHEAD_MS:
-        text = f"its first job is from the future, by {span_text(ahead_ms)}: clocks differ"
+        text = (
+            f"its first job has an enqueue time {span_text(ahead_ms)} in the future: the machines'"
+            " clocks differ"
+        )
         yield warning(about, text)
     if about not in told and (view.shut or ((ready or parked) and not queue.served_by)):
         closed = f"is closed by {', '.join(sorted(view.shut))}"
@@ -214,8 +222,8 @@ def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[F
     extent = dead, max((*ended, *(each.last_unix_ms for each in groups if each.dead)), default=0)
     missing = sorted({found.name for found in queue.dead if _lacked_function(found)})
     if missing:
-        text = f"jobs died because workers know no function {', '.join(missing)}"
-        text += ": start workers with the application that has it"
+        text = f"jobs failed because workers have no function named {', '.join(missing)}"
+        text += ": start workers with the application that declares it"
         yield error(about, text).named("dead", *extent)
     told = [each for each in groups if each.dead][:CAUSES_TOLD]
     lines = [f"{each.dead} x {each.text}" for each in told]
@@ -224,7 +232,7 @@ def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[F
     names = ", ".join(
         sorted({each.name for each in told} or {each.name for each in queue.dead})[:CAUSES_TOLD]
     )
-    text = f"{_jobs(dead)} dead, of {names}; see coord errors"
+    text = f"{_jobs(dead)} dead ({names}); see coord errors"
     text += f"{FIX}queue replay {queue.view.name} --all"
     yield warning(about, text, "\n".join(lines)).named("dead", *extent)
 
@@ -240,7 +248,10 @@ def _schedules(facts: Facts, overview: Overview) -> Iterator[Finding]:
     for listed in overview.schedules:
         if is_settled_ahead(listed.state, facts.unix_ms):
             until = span_text(listed.state.settled_unix_ms - facts.unix_ms)
-            text = f"is settled for the next {until}, as a clock was wrong; the steward corrects it"
+            text = (
+                f"will not run for the next {until}, because a clock was wrong; the steward"
+                " corrects this"
+            )
             yield error(f"schedule {listed.schedule.name}", text).named("settled_ahead")
 
 
@@ -259,7 +270,7 @@ def gate_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
     for gate, state in health.open:
         if state.by_hand and gate.rearm != "never":
             since = span_text(now_unix_ms - state.since_unix_ms)
-            text = f"was opened manually {since} ago, and lets every job pass until it is shut"
+            text = f"was opened manually {since} ago, and lets every job pass until it is closed"
             found = warning(f"gate {gate.name}", f"{text}{FIX}gate shut {gate.name}")
             yield found.named("held_open", state.openings)
 

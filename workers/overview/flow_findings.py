@@ -48,7 +48,9 @@ async def find_flow_findings(
             found += (each.named("durable") for each in about_job)
     if rest := ids[JOBS_LOOKED_AT:]:
         what = (
-            "have stopped, or have large journals" if suspects[rest[0]] else "wait without a limit"
+            "have stopped, or have large journals"
+            if suspects[rest[0]]
+            else "are waiting without a time limit"
         )
         finding = warning if suspects[rest[0]] else note
         found.append(finding("durable functions", f"up to {len(rest)} more {what}"))
@@ -114,11 +116,11 @@ def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
         if record.is_fatal and record.kind is not Kind.ENDING and view.found.state is State.DEAD:
             yield warning(about, f"{name} has stopped at {where}; {see}", headline(record.error))
         elif record.is_unreadable and not (job and job.failed_step):
-            yield warning(about, f"{name} waits for a release that can read {where}; {see}")
+            yield warning(about, f"{name} is waiting for a release that can read {where}; {see}")
         elif _is_endless(record, now_unix_ms) and view.found.state is State.LATER:
             waited = f"has waited {span_text(waited_ms)} for a signal, without a time limit"
             yield note(about, f"{name} {waited}: {where}")
     is_large = _is_large(len(view.records), view.size_bytes)
     if is_large or (job is not None and min(job.snoozes, len(view.records)) > REPLAYS_MANY):
-        size = f"{len(view.records)} records of {view.size_bytes >> 10} KiB"
+        size = f"{len(view.records)} journal records ({view.size_bytes >> 10} KiB)"
         yield warning(about, f"{name} has {size}, which each replay reads: use flow.repeat")

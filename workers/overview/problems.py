@@ -47,16 +47,16 @@ class ProblemStore:
         duration: Duration | None = None,
         by: str = "",
     ) -> None:
-        """Make notes of problems, each until it gets worse than it is here, or happens again.
+        """Acknowledge problems. Each is reported as a note until it gets worse or happens again.
 
-        If the call fails, some may be acknowledged. Repeating it does no harm.
+        If the call fails, some problems may have been acknowledged. It is safe to repeat.
 
         Args:
-            problems: some from `list`.
-            reason: a text for people.
-            duration: how long at most. By default a year for what is over (dead jobs, failed
-                pipelines, missed and expired work), and a day for what goes on.
-            by: who says so; by default, the user.
+            problems: findings returned by `list`.
+            reason: an explanation to display with the problems.
+            duration: how long this lasts. By default, a year for past failures (dead jobs, failed
+                pipelines, missed and expired work), and a day for ongoing problems.
+            by: who acknowledges the problems; by default, the current user.
 
         Raises:
             Misuse: a finding has no `problem`, the duration is not within a year, or the reason
@@ -66,7 +66,9 @@ class ProblemStore:
         if given_ms is not None and not 0 < given_ms <= ACKNOWLEDGED_MS_MAX:
             raise _invalid("the duration must be positive, and at most a year")
         if len(reason) > DETAIL_CHARS_MAX:
-            raise _invalid(f"a reason of {len(reason)} characters; {DETAIL_CHARS_MAX} are allowed")
+            raise _invalid(
+                f"the reason has {len(reason)} characters; the maximum is {DETAIL_CHARS_MAX}"
+            )
         if unnamed := [each.about for each in problems if not each.problem]:
             raise _invalid(f"the problem of {unnamed[0]} cannot be acknowledged; it must be fixed")
         site, by = self._jobs.site, by or await user_of(self._jobs.client) or this_person()
@@ -84,7 +86,7 @@ class ProblemStore:
         await self._record("acknowledge", problems, reason, by)
 
     async def withdraw(self, problems: Sequence[Finding], *, by: str = "") -> None:
-        """Let acknowledged problems count again. If the call fails, some may do so already."""
+        """Withdraw acknowledgements. If the call fails, some may already have been withdrawn."""
         names = {name for each in problems for name in names_of(each)}
         deletes = [ops.delete(self._key(name)) for name in sorted(names)]
         # A caller that names no scope means all of them.

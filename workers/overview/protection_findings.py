@@ -17,8 +17,8 @@ from coord.workers.overview.role_findings import (
 
 NAMES_TOLD = 3
 _SEAL_FIRST = (
-    "turning it on makes unsealed jobs dead, so first give the Encryption sealed=True, and use "
-    "App(strict=True) once coord job codecs --unsealed lists nothing"
+    "turning it on makes unsealed jobs fail permanently, so first set Encryption(sealed=True),"
+    " and use App(strict=True) once coord job codecs --unsealed lists nothing"
 )
 
 
@@ -41,15 +41,24 @@ def protection_findings(
     """Yield a note for each protection that is off for some function, if it matters."""
     # Workers name the last two only for applications that encrypt.
     dangers = {
-        "required": "any enqueuer can run jobs with plain or mixed arguments, without the key",
+        "required": (
+            "any enqueuer can run jobs without the encryption key, using unencrypted arguments or"
+            " arguments copied from other jobs"
+        ),
         "covers_output": "errors and logs are stored unencrypted, though arguments are encrypted",
     }
     if narrow := roles.enqueuers_of_some_queues(places):
-        dangers["bind_queues"] = f"the role {_some(sorted(narrow))} can run them from its queues"
+        dangers["bind_queues"] = (
+            f"the role {_some(sorted(narrow))} can run these functions from its queues"
+        )
     elif not roles.is_complete:
-        dangers["bind_queues"] = "a role limited to other queues can run them from those queues"
+        dangers["bind_queues"] = (
+            "a role limited to other queues can run these functions from those queues"
+        )
     if has_outbox and roles.needs_log_ins:
-        dangers["outbox_queues"] = "whoever may write to the outbox can enqueue as its relay"
+        dangers["outbox_queues"] = (
+            "anyone who can write to the outbox table can enqueue jobs with the relay's permissions"
+        )
     functions = [pair for release in published for pair in release.functions.items()]
     remedies = {"required": _SEAL_FIRST}
     # Strict includes `required`, so it is no harmless way to turn on one of the others.

@@ -68,7 +68,10 @@ async def expect_relays(store: JobStore, names: Iterable[str]) -> None:
     try:
         await expect_reports(store, names)
     except CoordError as failure:
-        log.warning("the doctor may miss an absent relay", why=str(failure))
+        log.warning(
+            "cannot register the outbox, so coord doctor may not notice if its relay is missing",
+            why=str(failure),
+        )
 
 
 async def read_reports(store: JobStore) -> tuple[RelayReport, ...]:
@@ -87,11 +90,11 @@ def relay_findings(reports: Iterable[RelayReport], now_unix_ms: int) -> Iterator
     for each in reports:
         about, silent_ms = f"outbox {each.name}", now_unix_ms - each.unix_ms
         if silent_ms >= PATIENCE_MS:
-            text = f"no relay has run for {span_text(silent_ms)}; its jobs may wait"
+            text = f"no relay has run for {span_text(silent_ms)}; jobs may be waiting in the outbox"
             text += f"{FIX}outbox relay -A MODULE"
             yield error(about, text).named("relay_down")
         elif each.failure:
-            text = f"its relay fails with {each.failure}; see the relay's log"
+            text = f"its relay is failing with {each.failure}; see the relay's log"
             yield error(about, text).named("relay_down")
         elif each.set_aside:
             text = f"rows set aside: {each.set_aside}; see coord outbox status -A MODULE"

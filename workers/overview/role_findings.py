@@ -125,7 +125,7 @@ def _user(user: UserInfo, permissions: Sequence[Permission], places: Places) -> 
         yield error(about, f"may not read the quotas, {text}; run {grant}")
     optional = (places.subscriptions, places.errors)
     if lacking := [_text(at) for at in optional if not rights.readable(at, prefix_end(at))]:
-        text = "its changes of jobs are refused once, and sent again with less"
+        text = "its requests to change jobs are rejected once, and then retried without those keys"
         yield note(about, f"may not read {' and '.join(lacking)}, so {text}; use a built-in role")
 
 

@@ -33,7 +33,10 @@ async def read_steward_backlogs(site: Site, due_unix_ms: int | None) -> list[Bac
     """Return the backlogs in due entries, of which the earliest is given, and in events."""
     backlogs = []
     if due_unix_ms is not None:
-        what, why = "entries have been due", "they are not handled, or clocks differ by that much"
+        what, why = (
+            "timers have been overdue",
+            "they are not being processed, or the machines' clocks differ by that much",
+        )
         backlogs.append(Backlog("steward", "", what, due_unix_ms, why=why))
     for kv in (await site.client.get(site.places.events, prefix=True, limit=1)).kvs:
         with suppress(*UNREADABLE):  # the steward deletes it
@@ -51,7 +54,7 @@ async def read_schedule_backlogs(
         state = listed.state
         if listed.next_unix_ms is not None and listed.next_unix_ms < now:
             about = f"schedule {listed.schedule.name}"
-            what = "has been due without firing"
+            what = "has been overdue"
             backlogs.append(Backlog(about, "late", what, listed.next_unix_ms, awaits=("steward",)))
         elif state.owed or state.buffered_unix_ms:
             behind.append(listed)
@@ -85,7 +88,9 @@ async def _behind(site: Site, listed: Listed, now: int) -> Backlog:
         1 + (count_dues(it.rule, it.first.due_unix_ms, it.last_unix_ms) if it.rule else 0)
         for it in state.owed
     )
-    backlog = _behind_a_run(listed, "late", waiting_text(count or 1, "due time"), first, count or 1)
+    backlog = _behind_a_run(
+        listed, "late", waiting_text(count or 1, "scheduled run"), first, count or 1
+    )
     if schedule.paused:
         return evolve(backlog, why="it is paused", advice=f"{FIX}schedule resume {schedule.name}")
     if not backlog.is_overdue(now):
@@ -137,7 +142,7 @@ async def read_stage_backlogs(
         if run.schedule:
             advice += f"; after a release, coord pipeline retry {pipeline} updates its stages"
         return Backlog(
-            f"pipeline {pipeline}", "stalled", f"no stage of {run.title} has begun or ended",
+            f"pipeline {pipeline}", "stalled", f"no stage of {run.title} has started or finished",
             advanced_unix_ms(run), DAY_MS, advice=advice, extent=(advanced_unix_ms(run),),
             is_held=True, awaits=(*sorted(queues), *sorted(failed), "steward"),
         )  # fmt: skip

@@ -30,7 +30,7 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
                 f"{SEE}schedule intervals {name} --outdated",
             )
     for name in health.unreadable:
-        text = "cannot be read by this version, and never fires with it"
+        text = "cannot be read by this version of coord, which will not run it"
         yield error(f"schedule {name}", text).named("unrunnable")
     for change in health.conflicts:
         text = f"{conflict_text(change)}; see coord diff"

@@ -57,7 +57,7 @@ def head(overview: Overview) -> Iterator[tuple[str, bool]]:
         yield f"{of} of {all_} members answer; {leader_text(overview.members)}", of < all_
     for member in overview.members:
         if member.status is None:
-            yield f"{member.endpoint} is silent: {member.error}", True
+            yield f"{member.endpoint} is not responding: {member.error}", True
         elif member.status.alarms:
             yield f"{member.status.name} reports {', '.join(member.status.alarms)}", True
     for state in overview.listed:
@@ -65,7 +65,7 @@ def head(overview: Overview) -> Iterator[tuple[str, bool]]:
             yield f"{state.name} is expected and has not started yet", False
         elif state.role == "learner":
             behind = f", {state.behind} log entries behind" if state.behind else ""
-            yield f"{state.name} follows without a vote{behind}", False
+            yield f"{state.name} is a non-voting member{behind}", False
     for unrun in overview.unrun[:UNRUN_TOLD]:
         yield f"{unrun.about}: {unrun.text}", True
     if more := len(overview.unrun[UNRUN_TOLD:]):
@@ -124,7 +124,7 @@ def fitted(tables: Iterable[Part], lines: int) -> tuple[list[Part], str]:
         else:
             left_out.insert(0, shown.pop())
     counts = ", ".join(f"{each.title} {len(each.rows) + each.more}" for each in left_out)
-    return shown, f"no room for {counts}" if counts else ""
+    return shown, f"not shown: {counts}" if counts else ""
 
 
 def as_json(overview: Overview, rates: Rates) -> dict[str, Any]:

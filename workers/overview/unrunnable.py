@@ -48,7 +48,7 @@ class Unrun:
     def text(self) -> str:
         """The finding as text."""
         if self.jobs:
-            effect = f"{self.jobs} of them wait"
+            effect = f"jobs waiting: {self.jobs}"
         elif self.has_bad_arguments:  # they wait only if the application checked them
             effect = "its jobs will fail, or wait for a worker that accepts it"
         else:

@@ -399,7 +399,7 @@ class _Reader:
         gate, state, now = shut.gate, shut.state, self._now_unix_ms
         since = max(since, state.since_unix_ms)
         backlog = Backlog(
-            f"gate {name}", "stalled", "has held jobs back", since, _declared_ms(shut, since),
+            f"gate {name}", "stalled", "has blocked jobs", since, _declared_ms(shut, since),
             advice=f"{FIX}gate open {name}", extent=(state.openings,), is_held=True,
             awaits=("steward",),
         )  # fmt: skip

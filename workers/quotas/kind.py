@@ -57,5 +57,5 @@ class QuotaKind(Kind[Quota]):
         if new is not None and new.max_bytes:
             (probe,) = (await self.client.txn(success=[Range(key, size=True)])).replies
             if not isinstance(probe, SizeReply):
-                raise Refused(f"quota {name}: max_bytes needs the members to be upgraded first")
+                raise Refused(f"quota {name}: upgrade the cluster members before you use max_bytes")
         return Move((), (ops.delete(key) if new is None else ops.put(key, self.encode(new)),))

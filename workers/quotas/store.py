@@ -23,7 +23,7 @@ class QuotaStore:
         timer: Timer | None = None,
         on_change: Callable[[], None] | None = None,
     ) -> None:
-        """Prepare; `on_change` is called after each change through this store."""
+        """Create the store. `on_change` is called after each change made through it."""
         self._client = client
         self._places = places or Places()
         self._kind = QuotaKind(client, self._places)

@@ -29,7 +29,7 @@ class Drift:
 
 @frozen
 class Change:
-    """What applying does to one schedule, gate or limit.
+    """The effect of applying a declaration to one schedule, gate or limit.
 
     Attributes:
         kind: "schedule", "gate" or "limit".

@@ -95,7 +95,7 @@ class Reconciler:
             change = await self._apply(definition, "", has_record=False)
             key = record_key(self.places, change.kind, change.name).decode(errors="replace")
             if change.action == "change":
-                text = "without the permission to write %s, edits are overwritten"
+                text = "this user may not write %s, so manual edits are overwritten"
                 log.warning(f"{text}; see coord role renew", key)
         log_drift(change)
 
@@ -251,7 +251,10 @@ def log_drift(change: Change) -> None:
     """Warn of a conflict, and of a declaration that a person has removed."""
     if change.drift.conflicts or any(each.field == EXISTS for each in change.drift.edits):
         log.warning(
-            "%s %s: %s; overwrite=True ends this", change.kind, change.name, conflict_text(change)
+            "%s %s: %s; pass overwrite=True to discard the manual change",
+            change.kind,
+            change.name,
+            conflict_text(change),
         )
 
 

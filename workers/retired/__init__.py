@@ -1,4 +1,4 @@
-"""Parts of earlier workers and of their doctor, kept only because 0.1.0 and 0.2.0 offered them.
+"""Obsolete worker and doctor code, kept because it was public in 0.1.0 and 0.2.0.
 
-Nothing in coord imports it; `old_names` leads the released paths here.
+coord does not use this package. `old_names` redirects the released import paths to it.
 """

@@ -67,11 +67,11 @@ Term = Tenure  # its former name
 
 
 class Chore(Protocol):
-    """Work that exactly one process must do at a time."""
+    """Background work that must run in exactly one process at a time."""
 
     @property
     def name(self) -> str:
-        """Its name in log lines."""
+        """The name of the chore in log lines."""
         ...
 
     async def run(self, tenure: Tenure) -> None:

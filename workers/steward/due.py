@@ -107,7 +107,7 @@ class DueSteps:
             return drop_due(places, due)
         job = decode_job(kv.value)
         if job is None:
-            log.error("unreadable job; it stays where it is", job=str(due.job), key=kv.key)
+            log.error("skipping an unreadable job", job=str(due.job), key=kv.key)
             return drop_due(places, due, stale=True)
         wanted_unix_ms = job.due_unix_ms if due.kind is DueKind.RUN else job.expires_unix_ms
         if is_debounced(job) and wanted_unix_ms != due.unix_ms:  # moved since the entry was read
@@ -120,7 +120,7 @@ class DueSteps:
         try:
             return fall_due(places, due, kv, job, queue_limited=limited)
         except Misuse as error:  # the name of its queue's limit makes the job too large
-            log.error("a job stays where it is", job=str(due.job), error=str(error))
+            log.error("cannot make a delayed job ready", job=str(due.job), error=str(error))
             return drop_due(places, due, stale=True)
 
     async def _expire(self, due: Due, kv: KeyValue, job: Job) -> Move:

@@ -72,7 +72,8 @@ class Steward:
     async def run(self) -> None:
         """Take part in elections and do the chores of each term, until the session is lost.
 
-        If cancelled, it ends the chores and resigns, so that the next worker takes over at once.
+        If cancelled, it ends the chores and resigns, so that the next worker takes over
+        immediately.
         """
         pause = _Pause(self._timer)
         while not self._session.lost.is_set():
@@ -83,7 +84,9 @@ class Steward:
                 # If only the place in the election was deleted, this looks like a lost session but
                 # is not one.
                 if not self._session.lost.is_set():
-                    log.warning("no election", error=str(error), pause_ms=pause.next_ms)
+                    log.warning(
+                        "cannot take part in the election", error=str(error), pause_ms=pause.next_ms
+                    )
                     with contextlib.suppress(SessionLost):
                         await while_kept(self._session, pause.wait())
 

@@ -38,7 +38,7 @@ class HandTimer:
         Args:
             by_ms: 0 or more.
         """
-        assert by_ms >= 0, "time does not run backwards"
+        assert by_ms >= 0, "the clock cannot move backwards"
         self._now_unix_ms += by_ms
         while (soonest := self.soonest_unix_ms) is not None and soonest <= self._now_unix_ms:
             heapq.heappop(self._waiting)[2].set_result(None)

@@ -34,7 +34,7 @@ class JobFailure:
     cause: str
 
     def __str__(self) -> str:
-        what = "is dead" if self.has_ended else "has failed and waits"
+        what = "is dead" if self.has_ended else "has failed and is waiting for a retry"
         return f"job {self.name} ({self.id}) {what}: {headline(self.cause)}"
 
 

@@ -31,7 +31,8 @@ from coord.workers.flows.source import LIBRARIES, callers, calling_frame, line_t
 from coord.workers.flows.steps import closure_of
 from coord.workers.flows.tasks import FlowTask
 
-_CLOCK, _CHANCE = ("the clock", "flow.now()"), ("chance", "flow.random, flow.uuid()")
+_CLOCK = ("the clock", "flow.now()")
+_CHANCE = ("randomness", "flow.random, flow.uuid()")
 _AROUND_STEPS = (StepCalls.step.__code__, StepAttempts._with_mutation.__code__)  # before, after
 _PASSING_ON = ("random", "uuid", "secrets")  # modules that ask on behalf of their caller
 _SHARED_RANDOM: object = random.random.__self__  # type: ignore[attr-defined]
@@ -86,7 +87,7 @@ class FlowInspector:
         path = frame.f_code.co_filename
         if not (path.startswith(LIBRARIES) or _is_in_codec(frame)):
             line = f"{os.path.basename(path)}:{frame.f_lineno}"
-            self._faults[f"{name} asks {source} at {line}; use {instead} or a step"] = None
+            self._faults[f"{name} uses {source} at {line}; use {instead} or a step"] = None
 
     def _check_loops(self, name: str, matching: FrameType) -> None:
         """Note a call within a loop over a set, which another process iterates in another order."""
@@ -97,7 +98,7 @@ class FlowInspector:
         for node in sources_of_call(caller.f_code, caller.f_lineno) if is_open else ():
             if listing := _listing_of_set(node, caller):
                 line = line_text(caller.f_code.co_filename, listing.lineno)
-                self._faults[f"{name} passes on the order of a set at {line}; use sorted()"] = None
+                self._faults[f"{name} depends on the order of a set at {line}; use sorted()"] = None
         for frame in callers(caller):
             for loop in loops_around(frame.f_code, frame.f_lineno):
                 if isinstance(loop, ast.For) and _has_random_order(loop, frame):
@@ -117,7 +118,7 @@ class FlowInspector:
                 if self._before.pop(key, (owner, state))[1] != state and run.open_calls == 1:
                     self._changed[key] = owner
             elif self._changed.get(key, owner) is not owner:
-                lost = "which a replay does not repeat; return the change"
+                lost = "which a replay does not repeat; return the changed value instead"
                 self._faults[f"in {name}, {call} changes {what}, {lost}"] = None
             # A generator is "called" again whenever it goes on. A replay has other owners.
             elif self._before.get(key, (None,))[0] is not owner:
@@ -153,7 +154,9 @@ class FlowInspector:
             what = f"returns {other!r:.200} instead of {result!r:.200}"
         else:
             return
-        advice = "what differs must come from a step, and a loop must save all that it needs"
+        advice = (
+            "compute values that can change inside a step, and save all the state that a loop needs"
+        )
         self._faults[f"a replay of {name} {what}: {advice}"] = None
 
 

@@ -25,8 +25,8 @@ from coord.workers.outbox.rows import BATCH_ROWS, Table
 
 _ALL_ROWS = 2**31 - 1
 _WRAPPED = (
-    "the kit cannot read the rows that an async session has added within an outer transaction, "
-    "so their jobs would never run; let the test commit, to a database of its own"
+    "the kit cannot read the rows that an async session has added within an outer transaction, so"
+    " their jobs would never run; use a separate test database, and commit in the test"
 )
 
 log = logging.getLogger("coord.workers")

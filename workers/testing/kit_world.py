@@ -338,7 +338,8 @@ class KitWorld:
         except TimeoutError:
             if self.nested <= depth and not self.client.stirred.is_set():
                 raise StillRunning(
-                    f"after {self._patience_s:g} s of nothing: {self._running_names()}"
+                    f"nothing has happened for {self._patience_s:g} s; still running:"
+                    f" {self._running_names()}"
                 ) from None
 
     def _jobs_running(self) -> int:

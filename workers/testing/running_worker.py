@@ -31,7 +31,7 @@ async def working(
 ) -> AsyncIterator[Worker]:
     """Run a worker for the application `app`; at the end of the block, stop it with `urgency`.
 
-    Exceptions of the worker are raised.
+    If the worker raises an exception, the caller gets it.
     """
     crew_settings = PoolSettings(app, slots, **(crew or {}))
     worker = Worker(client, WorkerSettings(name, crew_settings, **settings))

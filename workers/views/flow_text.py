@@ -112,7 +112,7 @@ def waits(view: FlowView) -> Iterator[str]:
         for name, record in list(view.waiting())[:ROWS_MAX]:
             yield _wait(view, name, record)
     for name, count in sorted(view.signals.items()):
-        yield f"has not yet read {count} of the signal {name!r}"
+        yield f"has unread {name!r} signals: {count}"
 
 
 def _trouble(view: FlowView, name: str, record: Record) -> Iterator[str]:
@@ -121,16 +121,21 @@ def _trouble(view: FlowView, name: str, record: Record) -> Iterator[str]:
     step = shlex.quote(short_name(name))
     if record.is_fatal and record.kind is Kind.ENDING:
         child = name.rpartition(ENDINGS)[2]
-        yield f"job {child} has not succeeded; if it is dead, first: coord job retry {child}"
+        yield (
+            f"job {child} has not succeeded; if it is dead, retry it first: coord job retry {child}"
+        )
     elif record.is_fatal:
         advice = f"after a fix, continue without repeating finished steps: coord job retry {job}"
         yield f"stopped at {short_name(name)}, {record.line}; {advice}"
         if record.kind in (Kind.STEP, Kind.SIGNAL):
-            yield f"or give its result: coord job answer {job} {step} VALUE"
+            yield f"or set its result manually: coord job answer {job} {step} VALUE"
     elif record.is_unreadable:
         yield f"waits at {short_name(name)}: {record.note}"
     elif record.status is Status.RUNNING and view.found.state is State.HELD:
-        yield f"runs {short_name(name)} at {record.line} since {when(record.started_unix_ms)}"
+        yield (
+            f"has been running {short_name(name)} at {record.line} since"
+            f" {when(record.started_unix_ms)}"
+        )
 
 
 def _unconsumed(view: FlowView) -> Iterator[str]:
@@ -138,11 +143,11 @@ def _unconsumed(view: FlowView) -> Iterator[str]:
     ending = view.found.ending
     for name in sorted({*view.signals, *(ending.unconsumed_signals if ending else ())}):
         if count := view.signals.get(name):
-            yield f"has ended without consuming {count} of the signal {name!r}"
+            yield f"has ended with unread {name!r} signals: {count}"
         else:
             is_done = view.found.state is State.DONE
             fate = ", which went to the next job with its unique key" if is_done else ""
-            yield f"has ended without consuming the signal {name!r}{fate}"
+            yield f"has ended without reading the signal {name!r}{fate}"
 
 
 def _wait(view: FlowView, name: str, record: Record) -> str:
@@ -168,12 +173,12 @@ def journal_lines(view: FlowView, *, full: bool = False) -> Iterator[str]:
     """Yield the journal of a job as a table, and what it waits for; nothing for other jobs."""
     table = [_cells(row, full) for row in rows(view, full=full)]
     if view.version > 1:
-        yield f"version   {view.version} at its start"
+        yield f"version   {view.version} when the job started"
     for name, value in published_state(view).items():
         yield f"published {name} = {_text(value, full)}"
     if table:
         earlier = _calls(view) - ROWS_MAX
-        cut = f"   without the first {earlier} records: coord job history {view.found.id}"
+        cut = f"   the first {earlier} records are not shown; see coord job history {view.found.id}"
         yield "journal" + (cut if earlier > 0 and not full else "")
         widths = [max(map(len, column)) for column in zip(*table, strict=True)]
         widths[-1] = 0

@@ -154,7 +154,7 @@ def _remark(found: JobStatus) -> str:
         asked = ", cancel requested" if found.cancel_reason is not None else ""
         return f"on {found.worker}{asked}"
     if found.job is None:
-        return "is no job"
+        return "not a valid job"
     if found.state is State.LATER:
         due_unix_ms, signals = found.job.due_unix_ms, ", ".join(found.job.signals)
         due = f"due {when(due_unix_ms)}" if due_unix_ms < UNIX_MS_MAX else ""

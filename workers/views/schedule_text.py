@@ -165,7 +165,10 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
     for skip_unix_ms in listed.skips_unix_ms:
         yield f"skips     {iso(skip_unix_ms, zone)}"
     if schedule.forget_after_ms:
-        yield f"forgotten {span_text(schedule.forget_after_ms)} after its last run has succeeded"
+        yield (
+            f"cleanup   deleted {span_text(schedule.forget_after_ms)} after its last run has"
+            " succeeded"
+        )
     yield f"overlap   {schedule.overlap.value}{', hard' if schedule.hard_cancel else ''}"
     window = seconds_text(schedule.catch_up_ms)
     yield f"catch up  {schedule.catch_up.value}, within {window}s"
@@ -181,9 +184,9 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
     if state.buffered_unix_ms:
         yield f"waits     due {iso(state.buffered_unix_ms, zone)}, until the previous job ends"
     if state.owed and state.owed[-1].last_unix_ms > state.buffered_unix_ms:
-        yield f"owes      further due times, up to {iso(state.owed[-1].last_unix_ms, zone)}"
+        yield f"pending   more runs, scheduled up to {iso(state.owed[-1].last_unix_ms, zone)}"
     if standing is not None:
-        yield f"not ended {standing}"
+        yield f"active    {standing}"
     yield from _edit_lines(schedule)
     for each in fired:
         due = iso(each.firing.due_unix_ms, zone)

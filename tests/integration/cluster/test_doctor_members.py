@@ -21,7 +21,7 @@ from tests.host_warnings import doctor_findings
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
-HEALTHY = ["note workers: none lives"]
+HEALTHY = ["note workers: no workers are running"]
 
 
 @pytest.fixture

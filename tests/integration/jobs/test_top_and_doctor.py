@@ -95,7 +95,7 @@ def test_it_shows_what_comes_up_meanwhile(tmp_path: Path) -> None:
 def test_a_dead_member_is_found(tmp_path: Path) -> None:
     with started_cluster(tmp_path, nodes=3) as cluster:
         well = _coord(cluster, "doctor", "-w", "json")
-        assert doctor_findings(well) == ["note workers: none lives"]
+        assert doctor_findings(well) == ["note workers: no workers are running"]
         follower = next(name for name in ("n1", "n2", "n3") if name != cluster.leader)
         pid = cluster.pid(follower)
         assert pid is not None

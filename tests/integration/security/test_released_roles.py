@@ -191,7 +191,7 @@ def test_one_command_renews_all_roles(endpoints: str) -> None:
     assert outdated() == {"enqueuer", "enqueuer-mail", "extended", "isolated", "marketing"}
     assert "is outdated" in run("root", "doctor").stdout
     assert run("operator", "role renew").exit_code != 0
-    assert "reduced: left alone" in must("root", "role renew")
+    assert "reduced: not changed" in must("root", "role renew")
     assert "marketing" in must("root", "role renew --dry-run -w table")
     assert "is outdated" not in run("root", "doctor").stdout
     assert "inventory/" in must("root", "role show extended")

@@ -268,7 +268,7 @@ def test_a_role_for_schedules_alone_still_declares_them(tmp_path, caplog) -> Non
         with App(cluster.endpoints, space=SPACE, user="ci", password="ci") as app:
             call = app.job(name="f")(lambda: None).call()
             assert app.schedule("s", "@daily", call) < app.schedule("s", "@hourly", call)
-            assert "permission to write shop/declared/schedule/s" in caplog.text
+            assert "may not write shop/declared/schedule/s" in caplog.text
             app.schedules.remove("s")
 
 

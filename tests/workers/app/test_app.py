@@ -419,7 +419,7 @@ def test_an_unknown_job_is_refused_with_the_names_there_are() -> None:
     def work() -> None: ...
 
     assert app.job_type("work") is work
-    with pytest.raises(UnknownFunction, match="no job named 'wrok'; there are: work"):
+    with pytest.raises(UnknownFunction, match="no job named 'wrok'; known jobs: work"):
         app.job_type("wrok")
 
 

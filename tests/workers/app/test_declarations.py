@@ -64,8 +64,8 @@ def test_a_release_is_named_by_what_it_declares():
         ("app.periodic('0 3 * * *', sweep, name='b', overlaps=1)", "overlaps"),
         ("app.periodic('0 3 * * *')(print)", "put @app.job below"),
         ("app.periodic('0 3 * * *')(app.job_type('push'))", "text"),
-        ("app.periodic('0 4 * * *', sweep)", "declared already"),
-        ("app.declare_limit('provider', Limit(concurrency=3))", "declared already"),
+        ("app.periodic('0 4 * * *', sweep)", "already declared"),
+        ("app.declare_limit('provider', Limit(concurrency=3))", "already declared"),
     ],
 )
 def test_a_wrong_declaration_is_refused_at_once(line, error):

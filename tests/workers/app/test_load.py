@@ -80,7 +80,7 @@ def test_a_module_that_is_missing_is_named(package: Path) -> None:
 
 @pytest.mark.parametrize("include", [[""], [1], [None]])
 def test_what_is_no_module_cannot_be_included(include: list[str]) -> None:
-    with pytest.raises(Misuse, match="names of modules"):
+    with pytest.raises(Misuse, match="must be module names"):
         App(include=include)
 
 
@@ -92,7 +92,7 @@ def test_an_application_in_another_module_is_named(package: Path) -> None:
     name = package.name
     write(package, "extensions", APP.format("jobs", []))
     write(package, "wsgi", f"import {name}.extensions\n")
-    with pytest.raises(AppNotFound, match=rf"let {name}.wsgi import .*{name}.extensions:jobs$"):
+    with pytest.raises(AppNotFound, match=rf"make {name}.wsgi import .*{name}.extensions:jobs$"):
         load_app(f"{name}.wsgi")
 
 
@@ -108,7 +108,7 @@ def test_in_a_django_project_its_application_is_named(
 ) -> None:
     monkeypatch.chdir(package.parent)
     Path("manage.py").touch()
-    with pytest.raises(AppNotFound, match=r"no App; .* name coord.django.backends:default$"):
+    with pytest.raises(AppNotFound, match=r"no App; .* use coord.django.backends:default$"):
         load_app(package.name)
 
 

@@ -24,7 +24,7 @@ def add(a: int, b: int) -> int:
     [
         ("App(endpoint='tcp://a:1')", Misuse, "write endpoints"),
         ("App(broker='redis://')", Misuse, "needs no broker"),
-        ("App(colour=1)", Misuse, "there are endpoints, name"),
+        ("App(colour=1)", Misuse, "valid arguments: endpoints, name"),
         ("App('redis://host:6379/0')", Misuse, "needs no broker"),
         ("App('tasks')", Misuse, r"App\(name="),
         ("App().configure(usr='ann')", Misuse, "write user"),

@@ -232,7 +232,7 @@ def test_a_word_is_said_once_of_an_argument_that_arrives_as_something_else(
         for _ in range(2):
             signature.bind((now, (1, 2), ["a"], now), {})
     said = [each.getMessage() for each in caplog.records]
-    assert [each.split(" is passed")[0] for each in said] == [
+    assert [each.split(" is converted")[0] for each in said] == [
         "job f: argument 'when' (datetime)",
         "job f: argument 'pair' (tuple)",
     ]
@@ -304,5 +304,7 @@ def test_bytes_are_read_from_base64_and_other_text_is_told_so() -> None:
 
     signature = Signature("weigh", weigh)
     assert signature.read({"data": "AP8="}) == {"data": b"\x00\xff"}
-    with pytest.raises(BadArguments, match="weigh: argument 'data': 'abc' is no base64 text"):
+    with pytest.raises(
+        BadArguments, match="weigh: argument 'data': 'abc' is not a valid base64 string"
+    ):
         signature.read({"data": "abc"})

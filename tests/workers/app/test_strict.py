@@ -42,7 +42,7 @@ def test_a_function_runs_only_from_its_queue() -> None:
     app = shop(strict=True)
     with Kit(app):
         stray = app.handle(app.jobs.enqueue("mail", Job("refund")))
-        with pytest.raises(JobFailed, match="does not run from the queue mail"):
+        with pytest.raises(JobFailed, match="is not allowed to run from the queue mail"):
             stray.result()
 
 

@@ -23,7 +23,7 @@ async def test_a_timeout_names_the_missing_worker_and_the_pause(monkeypatch):
 
 @pytest.mark.parametrize(
     ("cause", "said"),
-    [("", "was interrupted"), (LOST, "was lost with its worker"), ("Boom", "has ended with Boom")],
+    [("", "was interrupted"), (LOST, "was lost with its worker"), ("Boom", "ended with Boom")],
 )
 @in_loop
 async def test_a_timeout_tells_how_the_last_attempt_has_ended(monkeypatch, cause, said):

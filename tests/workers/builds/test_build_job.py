@@ -240,7 +240,7 @@ def test_mistakes_are_explained(site):
     site.index.roll_back(to=1)
     with pytest.raises(Refused, match="version 2: it was withdrawn"):
         site.index.roll_back(to=2)
-    with pytest.raises(Refused, match="there are: index"):
+    with pytest.raises(Refused, match="known builds: index"):
         site.call(lambda jobs: build_actions.find_build(jobs, "indx"))
     app = App()
     with pytest.raises(Misuse, match="ctx: Context, folder: Path"):

@@ -176,7 +176,7 @@ def test_a_small_value_that_unpacks_to_very_much_is_refused_early():
     bomb = b"".join(packer.compress(bytes(1 << 20)) for _ in range(64)) + packer.flush()
     tracemalloc.start()
     try:
-        with pytest.raises(Undecodable, match="unpacks to more than 1000000 bytes"):
+        with pytest.raises(Undecodable, match="decompresses to more than 1000000 bytes"):
             Compression(bytes_max=1_000_000).decode(bomb, b"")
         assert tracemalloc.get_traced_memory()[1] < 8 << 20
     finally:

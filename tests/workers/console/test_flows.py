@@ -90,7 +90,7 @@ def test_a_delete_names_the_jobs_whose_undos_have_not_run(browser: Browser, stat
     kept = browser.post(path, ids=[paid], only_dead=True)
     assert (kept["done"], kept["warnings"]) == (0, [])
     deleted = browser.post(path, ids=[paid, free])
-    warning = f"the planned undos of job {paid} have not run, and no longer can"
+    warning = f"the planned undos of job {paid} have not run, and can no longer be run"
     assert (deleted["done"], deleted["warnings"]) == (2, [warning] * (status is Status.WAITING))
 
 

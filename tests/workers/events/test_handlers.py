@@ -127,7 +127,7 @@ async def test_nothing_is_logged_without_a_subscription_and_a_worker_subscribes_
     [
         ((), {}, "use '\\*' or any of job.done"),
         (("job.failed",), {}, "no event type 'job.failed'"),
-        (("*",), {"delay": timedelta(hours=1)}, "cannot have delay"),
+        (("*",), {"delay": timedelta(hours=1)}, "cannot have the option delay"),
         (("*",), {"only": ()}, "names or patterns"),
     ],
 )

@@ -205,7 +205,7 @@ def test_signal_or_start_says_why_it_cannot() -> None:
     app, plain = digests.app, digests.app.job(name="plain", unique=Unique())(lambda: None)
     with Kit(app) as kit:
         for call, why in [
-            (plain.call(), "takes no signals"),
+            (plain.call(), "cannot receive signals"),
             (digests.job.options(unique=None).call("ann"), "needs a unique key"),
             (digests.job, "a call"),
         ]:

@@ -35,7 +35,7 @@ def rent(flow: Flow, is_paid: bool) -> None:
 
 
 def warning(handle: Any) -> str:
-    return f"the planned undos of job {handle.id} have not run, and no longer can"
+    return f"the planned undos of job {handle.id} have not run, and can no longer be run"
 
 
 @pytest.mark.parametrize("is_dead", [False, True])

@@ -145,7 +145,9 @@ def test_first_raises_for_a_failed_child_and_continues_after_retries(shop: Shop,
     handle = shop.durable(order).enqueue()
     with pytest.raises(JobFailed, match="no carrier"):
         handle.result()
-    assert "if it is dead, first: coord job retry" in next(waits(shop.app.flows.view(handle.id)))
+    assert "if it is dead, retry it first: coord job retry" in next(
+        waits(shop.app.flows.view(handle.id))
+    )
     shop.note("fixed")
     for found in sorted(kit.jobs(), key=lambda found: found.name):
         shop.app.jobs.replay(found.id)

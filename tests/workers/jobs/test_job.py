@@ -58,7 +58,7 @@ def test_a_job_without_bytes_is_kept_as_json_for_people_to_read() -> None:
     ],
 )
 def test_an_argument_that_cannot_be_kept_is_named(args: dict[str, object], named: str) -> None:
-    with pytest.raises(BadArguments, match=f"^send_mail: argument '{named}' cannot be kept: "):
+    with pytest.raises(BadArguments, match=f"^send_mail: argument '{named}' cannot be stored: "):
         encode_job(Job("send_mail", args))
 
 

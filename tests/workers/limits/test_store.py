@@ -112,7 +112,7 @@ async def test_the_first_limit_of_a_queue_warns_of_the_running_jobs(
     await _store(world).set("queue.idle", Rule(concurrency=1))
     assert not caplog.text
     await _store(world).set("queue.q", Rule(concurrency=1))
-    assert "limit queue.q does not count the jobs that are running already (1)" in caplog.text
+    assert "limit queue.q does not count the jobs that are already running (1)" in caplog.text
     caplog.clear()
     await _store(world).set("queue.q", Rule(concurrency=2))
     assert not caplog.text

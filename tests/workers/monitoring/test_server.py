@@ -1,4 +1,4 @@
-"""A worker asked over HTTP, while it works and when it was told to end."""
+"""A worker asked over HTTP, while it works and when it was shutdown was requested."""
 
 import asyncio
 import http.client
@@ -102,9 +102,9 @@ async def test_a_worker_told_to_end_lives_and_is_not_ready(app: str) -> None:
         worker.shutdown.request(Urgency.DRAIN)
         assert await get(server, "/livez") == (200, "ok\n")
         status, said = await get(server, "/readyz/not_draining")
-        assert (status, said) == (503, "[-]not_draining failed: told to end\n\n")
+        assert (status, said) == (503, "[-]not_draining failed: shutdown was requested\n\n")
         status, said = await get(server, "/health?exclude=session")
-        assert (status, json.loads(said)["reason"]) == (503, "told to end")
+        assert (status, json.loads(said)["reason"]) == (503, "shutdown was requested")
         server.close()
 
 

@@ -62,7 +62,7 @@ async def test_a_build_is_quiet_until_nobody_builds_or_it_seems_to_hang() -> Non
 
     assert await site.said() == []
     await site.build.rebuild()
-    unbuilt = "a version is wanted, and no builder runs; version 1 is 1 h old"
+    unbuilt = "a rebuild was requested, but no builder is running; version 1 is 1 h old"
     assert await site.said() == [("warning", "unbuilt", unbuilt)]
     async with site.build.follow(hang, "n1"):
         await settle(200)
@@ -75,7 +75,7 @@ async def test_a_build_is_quiet_until_nobody_builds_or_it_seems_to_hang() -> Non
         }
         site.timer.advance(120_000)
         ((_, problem, text),) = await site.said()
-        assert (problem, "n1 has computed for 2 min" in text) == ("stalled", True)
+        assert (problem, "n1 has been building for 2 min" in text) == ("stalled", True)
 
 
 @in_loop
@@ -120,7 +120,7 @@ async def test_a_wish_is_seen_although_no_builder_has_ever_run() -> None:
     site = await Site().start()
     await site.client.delete("", from_key=True)
     await site.build.rebuild()
-    unbuilt = "a version is wanted, and no builder runs; there is no version"
+    unbuilt = "a rebuild was requested, but no builder is running; there is no version"
     assert await site.said() == [("error", "unbuilt", unbuilt)]
 
 

@@ -27,6 +27,7 @@ from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
 from coord.workers.overview.facts import Facts, find_facts
 from coord.workers.overview.findings import Finding, Severity, findings, is_healthy
+from coord.workers.overview.reader import read_overview
 from coord.workers.schedules.schedule import Every, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.testing.hand_timer import HandTimer
@@ -123,7 +124,7 @@ def test_the_worst_comes_first() -> None:
 
 
 def test_notes_are_no_illness() -> None:
-    assert is_healthy([Finding(Severity.NOTE, "workers", "none lives")])
+    assert is_healthy([Finding(Severity.NOTE, "workers", "no workers are running")])
     assert not is_healthy([Finding(Severity.WARNING, "store", "slow")])
 
 
@@ -210,9 +211,7 @@ async def test_dead_jobs_are_told_without_what_they_say() -> None:
     (held,) = await worker.take("q")
     await worker.bury(held, "ValueError: s3cret")
     (finding,) = findings(await patient.facts())
-    assert (
-        finding.text == "1 job is dead, of f; see coord errors; to fix: coord queue replay q --all"
-    )
+    assert finding.text == "1 job is dead (f); see coord errors; to fix: coord queue replay q --all"
     assert finding.detail == "1 x ValueError: #"
 
 
@@ -224,7 +223,9 @@ async def test_jobs_whose_function_nobody_knows_are_told() -> None:
     (held,) = await worker.take("q")
     await worker.bury(held, "no job function named 'gone'; there are: f")
     told = await patient.told()
-    assert told[0].startswith("error queue q: jobs died because workers know no function gone")
+    assert told[0].startswith(
+        "error queue q: jobs failed because workers have no function named gone"
+    )
 
 
 @in_loop
@@ -232,12 +233,12 @@ async def test_work_without_a_steward_is_told() -> None:
     patient = await _well()
     await patient.client.delete(Places().steward, prefix=True)
     (told,) = await patient.told()
-    assert told.startswith("error steward: there is none")
+    assert told.startswith("error steward: no worker is the steward")
 
 
 @in_loop
 async def test_an_empty_store_needs_no_steward() -> None:
-    assert await Patient().told() == ["note workers: none lives"]
+    assert await Patient().told() == ["note workers: no workers are running"]
 
 
 @in_loop
@@ -248,7 +249,7 @@ async def test_what_is_overdue_is_told() -> None:
     assert await patient.told() == []
     patient.timer.advance(601_000)
     (told,) = await patient.told()
-    assert told.startswith("error steward: entries have been due for 10 min")
+    assert told.startswith("error steward: timers have been overdue for 10 min")
 
 
 @in_loop
@@ -274,7 +275,7 @@ async def test_a_schedule_that_is_settled_far_beyond_now_is_told() -> None:
         Schedule("tick", Job("f"), Every(60_000))
     )
     (told,) = await patient.told()
-    assert told.startswith("error schedule tick: is settled for the next 8 h")
+    assert told.startswith("error schedule tick: will not run for the next 8 h")
 
 
 @in_loop
@@ -285,7 +286,7 @@ async def test_a_schedule_that_did_not_fire_is_told() -> None:
     assert await patient.told() == []
     patient.timer.advance(720_000)
     (told,) = await patient.told()
-    assert told.startswith("error schedule tick: has been due without firing")
+    assert told.startswith("error schedule tick: has been overdue")
 
 
 @in_loop
@@ -329,7 +330,9 @@ async def test_a_worker_that_found_its_clock_behind_is_told() -> None:
     patient = await _well()
     behind = msgspec.structs.replace(entry("late", "q"), clock_ahead_ms=-7_000)
     await on_the_roll(patient.client, behind)
-    assert await patient.told() == ["warning worker late: its clock is 7 s behind the members'"]
+    assert await patient.told() == [
+        "warning worker late: its clock is 7 s behind the members' clocks"
+    ]
 
 
 @in_loop
@@ -347,3 +350,16 @@ async def test_parked_jobs_of_a_queue_that_is_closed_or_has_no_worker_are_told_a
     unserved, paused = await patient.told()  # at once, as these jobs do not tell their age
     assert unserved.startswith("error queue unserved: 1 job has waited for 0 s: no live worker")
     assert paused.startswith("warning queue q: 1 job has waited for 0 s: it is closed by pause")
+
+
+@in_loop
+async def test_the_console_shows_the_reason_for_a_pause_that_blocks_jobs() -> None:
+    pytest.importorskip("starlette")
+    from coord.workers.console.console import Console
+    from coord.workers.console.needs import find_needs
+
+    store = (await _well()).store
+    await store.pause("q", "a new disk")
+    await ready(store, waited_ms=3_600_000)
+    (need,) = await find_needs(Console.of(store), await read_overview(store))
+    assert need.details == ("Paused: a new disk",)

@@ -60,7 +60,7 @@ async def test_everything_is_seen_in_one_look() -> None:
     assert [line for line, _ in head(seen)] == [
         f"revision {seen.revision}, steward w",
         "1 of 2 members answer; n1 leads term 3",
-        "c2 is silent: timed out",
+        "c2 is not responding: timed out",
     ]
     tables = {part.title: part.rows for part in parts(seen, NO_RATES, START_UNIX_MS)}
     assert tables["queues"] == (("q", "1", "0", "0", "0", "0", "0", "", "pause"),)
@@ -82,7 +82,7 @@ async def test_members_to_come_and_those_without_a_vote_are_told() -> None:
 
     seen = await read_overview(JobStore(Grows(LocalCluster()), timer=HandTimer()))
     assert [line for line, _ in head(seen)][1:] == [
-        "n4 follows without a vote, 12 log entries behind",
+        "n4 is a non-voting member, 12 log entries behind",
         "n5 is expected and has not started yet",
     ]
 

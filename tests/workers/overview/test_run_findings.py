@@ -50,7 +50,7 @@ async def test_a_hung_night_is_named_until_the_schedule_goes_on(
     skipped, stalled, late = sorted(await _doctor(kit))
     assert late.startswith("the run of 2026-01-10 03:00 UTC did not finish")
     assert skipped.startswith("has skipped 2 runs in a row")
-    assert stalled == "no stage of etl of 2026-01-08 03:00 UTC has begun or ended for 2 d 21 h"
+    assert stalled == "no stage of etl of 2026-01-08 03:00 UTC has started or finished for 2 d 21 h"
     totals = {"schedule_skipped_total": 2, "schedule_deadlines_missed_total": 3}
     current = {"schedule_skipped_in_a_row": 2, "schedule_overdue": 1, "pipelines_stalled": 1}
     assert await _metrics(kit) == totals | current

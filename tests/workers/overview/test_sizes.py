@@ -186,7 +186,7 @@ async def test_a_durable_job_that_needs_a_release_behind_many_that_wait():
     timer.advance(2 * DAY_MS)
     first, *_, last = await find_flow_findings(store)
     assert (first.about, first.severity) == (f"job {job}", Severity.WARNING)
-    assert last.text == "up to 11 more wait without a limit"
+    assert last.text == "up to 11 more are waiting without a time limit"
 
 
 @in_loop

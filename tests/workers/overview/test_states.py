@@ -304,7 +304,7 @@ async def a_backlog_grows_behind_a_limit(shop):
         await shop.enqueue(3, limits=("provider",))
         await shop.kit.advance(minutes=15)
     yield ("queue waiting",)
-    shop.says("added in an hour", "to fix: coord limit set provider --rate N --per 3600")
+    shop.says("added per hour", "to fix: coord limit set provider --rate N --per 3600")
     await shop.of(LimitStore).remove("provider")
     await shop.kit.run()
     yield ()

@@ -58,7 +58,7 @@ BAD = [
         _p(Stage("s", (JobTemplate("a", {"x": "y" * 600_000}),))),
         "bytes are allowed|524288 are allowed",
     ),
-    (_p(Stage("s", (JobTemplate("a", {"x": object()}),))), "cannot be kept"),
+    (_p(Stage("s", (JobTemplate("a", {"x": object()}),))), "cannot be stored"),
     (_p(*(Stage(f"s{n}", A) for n in range(1001))), "1001 stages"),
 ]
 

@@ -94,7 +94,7 @@ async def test_concurrent_calls_fill_a_quota_exactly_and_other_queues_go_on() ->
         calls = (jobs.enqueue("q", JOB) for _ in range(80))
         found = await asyncio.gather(*calls, return_exceptions=True)
     errors = [str(each) for each in found if not isinstance(each, JobId)]
-    assert errors == ["quota queue.q has no room: it allows 50 jobs"] * 30
+    assert errors == ["quota queue.q is full: it allows 50 jobs"] * 30
     await jobs.enqueue("other", JOB)
     await world.drain()
     await jobs.enqueue("q", JOB)
@@ -115,10 +115,10 @@ async def test_a_space_counts_the_waiting_jobs_of_all_queues() -> None:
 async def test_bytes_are_counted_and_a_job_that_can_never_fit_does_not_wait() -> None:
     _, jobs = await under(max_bytes=10_000)
     await jobs.enqueue("q", Job("f", {"text": "x" * 6_000}))
-    with pytest.raises(QuotaExceeded, match="no room"):
+    with pytest.raises(QuotaExceeded, match="is full"):
         await jobs.enqueue("q", Job("f", {"text": "x" * 6_000}))
     await jobs.enqueue("q", JOB)
-    with pytest.raises(QuotaExceeded, match="smaller than this one job"):
+    with pytest.raises(QuotaExceeded, match="too small for this job"):
         await jobs.enqueue("q", Job("f", {"text": "x" * 10_000}), quota_wait_ms=60_000)
 
 
@@ -213,7 +213,7 @@ async def test_rows_of_an_outbox_stay_while_those_of_other_queues_pass() -> None
     news = [*(NewJob(queue, JOB) for queue in "qqqqqa"), NewJob("q", ordered), NewJob("a", ordered)]
     rows = [Row(f"r{at}", at, new) for at, new in enumerate(news)]
     first = await enqueue_rows(jobs, rows)
-    assert sorted(row for row in first if "no room" in first[row]) == ["r3", "r4", "r6"]
+    assert sorted(row for row in first if "is full" in first[row]) == ["r3", "r4", "r6"]
     assert isinstance(first["r5"], JobId)
     assert "r7" not in first, "it must not overtake r6"
     await world.drain()

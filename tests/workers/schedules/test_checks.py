@@ -51,7 +51,7 @@ GOOD = Schedule("s", Job("f"), Cron("* * * * *"))
         ({"job": Job("f", attempts_max=0)}, "job.attempts_max 0: must be a whole number from 1 to"),
         ({"job": Job("f", soft_limit_ms=-1)}, "job.soft_limit_ms -1"),
         ({"job": Job("f", limits=("a/b",))}, "limit 'a/b'"),
-        ({"job": Job("f", {"x": object()})}, "cannot be kept"),
+        ({"job": Job("f", {"x": object()})}, "cannot be stored"),
         ({"job": Job("f", {"x": "y" * JOB_BYTES_MAX})}, "job.args of a schedule"),
     ],
 )

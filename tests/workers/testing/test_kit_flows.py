@@ -21,9 +21,9 @@ pytestmark = pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize(
     ("ask", "source"),
     [
-        (lambda: random.random() < 2, "chance"),
-        (lambda: random.choice([1]), "chance"),
-        (lambda: uuid.uuid4(), "chance"),
+        (lambda: random.random() < 2, "randomness"),
+        (lambda: random.choice([1]), "randomness"),
+        (lambda: uuid.uuid4(), "randomness"),
         (lambda: time() > 0, "the clock"),
         (lambda: datetime.now(UTC), "the clock"),
     ],
@@ -44,7 +44,7 @@ def test_the_clock_and_chance_are_found_by_line(is_async: bool, ask: Any, source
         assert shop.durable(careful).enqueue().result() is None
         shop.durable(careless).enqueue()
         line = inspect.getsourcelines(ask)[1]
-        with pytest.raises(NotDeterministic, match=f"asks {source} at test_kit_flows.py:{line};"):
+        with pytest.raises(NotDeterministic, match=f"uses {source} at test_kit_flows.py:{line};"):
             kit.run()
 
 
@@ -130,7 +130,7 @@ class Cart:
     [
         ("object", "changes its object"),
         ("variable", "changes `total`"),
-        ("set", "passes on the order of a set"),
+        ("set", "depends on the order of a set"),
         ("return", "has not come to the recorded"),
         ("none", ""),
     ],

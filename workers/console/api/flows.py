@@ -53,7 +53,7 @@ class StoredSignal(msgspec.Struct):
 
 
 class ChoiceBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The decision about a suspended function: one of the `choices` of its journal."""
+    """How to continue a suspended function: one of the `choices` listed in its journal."""
 
     choice: Literal["same", "new", "again", "drop"]
     last_change: int | None = None

@@ -57,7 +57,7 @@ class Job(msgspec.Struct):
 
 
 class PublishedState(msgspec.Struct):
-    """A state of a durable function; it has no `value` until it is set."""
+    """A named state that a durable function publishes. `value` is missing until it is set."""
 
     value: Any = UNSET
 
@@ -137,7 +137,7 @@ def decoding_codecs(request: Request) -> Codecs:
 
 @contextmanager
 def explaining_codecs() -> Iterator[None]:
-    """Turn Undecodable into a refusal that names the remedy."""
+    """Convert Undecodable to an error that says how to let the console decode the value."""
     try:
         yield
     except Undecodable as error:

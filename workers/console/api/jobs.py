@@ -96,7 +96,7 @@ class CancelledJob(msgspec.Struct):
 
 
 class LogPiece(msgspec.Struct):
-    """A piece of the log of an attempt, which begins at the byte `start`."""
+    """A chunk of an attempt's log. `start` is its offset in bytes."""
 
     attempt: int
     start: int
@@ -253,7 +253,8 @@ def _change(action: Action) -> Operation:
         console = console_of(request)
         if bool(body.ids) == (body.match is not None) or len(body.ids) > IDS_MAX:
             raise Misuse(
-                f"the body needs up to {IDS_MAX} ids, or a match", ErrorCode.INVALID_OPTION
+                f"the body must have either `ids` (at most {IDS_MAX}) or `match`",
+                ErrorCode.INVALID_OPTION,
             )
         after = ""
         ids: Sequence[JobId] = [await resolved(console.jobs.site, each) for each in body.ids]

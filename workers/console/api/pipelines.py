@@ -80,7 +80,7 @@ class Pipeline(msgspec.Struct):
 
 
 class StageResults(msgspec.Struct):
-    """The results of the jobs of a stage that have succeeded."""
+    """The results of a stage's successful jobs."""
 
     results: list[Any]
 
@@ -243,7 +243,7 @@ async def get_stage_results(request: Request, id: Id, stage: str) -> StageResult
     site = console_of(request).jobs.site
     store = PipelineStore(site.client, site.places, site.timer, codecs=decoding_codecs(request))
     if stage not in (stages := (await store.status(id)).stages):
-        raise Misuse(f"no stage {stage!r:.100}; there are: {', '.join(stages)}")
+        raise Misuse(f"no stage {stage!r:.100}; available stages: {', '.join(stages)}")
     results, size_bytes = [], 0
     with explaining_codecs():
         async for each in store.results(id, stage):

@@ -23,13 +23,17 @@ class Problem(Seen, frozen=True, kw_only=True):
 
 
 class SeenProblems(Body, frozen=True):
-    """Some problems, as they were listed."""
+    """Problems to change, in the form in which they were listed."""
 
     problems: Annotated[list[Seen], msgspec.Meta(max_length=PROBLEMS_MAX)]
 
 
 class KnownProblems(SeenProblems, frozen=True):
-    """Problems to acknowledge. By default, for a day if ongoing and for a year otherwise."""
+    """Problems to acknowledge.
+
+    By default, an acknowledgement lasts a day for an ongoing problem, and a year for a past
+    failure.
+    """
 
     reason: str = ""
     duration_s: float | None = None

@@ -76,7 +76,7 @@ async def pause(request: Request, name: str, body: ReasonBody) -> dict[str, Any]
 
 @operation("POST /queues/{name}/resume", released=True, name="resume_queue", answer=_SHUT)
 async def resume(request: Request, name: str, body: ReasonBody) -> dict[str, Any]:
-    """Resume a queue; `shut` in the response has other reasons why it is still closed."""
+    """Resume a queue. If it is still closed, `shut` in the response lists the reasons."""
     console = console_of(request)
     await console.jobs.resume(name)
     return {"queue": name, "shut": (await console.jobs.view(name)).shut}
@@ -138,7 +138,7 @@ def _limit(view: LimitView) -> dict[str, Any]:
     answer={"jobs": int, "ready": int, "running": int},
 )
 async def demand(request: Request, queue: tuple[str, ...] = ()) -> dict[str, Any]:
-    """Return how many jobs of some queues need a worker now, for autoscalers."""
+    """Return how many jobs in the given queues need a worker now, for autoscalers."""
     jobs = console_of(request).jobs
     given = [check_queue_or_pattern(each) for each in queue]
     views = await with_each(

@@ -163,7 +163,7 @@ async def show_grid(
     days: Annotated[int, msgspec.Meta(ge=1, le=GRID_DAYS_MAX)] = GRID_DAYS,
     last: str = "",
 ) -> JsonObject:
-    """Return the outcomes of runs and stages for some `days` up to `last`, by default today."""
+    """Return run and stage outcomes for `days` days, ending on `last` (default: today)."""
     console = console_of(request)
     schedule = (await console.schedules.find(name)).schedule
     zone, now_unix_ms = schedule.rule.zone, console.schedules.timer.now_unix_ms()

@@ -126,7 +126,7 @@ class Reason(Body, frozen=True):
 
 
 class ReasonAndRevision(Reason, frozen=True):
-    """With `revision`, the edit is refused if the schedule has changed since."""
+    """The reason for an edit. With `revision`, the edit fails if the schedule has changed since."""
 
     revision: int | None = None
 

@@ -18,7 +18,7 @@ from coord.workers.console.rights import find_rights
 
 
 class LogIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A user of the cluster."""
+    """The credentials of a cluster user."""
 
     user: str
     password: str

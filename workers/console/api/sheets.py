@@ -55,7 +55,7 @@ class Import(Checked, frozen=True):
 
 
 class Replacement(Body, frozen=True):
-    """A text to replace in titles, descriptions and arguments."""
+    """A search and replace in titles, descriptions and arguments."""
 
     old: str
     new: str
@@ -87,7 +87,7 @@ class ChangePreview(msgspec.Struct):
 
 
 class AppliedChanges(msgspec.Struct):
-    """How many schedules were changed; `action` is the id for an undo, or "" if none was."""
+    """The number of changed schedules. `action` is the ID for an undo; "" if nothing changed."""
 
     action: str
     created: int

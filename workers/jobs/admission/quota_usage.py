@@ -69,7 +69,7 @@ def _ignore_or_raise(error: Refused, needed: bytes) -> None:
             )
             raise error
         case other:
-            detail = f"{UNREADABLE_VARIABLE} {other!r}: refuse or ignore"
+            detail = f"{UNREADABLE_VARIABLE} {other!r}: must be refuse or ignore"
             raise Misuse(detail, ErrorCode.INVALID_OPTION) from error
 
 

@@ -63,7 +63,7 @@ def check_types(what: str, value: msgspec.Struct) -> None:
     try:
         msgspec.convert(msgspec.to_builtins(value), type(value))
     except (msgspec.MsgspecError, TypeError, ValueError, OverflowError, RecursionError) as error:
-        raise error_from(ErrorCode.INVALID_OPTION, f"{what} cannot be kept: {error}") from None
+        raise error_from(ErrorCode.INVALID_OPTION, f"{what} cannot be stored: {error}") from None
 
 
 def check_backoff(backoff: object) -> None:
@@ -75,7 +75,7 @@ def check_backoff(backoff: object) -> None:
     if backoff is DEFAULT_BACKOFF:
         return
     if not isinstance(backoff, Backoff):
-        detail = f"backoff {backoff!r:.100}: a Backoff"
+        detail = f"backoff {backoff!r:.100}: must be a Backoff"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     check_whole("backoff.base_ms", backoff.base_ms, 0, TIME_MS_MAX)
     check_whole("backoff.max_ms", backoff.max_ms, 0, TIME_MS_MAX)
@@ -93,9 +93,9 @@ def check_names(what: str, names: object, most: int) -> None:
         Misuse: it is not a tuple of str, or has too many.
     """
     if not isinstance(names, tuple) or not all(isinstance(name, str) for name in names):
-        raise error_from(ErrorCode.INVALID_OPTION, f"{what} {names!r:.100}: a tuple of str")
+        raise error_from(ErrorCode.INVALID_OPTION, f"{what} {names!r:.100}: must be a tuple of str")
     if len(names) > most:
-        raise error_from(ErrorCode.INVALID_OPTION, f"{len(names)} {what}; {most} are allowed")
+        raise error_from(ErrorCode.INVALID_OPTION, f"{len(names)} {what}; the maximum is {most}")
 
 
 def check_job(job: Job, own_limit: str = "") -> None:  # noqa: C901 - one test for each field

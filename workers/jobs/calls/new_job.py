@@ -11,7 +11,7 @@ from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId
 
 
 class WhenTaken(Enum):
-    """What to do with a job if another one has its unique key."""
+    """What to do with a new job if another job already holds its unique key."""
 
     REJECT = "reject"  #: raise DuplicateJob, whose job_id is the job that has the key
     KEEP = "keep"  #: use the job that has the key
@@ -75,7 +75,7 @@ def check_debounce(policy: WhenTaken, wait_max_ms: int, *, has_window: bool) -> 
     """
     check_whole("wait_max_ms", wait_max_ms, 0, TIME_MS_MAX)
     if wait_max_ms and policy is not WhenTaken.DEBOUNCE:
-        raise error_from(ErrorCode.INVALID_OPTION, "a maximum wait needs the policy debounce")
+        raise error_from(ErrorCode.INVALID_OPTION, "max_wait requires the policy debounce")
     if has_window and policy is WhenTaken.DEBOUNCE:
         detail = "the policy debounce cannot have a window; set the job's delay instead"
         raise error_from(ErrorCode.INVALID_OPTION, detail)

@@ -141,7 +141,7 @@ def _row(help: str, default: str, *flags: str, **more: Any) -> dict[str, Option]
 
 def _check_at(at: object) -> None:
     if not isinstance(at, datetime):
-        raise Misuse(f"at {at!r:.100}; a datetime", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"at {at!r:.100}: must be a datetime", ErrorCode.INVALID_OPTION)
     if at.tzinfo is None:
         raise Misuse(f"at {at}: the time zone is missing", ErrorCode.INVALID_OPTION)
     if at.timestamp() * 1000 > UNIX_MS_MAX:
@@ -150,7 +150,7 @@ def _check_at(at: object) -> None:
 
 def _check_unique(unique: object) -> None:
     if not isinstance(unique, Unique):
-        raise Misuse(f"unique {unique!r:.100}; a Unique or None", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"unique {unique!r:.100}: must be a Unique or None", ErrorCode.INVALID_OPTION)
 
 
 @attrs.frozen(kw_only=True)
@@ -160,21 +160,29 @@ class JobOptions:
     queue: str = field(
         default="default",
         metadata=_row(
-            "Queue of the job.", "'default'", "--queue", check=partial(check_name, "queue")
+            "The queue to add the job to.",
+            "'default'",
+            "--queue",
+            check=partial(check_name, "queue"),
         ),
     )
     priority: int = field(
         default=PRIORITY_DEFAULT,
         metadata=_row("0 to 9; higher runs sooner.", "4", "--priority", check=rank),
     )
-    delay_ms: int = field(default=0, metadata=_row("Time before it may start.", "none", "--delay"))
+    delay_ms: int = field(
+        default=0, metadata=_row("How long to wait before the job may start.", "none", "--delay")
+    )
     at: datetime | None = field(
-        default=None, metadata=_row("Earliest start.", "at once", "--at", check=_check_at)
+        default=None,
+        metadata=_row(
+            "The earliest time at which the job may start.", "immediately", "--at", check=_check_at
+        ),
     )
     expires_after_ms: int = field(
         default=0,
         metadata=_row(
-            "Time within which it must start, or it expires.",
+            "The job expires if it has not started within this time.",
             "never",
             "--expires-after",
             "--expires",
@@ -183,7 +191,7 @@ class JobOptions:
     attempts_max: int = field(
         default=5,
         metadata=_row(
-            "Attempts before the job is dead.",
+            "Maximum number of attempts, including the first.",
             "5",
             "--max-attempts",
             "--attempts",
@@ -193,8 +201,8 @@ class JobOptions:
     backoff: Backoff = field(
         default=DEFAULT_BACKOFF,
         metadata=_row(
-            "Waits between attempts.",
-            "1 s, doubled each time, at most 10 min, 20 % random",
+            "How long to wait between attempts.",
+            "1 s, doubled each time, at most 10 min, 20 % jitter",
             check=check_backoff,
             from_dict=Backoff,
         ),
@@ -202,33 +210,32 @@ class JobOptions:
     retry_for_ms: int = field(
         default=0,
         metadata=_row(
-            "Time for which a failing job is retried at least, in place of max_attempts.",
+            "Keep retrying a failing job for at least this long. Replaces max_attempts.",
             "none",
             "--retry-for",
         ),
     )
     soft_limit_ms: int = field(
         default=0,
-        metadata=_row("Time after which an attempt is asked to stop.", "none", "--soft-limit"),
+        metadata=_row("Run time after which an attempt is asked to stop.", "none", "--soft-limit"),
     )
     hard_limit_ms: int = field(
-        default=0, metadata=_row("Time after which an attempt is killed.", "none", "--hard-limit")
+        default=0,
+        metadata=_row("Run time after which an attempt is killed.", "none", "--hard-limit"),
     )
     total_limit_ms: int = field(
         default=0,
         metadata=_row(
-            "Time from the first start after which the job is dead.", "none", "--total-limit"
+            "Time from the first start until the job fails permanently.", "none", "--total-limit"
         ),
     )
     result_ttl_ms: int = field(
         default=DAY_MS,
-        metadata=_row("Time to keep the result or failure.", "one day", "--result-ttl", "--keep"),
+        metadata=_row("How long to keep the result or error.", "one day", "--result-ttl", "--keep"),
     )
     quota_wait_ms: int = field(
         default=0,
-        metadata=_row(
-            "Time that enqueuing waits for room in a full quota.", "none", "--quota-wait"
-        ),
+        metadata=_row("How long enqueuing waits if a quota is full.", "none", "--quota-wait"),
     )
     unique: Unique | None = field(
         default=None,
@@ -242,7 +249,11 @@ class JobOptions:
     order: Order | None = field(
         default=None,
         converter=_order,
-        metadata=_row("Order key: its jobs run one at a time, in order.", "none", from_dict=Order),
+        metadata=_row(
+            "Order key: jobs with the same key run one at a time, in order.",
+            "none",
+            from_dict=Order,
+        ),
     )
     limits: tuple[str, ...] = field(
         default=(),
@@ -258,7 +269,7 @@ class JobOptions:
         default=(),
         converter=_names,
         metadata=_row(
-            "Labels to search for.",
+            "Labels that you can search for.",
             "none",
             "--tag",
             check=partial(check_names, "tags", most=TAGS_MAX),
@@ -266,12 +277,17 @@ class JobOptions:
     )
     group: str = field(
         default="",
-        metadata=_row("Group in which the job is counted.", "none", "--group", check=check_group),
+        metadata=_row("The group that the job belongs to.", "none", "--group", check=check_group),
     )
     headers: dict[str, str] = field(
         factory=dict,
         hash=False,
-        metadata=_row("Texts for programs, by name.", "none", "--header", check=check_headers),
+        metadata=_row(
+            "Named strings for your code to read, such as a trace context.",
+            "none",
+            "--header",
+            check=check_headers,
+        ),
     )
     partition: str = field(
         default="",
@@ -300,7 +316,7 @@ class JobOptions:
             object.__setattr__(self, "attempts_max", count)
 
     def changed(self, changes: Mapping[str, object]) -> "JobOptions":
-        """Return these options with some of them changed, which may have either spelling.
+        """Return a copy with some options changed. Older option names are accepted too.
 
         Raises:
             Misuse: an option does not exist, or its value is invalid.
@@ -358,7 +374,9 @@ def resolve_options(given: Mapping[str, object]) -> dict[str, Any]:
     for name in resolved:
         if name not in OPTIONS:
             known = ", ".join(alias_of(each) or each for each in OPTIONS)
-            raise error_from(ErrorCode.INVALID_OPTION, f"no option {name!r}; there are {known}")
+            raise error_from(
+                ErrorCode.INVALID_OPTION, f"no option {name!r}; valid options: {known}"
+            )
     return resolved
 
 

@@ -65,7 +65,7 @@ class Order(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
             )
             raise error_from(ErrorCode.INVALID_OPTION, detail)
         if str(self.on_dead) not in ("block", "skip"):
-            detail = f"on_dead {self.on_dead!r:.100}: 'block' or 'skip'"
+            detail = f"on_dead {self.on_dead!r:.100}: must be 'block' or 'skip'"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 

@@ -6,7 +6,7 @@ from coord.errors import ErrorCode, Misuse
 
 
 class BadArguments(Misuse):
-    """Arguments that do not match the job function; the message names one. Nothing was enqueued."""
+    """The arguments do not match the job function's signature. Nothing was enqueued."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, ErrorCode.INVALID_OPTION)
@@ -27,5 +27,5 @@ def not_kept(
         try:
             encode(value)
         except (TypeError, ValueError, OverflowError, RecursionError) as reason:
-            return BadArguments(f"{job}: argument {name!r} cannot be kept: {reason}")
-    return BadArguments(f"{job}: its arguments cannot be kept: {error}")
+            return BadArguments(f"{job}: argument {name!r} cannot be stored: {reason}")
+    return BadArguments(f"{job}: its arguments cannot be stored: {error}")

@@ -31,7 +31,7 @@ def check_headers(headers: object) -> None:
         )
     size_bytes = sum(len(each.encode(errors="replace")) for each in (*headers, *headers.values()))
     if size_bytes > HEADERS_BYTES_MAX:
-        detail = f"headers take {size_bytes} bytes; {HEADERS_BYTES_MAX} are allowed"
+        detail = f"headers take {size_bytes} bytes; the maximum is {HEADERS_BYTES_MAX}"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 

@@ -70,8 +70,8 @@ def check_known(value: bytes, kind: type[msgspec.Struct], what: str) -> None:
         return  # it has no fields at all
     if unknown:
         raise Refused(
-            f"{what} has the field `{min(unknown)}` of a newer version of coord, which this "
-            "program would drop; upgrade it. Nothing was changed"
+            f"{what} has the field `{min(unknown)}` from a newer version of coord, which this"
+            " program would drop; upgrade this program. Nothing was changed"
         )
 
 

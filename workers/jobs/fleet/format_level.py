@@ -80,9 +80,9 @@ class FormatLevel:
         """
         if not await self.is_reached(level):
             raise Refused(
-                f"{what} needs format level {level}, and a running worker has a lower one; upgrade "
-                f"all workers to coord {RELEASES[level]} or later, without --format-level. "
-                "Nothing was done"
+                f"{what} needs format level {level}, but a running worker uses a lower level;"
+                f" upgrade all workers to coord {RELEASES[level]} or later, without"
+                " --format-level. Nothing was done"
             )
 
     async def check(self, *records: msgspec.Struct) -> None:

@@ -26,5 +26,8 @@ def hold_text(places: Places, key: bytes) -> str:
     release = "coord backup release" + ("" if places == Places() else f" --space {space}")
     if name.startswith(COPY):
         prefix = name.removeprefix(COPY).decode(errors="replace")
-        return f"`coord backup copy --prefix {prefix!r}` has not finished; repeat it if it has died"
+        return (
+            f"`coord backup copy --prefix {prefix!r}` has not finished; run it again if it was"
+            " interrupted"
+        )
     return f"the cluster was restored with --hold; check its data, and run `{release}`"

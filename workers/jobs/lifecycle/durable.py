@@ -335,7 +335,7 @@ class FlowKeys:
         prefix = self.signals_named(check_signal_name(name))
         if len(signal.value) > SIGNAL_BYTES_MAX:
             detail = (
-                f"signal {name} takes {len(signal.value)} bytes; {SIGNAL_BYTES_MAX} are allowed"
+                f"signal {name} takes {len(signal.value)} bytes; the maximum is {SIGNAL_BYTES_MAX}"
             )
             raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
         return ops.put(prefix, msgspec.msgpack.encode(signal), sequence=True)
@@ -375,7 +375,10 @@ def to_undo(keys: FlowKeys, reason: str, now_unix_ms: int) -> TxnOp:
 
 def undo_advice(job_id: JobId) -> str:
     """Return what people can do about a dead job whose undos have not run."""
-    return f"`coord job retry --undo {job_id}` runs them, and without --undo the job continues"
+    return (
+        f"`coord job retry --undo {job_id}` runs the undos; without --undo, it continues the job"
+        " instead"
+    )
 
 
 def decode_awaited(value: bytes) -> list[list[JobId]]:

@@ -162,7 +162,7 @@ def _check(new: NewJob) -> None:
     check_name("queue", new.queue)
     check_job(job, own_limit=queue_limit(new.queue))
     if new.when_taken not in _POLICIES:
-        detail = f"when_taken {new.when_taken!r:.100}: a WhenTaken"
+        detail = f"when_taken {new.when_taken!r:.100}: must be a WhenTaken"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     if job.limits:
         check_order(job.limits, is_debounced=new.when_taken is WhenTaken.DEBOUNCE)

@@ -40,7 +40,9 @@ async def resolved(site: Site, given: JobId | str) -> JobId:
         return parsed(given)
     (found,) = await jobs_at(site.client, [row_receipt(site.places, given).get])
     if found is None:
-        why = "its row waits in an outbox, was rolled back, or was enqueued too long ago"
+        why = (
+            "its outbox row has not been relayed yet, was rolled back, or was enqueued too long ago"
+        )
         raise UnknownJob(given, why)
     return found
 

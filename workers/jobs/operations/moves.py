@@ -101,12 +101,12 @@ async def _check_queue(site: Site, job_id: JobId, job: Job, queue: str) -> None:
     home = JobId.parse(job.first_id or job_id).queue
     is_per_queue = job.unique.startswith(f"{home}:")
     if job.unique and queue != home and (is_per_queue or any(map(_has_queue_scope, declared))):
-        why = f"its unique key holds only in {home}; cancel it, and enqueue it in {queue}"
+        why = f"its unique key applies only to queue {home}; cancel it, and enqueue it in {queue}"
         raise Refused(f"job {job_id} was not moved: {why}")
     bound = [each.queues for each in declared]
     if bound and all(queues and best_match(queues, queue) is None for queues in bound):
         why = f"bind_queues lets {job.name} run only from {', '.join(bound[0])}"
-        raise Refused(f"job {job_id} was not moved: {why}, so it would be dead in {queue}")
+        raise Refused(f"job {job_id} was not moved: {why}, so it would fail permanently in {queue}")
 
 
 def _has_queue_scope(declared: Parameters) -> bool:

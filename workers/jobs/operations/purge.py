@@ -43,7 +43,10 @@ CHUNK_JOBS = 64  # per transaction; each job needs about ten operations
 _NEED_FEWER = (ErrorCode.DUPLICATE_KEY, ErrorCode.REQUEST_TOO_LARGE)
 _HELD_BACK = (State.LATER, State.PARKED)
 REASON = "purged"
-NOT_UNDONE = "warning: if it has planned undos, they have not run; only a cancellation runs them"
+NOT_UNDONE = (
+    "warning: any undos that the job has registered were not run; only cancelling a job runs its"
+    " undos"
+)
 
 
 async def purge(
@@ -52,7 +55,9 @@ async def purge(
     """Remove the jobs of one state from a queue; see `JobStore.purge`."""
     if state is State.HELD:
         detail = "cancel running jobs instead"
-        raise Misuse(f"nothing is purged from {state.value!r}: {detail}", ErrorCode.INVALID_OPTION)
+        raise Misuse(
+            f"cannot purge jobs in the state {state.value!r}: {detail}", ErrorCode.INVALID_OPTION
+        )
     return await _sweep(
         site, queue, [state], lambda found: not 0 < until_revision < found.kv.mod_revision, warn
     )
@@ -227,7 +232,7 @@ async def drop(site: Site, chunk: Sequence[JobStatus], warn: Warn = None) -> int
     removed = await _drop(site, chunk)
     for job_id in removed:
         if job_id in skipped:
-            text = f"the planned undos of job {job_id} have not run, and no longer can"
+            text = f"the planned undos of job {job_id} have not run, and can no longer be run"
             (warn or log.warning)(text)
     return len(removed)
 

@@ -87,7 +87,7 @@ async def encode_signal(name: str, value: object, seal: Seal | None) -> bytes:
     try:
         packed = msgspec.msgpack.encode(msgspec.to_builtins(value, builtin_types=(bytes,)))
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
-        raise Misuse(f"signal {name} cannot be kept: {error}", ErrorCode.INVALID_OPTION) from None
+        raise Misuse(f"signal {name} cannot be stored: {error}", ErrorCode.INVALID_OPTION) from None
     return packed if seal is None else await seal(packed)
 
 
@@ -220,7 +220,7 @@ async def _deliver(site: Site, new: NewJob, delivery: _Delivery, *guards: Compar
     if clash is None and found is not None and found.job is not None:
         source = job_under(site.places.signals, delivery.source)
         if source and found.id.queue not in (source.queue, new.queue):
-            raise SignalRefused(f"job {found.id} is in a queue that the sender may not reach")
+            raise SignalRefused(f"job {found.id} is in a queue that the sender may not access")
         start = Start(new.queue, new.priority, encode_job(new.job))
         delivery = evolve(delivery, signal=replace(delivery.signal, start=start))
         allowing = ops.put(_start_key(site, found.id, new))

@@ -25,7 +25,7 @@ _ENDINGS = frozenset({State.DONE, State.CANCELLED, State.EXPIRED})
 
 @frozen
 class Page:
-    """Some jobs, and `after` for the next page; "" if this is the last."""
+    """One page of jobs. Pass `after` to get the next page; it is "" on the last page."""
 
     jobs: tuple[JobStatus, ...]
     after: str

@@ -66,7 +66,7 @@ class JobStatus:
 
     @property
     def args(self) -> dict[str, object] | None:
-        """The arguments by name, in plain form; None if not kept. See `JobOutcome.args`."""
+        """The arguments by name, as built-in types; None if not kept. See `JobOutcome.args`."""
         known = self.job or self.ending
         return own_args(known.args) if known and known.args is not None else None
 
@@ -83,7 +83,7 @@ class JobStatus:
         return known.created_unix_ms if known else 0
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
-        """Yield all details by name in plain form, so that `dict(found)` is ready for JSON."""
+        """Yield (name, value) pairs, so that `dict(status)` can be serialized as JSON."""
         ending = self.ending
         yield "id", str(self.id)
         yield "queue", self.id.queue

@@ -64,7 +64,9 @@ async def why_replaced(site: Site, job_id: JobId, job: Job) -> str:
                 return ""
         return f"its ancestor, {why}, has restarted with new child jobs"
     if job.origins and 0 < job.created_unix_ms < site.timer.now_unix_ms() - PERIOD_MS:
-        return "it is too old to tell whether its parent has done its work again"
+        return (
+            "it is too old for coord to determine whether its parent has already repeated its work"
+        )
     return ""
 
 

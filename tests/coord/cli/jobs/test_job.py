@@ -64,7 +64,7 @@ def test_a_submitted_job_is_checked_and_read_as_its_function_is_annotated(
 @pytest.mark.parametrize(
     ("args", "why"),
     [
-        (("sned", "to=a"), "no job named 'sned'; there are: send"),
+        (("sned", "to=a"), "no job named 'sned'; known jobs: send"),
         (("send", "to=a", "copies=many"), "argument 'copies'"),
         (("send",), "'to'"),
         (("send", "to=a", "colour=red"), "'colour'"),

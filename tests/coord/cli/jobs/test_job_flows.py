@@ -96,7 +96,7 @@ def test_skipped_undos_are_named_until_they_have_run(
     kit.advance(hours=2)
     assert warning in coord_command("queue", "purge", "default", "--state=dead").stderr
     assert warning in coord_command("job", "delete", paid.id, free.id).stderr
-    advice = f"`coord job retry --undo {paid.id}` runs them"
+    advice = f"`coord job retry --undo {paid.id}` runs the undos"
     assert f"has not run 1 of its undos; {advice}" in coord_command("job", "show", paid.id).stdout
     (finding,) = asyncio.run(find_flow_findings(JobStore(coord_command.cluster.client())))
     assert (finding.about, finding.text) == (
@@ -115,7 +115,7 @@ def test_a_purge_without_a_question_warns_of_undos_too(
     handle = shop.rent.enqueue(True)
     kit.run()
     assert handle.id in coord_command("queue", "purge", "default", "--yes").stderr
-    assert ("they have not run" in handle.wait().log, shop.effects) == (True, [])
+    assert ("were not run" in handle.wait().log, shop.effects) == (True, [])
 
 
 def test_redo_asks_first(shop: Shop, kit: Kit, coord_command: Any) -> None:
@@ -144,8 +144,8 @@ def test_the_history_of_a_finished_job(shop: Shop, kit: Kit, coord_command: Any)
     coord_command("job", "signal", job, "comment")
     kit.run()
     shown = coord_command("job", "show", job).stdout
-    assert f"without the first 1 records: coord job history {job}" in shown
-    assert "has ended without consuming 1 of the signal 'comment'" in shown
+    assert f"the first 1 records are not shown; see coord job history {job}" in shown
+    assert "has ended with unread 'comment' signals: 1" in shown
     assert f'(number=0) -> "{0:070}"' in coord_command("job", "history", job).stdout
     assert len(json.loads(coord_command("job", "history", job, "-w", "json").stdout)) == 101
     assert "without 2" in coord_command("job", "redo", job, "--from", "note#100", "--yes").stdout

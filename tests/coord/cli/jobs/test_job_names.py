@@ -54,7 +54,7 @@ def test_the_id_of_a_row_names_its_job(kit: Kit, coord_command: Any, tmp_path: P
         outbox.create_table(db)
         row = outbox.add(db, order.call())
     told = coord_command("job", "show", row.id)
-    assert (told.exit_code, "waits in an outbox" in told.stderr) == (1, True)
+    assert (told.exit_code, "has not been relayed yet" in told.stderr) == (1, True)
     job = row.enqueue()
     assert job.id in coord_command("job", "show", row.id).stdout
     assert coord_command("job", "cancel", row.id).exit_code == 0

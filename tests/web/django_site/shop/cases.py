@@ -480,7 +480,7 @@ class PlainEnqueue(TransactionTestCase):
             with mock.patch("coord.django.backend.take_shortcut", return_value=None) as sent:
                 tasks.echo.enqueue()
             assert sent.call_count == 1
-            with self.assertRaisesMessage(Misuse, "does not run from the queue stray"):
+            with self.assertRaisesMessage(Misuse, "is not allowed to run from the queue stray"):
                 tasks.echo.using(queue_name="stray").enqueue()
 
     def test_a_refused_row_does_not_leave_later_ones_to_the_relay(self):

@@ -87,7 +87,7 @@ def test_a_schedule_keeps_them_in_its_state_and_refuses_an_edit_that_would_drop_
     app.schedules.pause("s")
     assert b'"newer":5' in values(kit, state)
     add_field(kit, spec, "rule")
-    with pytest.raises(Refused, match="schedule 's' has the field `newer` of a newer version"):
+    with pytest.raises(Refused, match="schedule 's' has the field `newer` from a newer version"):
         app.schedules.edit("s", cron="0 2 * * *")
     assert b'"line":"0 1 * * *","newer":5' in values(kit, spec)
 

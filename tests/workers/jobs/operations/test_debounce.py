@@ -178,7 +178,7 @@ async def test_options_that_do_not_fit_the_policy_are_refused() -> None:
     world = _World()
     with pytest.raises(Misuse, match="cannot have a window"):
         await world.call(0, unique_until_unix_ms=world.in_ms(5))
-    with pytest.raises(Misuse, match="needs the policy"):
+    with pytest.raises(Misuse, match="requires the policy"):
         await world.store.enqueue("q", Job("f", unique="k"), wait_max_ms=5)
 
 

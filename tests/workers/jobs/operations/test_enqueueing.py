@@ -354,7 +354,7 @@ async def test_no_call_is_left_to_a_job_that_is_being_cancelled(policy: WhenTake
         worker = HandWorker(store.client, session.lease)
         (held,) = await worker.take("mail")
         assert await store.cancel(first) is State.HELD
-        why = "is taken by" if policy is WhenTaken.REJECT else "cancelled but still runs"
+        why = "is taken by" if policy is WhenTaken.REJECT else "cancelled but still running"
         with pytest.raises(DuplicateJob, match=why) as refusal:
             await store.enqueue("mail", unique(), 4, policy)
         assert refusal.value.job_id == first

@@ -270,6 +270,6 @@ def test_a_job_stays_in_the_queue_that_its_unique_key_belongs_to(unique: Unique)
     with Kit(app) as kit:
         handle = idle.enqueue()
         kit.run()
-        with pytest.raises(Refused, match="unique key holds only in default"):
+        with pytest.raises(Refused, match="unique key applies only to queue default"):
             app.jobs.move(handle.id, queue="other")
         assert app.jobs.move(handle.id, priority=9).priority == 9

@@ -83,7 +83,7 @@ def test_intervals_have_no_gap_or_overlap(line: str) -> None:
 
 
 def test_a_job_outside_a_run_is_told_how_to_get_one(kit: Kit, nightly: Nightly) -> None:
-    with pytest.raises(JobFailed, match="belongs to no run"):
+    with pytest.raises(JobFailed, match="is not part of a run"):
         nightly.step.options(result_ttl_ms=1_000).enqueue("r").result()
 
 
@@ -110,7 +110,7 @@ def test_a_day_runs_again_with_other_parameters(kit: Kit, nightly: Nightly) -> N
         ({"due": "5 January"}, "write 2026"),
         ({"params": {"regoin": "us"}}, "no parameter 'regoin'; it has: region"),
         ({"params": {"region": 1}}, "Expected `str`"),
-        ({"params": {"region": "x" * 5_000}}, "4096 are allowed"),
+        ({"params": {"region": "x" * 5_000}}, "the maximum is 4096"),
     ],
 )
 def test_a_wrong_request_starts_nothing(

@@ -122,7 +122,7 @@ def test_an_export_keeps_the_time_for_retries_of_a_call(coord):
     coord("apply", "own.json")
     assert coord.json("export")["schedules"] == {"own": entry}
     Path("own.json").write_text(json.dumps({"schedules": {"own": entry | {"max_attempts": 3}}}))
-    assert "takes the place of max_attempts" in coord("apply", "own.json", code=2)
+    assert "and max_attempts are mutually exclusive" in coord("apply", "own.json", code=2)
 
 
 @pytest.mark.parametrize("form", ["yaml", "toml", "json"])
@@ -177,7 +177,7 @@ def test_a_file_means_the_same_however_it_is_saved(coord, saved):
         ("15m", "15 months", "use repeat"),
         ("max_attempts: 2", "max_attempts: 0", "max_attempts"),
         ("max_attempts: 2", "backoff: {bsae: 60}", "unknown field `bsae`"),
-        ("max_attempts: 2", "backoff: {base: 60000}", "base 60000 is in seconds"),
+        ("max_attempts: 2", "backoff: {base: 60000}", "base 60000 is read as seconds"),
         ("type: signal", "type: sign", "Invalid value 'sign'"),
         ("rate: 100", "rate: -1", "rate"),
         ("limits:", "limit:", "unknown field `limit`"),

@@ -27,7 +27,7 @@ def test_nothing_wrong_ends_with_0(coord_command: JobCommands) -> None:
     told = coord_command("doctor")
     assert (told.exit_code, told.output) == (
         0,
-        "note     workers: none lives\nnothing is wrong\n",
+        "note     workers: no workers are running\nnothing is wrong\n",
     )
 
 
@@ -36,7 +36,7 @@ def test_findings_end_with_1_and_tell_no_values(coord_command: JobCommands) -> N
     told = coord_command("doctor")
     assert told.exit_code == 1
     assert told.output == (
-        "warning  queue q: 1 job is dead, of f; see coord errors; "
+        "warning  queue q: 1 job is dead (f); see coord errors; "
         "to fix: coord queue replay q --all\n"
         "note     queue other: is closed by pause; 0 jobs are ready\n"
         "2 findings\n"

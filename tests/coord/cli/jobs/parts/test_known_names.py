@@ -127,7 +127,7 @@ def test_the_doctor_names_what_nobody_runs(coord_command: Any) -> None:
 
     asyncio.run(left())
     said = coord_command("doctor").stdout
-    assert "no live worker runs added (no job function named 'added'); 1 of them wait" in said
+    assert "no live worker runs added (no job function named 'added'); jobs waiting: 1" in said
 
 
 def test_only_schedules_that_will_start_a_job_are_unrunnable(coord_command: Any) -> None:

@@ -16,7 +16,7 @@ def test_a_full_quota_is_named_everywhere(coord_command: JobCommands) -> None:
     assert coord_command("job", "submit", "f").exit_code == 0
     refused = coord_command("job", "submit", "f")
     assert refused.exit_code == 1
-    assert "quota queue.default has no room: it allows 1 job" in refused.stderr
+    assert "quota queue.default is full: it allows 1 job" in refused.stderr
     assert coord_command("quota", "list").stdout == "queue.default: 1 of 1 jobs; full\n"
     assert "quota queue.default: is full (1 of 1 jobs)" in coord_command("doctor").stdout
     coord_command("queue", "pause", "default")

@@ -292,7 +292,7 @@ def test_a_schedule_changes_between_a_job_and_a_pipeline(
     assert (after["pipeline"]["name"], after["jitter_ms"]) == ("nightly", 5_000)
     assert schedule("set", "report", "--attempts", "2").exit_code == 2
     made = schedule("run", "report").stdout.strip()
-    assert f"not ended {made}" in schedule("show", "report").stdout
+    assert f"active    {made}" in schedule("show", "report").stdout
     assert "nightly (stages load;" in schedule("history", "report").stdout
     assert schedule.json("set", "report", *JOB)["pipeline"] is None
 
