@@ -164,7 +164,7 @@ def test_a_time_without_an_offset_is_local_as_for_jobs(
         (("set", "g", "--size", "q"), "is not QUEUE=N", 2),
         (("set", "g", "--size", "q/nowhere=3"), "places are ready", 2),
         (("set", "g", "--size", "q=0"), "asks for nothing", 2),
-        (("set", "g", "--at", "noon"), "--at 'noon': write 2026-12-31T23:00", 2),
+        (("set", "g", "--at", "noon"), "--at 'noon': expected a time such as 2026-12-31T23:00", 2),
         (("set", "g", "--at", "0001-01-01"), "too far in the past", 2),
         (("set", "g", "--when", "{"), "no condition", 2),
         (("set", "g", "--signal", "a", "--rearm", "empty"), "needs the queue", 2),
