@@ -3,6 +3,7 @@
     flow, async_flow   the API, and the code that performs the I/O of a run
     replay/            what each call of the API does, as generators of effects        (no I/O)
     journal, records   the records of one job: in memory, and as stored                (no I/O)
+    note_codes         the stored codes of notes and decisions, and their texts in old releases
     steps              options, names and values of steps
     values, classes    values with their classes and codecs
     identity, digests  hashes of arguments

@@ -113,7 +113,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
             Misuse: no step is running.
         """
         if (step := _step_here.get()) is None:
-            raise misuse("flow.key belongs to a step: read it in the function of the step")
+            raise misuse("flow.key is only available inside a step; read it in the step's function")
         step.step.note_key_read()
         return self._replay.run.key(step.name)
 
@@ -383,7 +383,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         """See `Context.spawn`. It is refused in a step, and in a round of a loop."""
         if _step_here.get() is not None:
             raise misuse(
-                "a replay would lose what a step spawns; spawn it in the body, or enqueue it"
+                "a replay would lose a job spawned in a step; spawn in the body, or enqueue"
             )
         if body_here.get() is self:
             if self._replay.run.is_frozen:
@@ -406,7 +406,8 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         long as the job's result. Replays do not publish it again.
 
         Raises:
-            Misuse: the name is invalid; or the value cannot be kept in 256 KiB, which suspends.
+            Misuse: the name is invalid; or the value is not serializable within 256 KiB. Such a
+                value suspends the job.
         """
         self._replay.publisher.set_state(self._strand(), name, value)
 
@@ -418,13 +419,13 @@ class FlowBase(DurableContext, Generic[Done, Won]):
 
         Raises:
             Misuse: no step is running, the result of the job is not kept, the name is invalid, or
-                the value cannot be kept in 256 KiB.
+                the value cannot be stored in 256 KiB.
             NoRetry: the streams of this job have reached 64 MiB.
         """
         if (step := _step_here.get()) is None:
-            raise misuse("flow.emit belongs to a step; in the body: flow.step(flow.emit, value)")
+            raise misuse("flow.emit only works inside a step; use flow.step(flow.emit, value)")
         if not self._link.job.result_ttl_ms:
-            raise misuse("flow.emit: a stream is kept with the result, and result_ttl is 0")
+            raise misuse("flow.emit needs a result_ttl above 0, because streams expire with it")
         with self._emit_lock:
             index = step.emitted.get(stream, 0)
             self._replay.publisher.emit(stream, value, self._replay.run.key(step.name), index)
@@ -538,7 +539,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
     def _strand(self) -> Strand:
         """Return the strand of the caller, which must be the body of the function."""
         if body_here.get() is not self:
-            raise misuse("a flow serves the body of its function: not its steps, nor other threads")
+            raise misuse("make this call in the function's body, not in a step or another thread")
         self._replay.run.check()
         return strand_here.get()
 

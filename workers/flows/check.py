@@ -127,8 +127,8 @@ class DryRun:
         else:
             found = Forecast("fails", f"it raises {type(error).__name__}", message_of(error))
         if self.guessed:
-            cause = f"the added {self.guessed} decides"
-            cause += f"; with None, {found.cause}" if found.cause else " how the job continues"
+            cause = f"the outcome depends on the result of the added {self.guessed}"
+            cause += f"; if that is None, {found.cause}" if found.cause else ""
             found = Forecast("depends", cause, found.note)
         return evolve(found, retroactive=tuple(self.retroactive))
 
@@ -306,7 +306,7 @@ def _replay(run: DryRun, declared: tuple[Runnable, Parameters] | None) -> Foreca
     except (KeyboardInterrupt, MemoryError):
         raise
     except BadArguments as error:
-        return Forecast("stranded", "its arguments no longer fit", message_of(error))
+        return Forecast("stranded", "its arguments no longer match the function", message_of(error))
     except BaseException as error:  # noqa: BLE001 - the outcome of the replay
         return run.forecast(error)
     return run.forecast(None)

@@ -37,7 +37,7 @@ def length_ms(duration: Duration | None, parts: Parts) -> int:
     except (TypeError, OverflowError):
         all_ms = math.nan
     if not -math.inf < all_ms <= TIME_MS_MAX:
-        raise misuse("a duration is a number of days, hours and so on, up to ten years")
+        raise misuse("a duration must be a number of days, hours, etc., up to ten years")
     return math.ceil(all_ms)
 
 
@@ -48,7 +48,7 @@ def at(when: object) -> int:
         Misuse: it is no datetime with a time zone.
     """
     if not isinstance(when, datetime) or when.tzinfo is None:
-        raise misuse(f"time {when!r:.100}: a datetime with a time zone")
+        raise misuse(f"time {when!r:.100} must be a datetime with a time zone")
     return min(max(math.ceil(when.timestamp() * 1000), 1), UNIX_MS_MAX)
 
 

@@ -143,8 +143,8 @@ class Flow(FlowBase[None, Winner]):
             The value of `Done`.
 
         Raises:
-            Misuse: a round that is not the last has planned an undo or spawned a job; or, which
-                suspends the job, its state cannot be kept in 1,023 KiB, or it has changed an
+            Misuse: a round that is not the last registered an undo or spawned a job; or, which
+                suspends the job, its state cannot be stored in 1,023 KiB, or it has changed an
                 argument or a variable of the body.
         """
         rounds = Rounds(self._replay, self._strand(), round_, args, kwargs)
@@ -172,8 +172,8 @@ class Flow(FlowBase[None, Winner]):
             kind: the type to convert the state to; by default, it keeps its classes.
 
         Raises:
-            Misuse: the state cannot be kept, or a round plans an undo, spawns a job, or leaves
-                something in a local variable.
+            Misuse: the state cannot be stored, or a round registers an undo, spawns a job, or
+                leaves something in a local variable.
         """
         return Loop(self._replay.loops, self._strand, self._call, items, state, kind)
 
@@ -193,7 +193,7 @@ class Flow(FlowBase[None, Winner]):
         A replay continues from `saved` with this position, so it must hold all that the loop needs.
 
         Raises:
-            Misuse: it cannot be kept, `saved` was not called, or an undo was planned since.
+            Misuse: it cannot be stored, `saved` was not called, or an undo was registered since.
         """
         kept: R = self._call(self._replay.loops.save(self._strand(), position))
         return kept
@@ -235,7 +235,7 @@ class Flow(FlowBase[None, Winner]):
 
     def _strand(self) -> Strand:
         if threading.get_ident() != self._thread:
-            raise misuse("a flow serves one thread; enqueue jobs for work in parallel")
+            raise misuse("only one thread can use a flow; enqueue child jobs to work in parallel")
         return super()._strand()
 
     def _call(self, effects: Effects[R]) -> R:

@@ -28,7 +28,7 @@ class HistoryEntry:
         started: when it was first called.
         duration: from then to its end, including retries; None if it has not ended.
         attempts: how many attempts of a step have ended.
-        arguments: those of a step by name, each cut short; None if there are none.
+        arguments: those of a step by name, each truncated; None if there are none.
         result: its result in plain form; None if it has none.
         error: why its last failed attempt has failed.
         log: the end of what the attempts of a step have printed and logged.

@@ -47,7 +47,7 @@ class _Rounds(Generic[T]):
     def _begin(self) -> Effects[tuple[OpenLoop, Iterator[T]]]:
         """Return the loop, and the items of the rounds that are not finished."""
         if self._is_used:
-            raise misuse("a flow.loop serves one `for`; call it again for another")
+            raise misuse("a flow.loop can be iterated only once; call flow.loop again")
         self._is_used = True
         self._refuse_carried_variables()
         self._outer = self._watch_variables()

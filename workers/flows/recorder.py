@@ -373,7 +373,7 @@ class Recorder:
         try:
             value = encode_job(job)
         except CoordError as error:
-            conduct.refusal = f"its arguments leave no room to run it: {error}"
+            conduct.refusal = f"its arguments are too large: {error}"
             return _Writing((), _nothing)
         held.job, held.kv = job, replace(held.kv, value=value)
         conduct.rewrites += 1
@@ -460,7 +460,7 @@ class Recorder:
                 self.end_steps(held)
                 self._write(held, mark, conduct.limits[limit.name][1], _nothing)
                 conduct.left = Leave(Sleep(self._store.site.timer.now_unix_ms()))
-                self._children.kill_for(held, f"a step exceeded its {limit.limit_ms} ms")
+                self._children.kill_for(held, f"a step exceeded its {limit.limit_ms} ms limit")
 
         clock, _ = conduct.limits.pop(limit.name, (None, None))
         if limit.limit_ms:

@@ -12,6 +12,7 @@ from typing import Annotated
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.flows import note_codes
 from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JournalLine
@@ -29,10 +30,6 @@ RETIRED = -2  # the position of a call that is known to be removed, so no call m
 PASSED = -3  # the position of an old record that the code had stopped coming to
 ARGUMENTS = "@arguments"  # those of the job that were validated at its start
 POSITIONS = "@saved#"
-UNREADABLE_NOTE = "this release cannot read its value"
-UNKEPT_NOTE = "its result cannot be kept"
-SHARED_CRASH_NOTE = "its process has died with other jobs in it"
-MISTAKE_NOTE = "a mistake in the code"
 IN_DOUBT_NOTE = "it may have run in part or in full"
 LOST_KIND = "WorkerLost"  # the kind of error of an attempt whose end nobody has seen
 ENDINGS = "@ending."
@@ -91,7 +88,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         error: why its last attempt failed.
         error_kind: the name of the class of that exception.
         by: the user who sent the signal, or gave the result.
-        note: what people should know about it.
+        note: a message for people. For a resolution, the choice.
         is_fatal: whether its error has ended or suspended the job; a retry then forgets it.
         arguments: a summary of the arguments of a step, or of the call that has caused a
             suspension, for people; b"" if there is none.
@@ -118,6 +115,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         is_added: whether its call was within `flow.added`; None before version 0.8.0.
         diverged_order: for a suspension, the order of the oldest record that the code has missed.
         idle_order: for a waiting call, the order of the latest call when all tasks last waited.
+        note_code: what the note means, if that was stored; read `code` instead.
     """
 
     kind: Kind
@@ -157,6 +155,16 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     is_added: Annotated[bool | None, Since(4, is_optional=True)] = None
     diverged_order: Annotated[int, Since(4, is_optional=True)] = 0
     idle_order: Annotated[int, Since(4, is_optional=True)] = 0
+    note_code: Annotated[str, Since(4, is_optional=True)] = ""
+
+    @property
+    def code(self) -> str:
+        """What its note means, whichever release wrote it; see `note_codes`."""
+        return self.note_code or note_codes.code_of_old_note(self.note)
+
+    def with_note(self, note: str, code: str = note_codes.OTHER) -> "Record":
+        """Return a copy with another note and its code; "" removes both."""
+        return msgspec.structs.replace(self, note=note, note_code=code if note else "")
 
     @property
     def was_added(self) -> bool | None:
@@ -193,12 +201,12 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     @property
     def has_mistake(self) -> bool:
         """Whether a mistake in the code has failed its step, at any format level."""
-        return self.is_mistake or self.note.startswith(MISTAKE_NOTE)
+        return self.is_mistake or self.code == note_codes.MISTAKE
 
     @property
     def is_unreadable(self) -> bool:
         """Whether the last replay could not restore its value."""
-        return self.note.startswith((UNREADABLE_NOTE, UNKEPT_NOTE))
+        return self.code in (note_codes.UNREADABLE_RESULT, note_codes.UNSTORED_RESULT)
 
 
 encode_record = msgspec.msgpack.Encoder().encode

@@ -10,6 +10,7 @@ from attrs import frozen
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import Unkeepable, misuse
 from coord.workers.flows.identity import READ
+from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import Effects
 from coord.workers.flows.replay.lifecycle import Replay
@@ -87,8 +88,7 @@ class Rounds:
         self._may_be_none = start is None
         start = self._loops.copy(start, OWN_CLASSES, "flow.repeat")[0]
         self._loop = yield from self._loops.begin(self._strand, start, OWN_CLASSES, "repeat")
-        problem = "has another function than its finished rounds had"
-        self._loops.check_items(self._loop, digest_of(self._name), problem=problem)
+        self._loops.check_items(self._loop, digest_of(self._name), topic=Topic.LOOP_FUNCTION)
         return self._loop.position
 
     def save(self, state: object) -> Effects[Any]:

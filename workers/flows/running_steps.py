@@ -10,9 +10,10 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from coord.workers.flows import note_codes
 from coord.workers.flows.journal import putting
 from coord.workers.flows.messages import StepStarted, Write
-from coord.workers.flows.records import SHARED_CRASH_NOTE, Status
+from coord.workers.flows.records import Status
 from coord.workers.jobs.lifecycle.durable import RECORDS
 
 SHOW_AFTER_S = 0.5
@@ -59,8 +60,11 @@ class RunningSteps:
             )
             return False
         steps = list(self._steps.values())
-        note = SHARED_CRASH_NOTE if is_shared else ""
-        self._record(steps, Status.CRASHED, error=crash[-CAUSE_CHARS_MAX:], note=note)
+        code = note_codes.SHARED_CRASH if is_shared else ""
+        note = note_codes.OLD_PREFIXES.get(code, "")
+        self._record(
+            steps, Status.CRASHED, error=crash[-CAUSE_CHARS_MAX:], note=note, note_code=code
+        )
         return bool(steps)
 
     def _show(self) -> None:

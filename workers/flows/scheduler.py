@@ -262,7 +262,7 @@ class Scheduler:
                     await self._until_stirred()
         else:
             for task in own:
-                self._run.warn(f"what {task.line} awaits cannot wake the function; make it a step")
+                self._run.warn(f"the await at {task.line} cannot wake the function; make it a step")
             self._run.suspend(waits)
             # A task that has ended has no later record to show which patches it has passed.
             if self._has_subtasks and self._run.wake_on is not None and not own:

@@ -49,7 +49,7 @@ class StepChanges(TypedDict, total=False):
 def _classes(given: Any) -> tuple[type[BaseException], ...]:
     found = tuple(given) if isinstance(given, Iterable) else (given,)
     if not all(isinstance(each, type) and issubclass(each, BaseException) for each in found):
-        raise misuse(f"no_retry_for {given!r:.100}: exception types")
+        raise misuse(f"no_retry_for {given!r:.100} must be exception types")
     return found
 
 
@@ -61,13 +61,13 @@ class StepOptions:
         key: the name by which it is recorded; "" for that of its function.
         attempts_max: number of attempts before it raises StepFailed; None for that of the job.
         backoff: the waits between attempts; None for those of the job.
-        no_retry_for: exception types that fail it at once, beside those of the job.
-        hard_limit_ms: after so long, an attempt fails: a coroutine is cancelled, any other function
-            is killed with its process. 0 for never.
-        lazy: whether a crash may repeat it even after it has returned. Lazy steps in a row wait for
-            no write.
-        strict: what other arguments than recorded mean. None suspends the job, True ends it, and
-            with False the record stands.
+        no_retry_for: exception types that are never retried, in addition to those of the job.
+        hard_limit_ms: the time limit of one attempt: a coroutine is cancelled, any other function
+            is killed with its process. 0 means no limit.
+        lazy: whether a crash may repeat it even after it has returned. Consecutive lazy steps do
+            not wait for their records to be stored.
+        strict: what happens if the arguments differ from the recorded ones. None suspends the job,
+            True fails it, and False returns the recorded result.
     """
 
     key: str = ""
@@ -99,7 +99,7 @@ def step_options(given: StepChanges) -> StepOptions:
     """
     for name in given.keys() - StepChanges.__optional_keys__:
         known = ", ".join(alias_of(each) or each for each in attrs.fields_dict(StepOptions))
-        raise misuse(f"a step has no option {name!r}; there are {known}")
+        raise misuse(f"a step has no option {name!r}; the options are {known}")
     return StepOptions(**_ALIASES.resolve(given))
 
 
@@ -368,7 +368,7 @@ def check_size(size_bytes: int) -> None:
     if size_bytes > RESULT_BYTES_MAX:
         raise BadValue(
             f"it takes {size_bytes} bytes; {RESULT_BYTES_MAX} are allowed: "
-            "store it elsewhere, and keep where"
+            "store it elsewhere, and return its location"
         )
 
 

@@ -126,7 +126,7 @@ class FlowView:
         return (each for each in self.records.items() if each[1].status is Status.WAITING)
 
     def find(self, step: str, *, last: bool) -> str:
-        """Return the name of the record that a person means.
+        """Return the full name of a record, given the name that a user typed.
 
         Args:
             step: its name as shown, or without the count, or that of a signal.
@@ -143,11 +143,13 @@ class FlowView:
         ]
         if not found:
             known = ", ".join(list(shown.values())[-NAMES_TOLD:]) or "none"
-            raise NotMendable(f"job {self.found.id} has no record {step!r}; there are: {known}")
+            raise NotMendable(
+                f"job {self.found.id} has no record {step!r}; its records are: {known}"
+            )
         return found[-1 if last else 0]
 
     def following(self, step: str) -> list[str]:
-        """Return the records that `FlowStore.redo` would forget, oldest first."""
+        """Return the records that `FlowStore.redo` would delete, oldest first."""
         first = self.records[self.find(step, last=False)].order
         return [name for name, record in self.records.items() if record.order >= first]
 
@@ -270,7 +272,7 @@ class FlowStore:
         Args:
             job_id: a job that waits, is dead, or has finished.
             step: the name of the step; without a count, the first of that name.
-            by: who does it; by default, the user of the cluster or of this process.
+            by: the name to record for this change. Defaults to the cluster user or the OS user.
 
         Returns:
             The number of deleted records.
@@ -315,7 +317,7 @@ class FlowStore:
             step: the name of the step; without a count, the last of that name.
             value: the result. The function must be able to convert it, or the job waits for
                 another answer.
-            by: who does it; by default, the user of the cluster or of this process.
+            by: the name to record for this change. Defaults to the cluster user or the OS user.
 
         Returns:
             The name of the step, with its count.
@@ -323,27 +325,27 @@ class FlowStore:
         Raises:
             NotMendable: the job runs, has ended or is being undone, or it has no such step.
             UnknownJob: the job is unknown, or no longer known.
-            Misuse: the value cannot be kept.
+            Misuse: the value cannot be stored.
         """
         try:
             packed = encode_value(value)
         except BadValue as error:
-            raise misuse(f"the answer cannot be kept: {error}") from None
+            raise misuse(f"the answer cannot be stored: {error}") from None
         for _ in range(TRIES_MAX):
             view = await self._mendable(job_id)
             name = view.find(step, last=True)
             record, short = view.records[name], short_name(name)
             if view.found.job is None:
-                raise NotMendable(f"job {job_id} is {view.found.state.value}; use redo")
+                raise NotMendable(f"job {job_id} is {view.found.state.value}; use `coord job redo`")
             is_unneeded = record.status is Status.PLANNED and SUSPENDED not in view.records
             if record.kind not in _ANSWERABLE or is_unneeded:
-                raise NotMendable(f"{short} takes no answer; only steps and waits do")
+                raise NotMendable(f"{short} cannot be answered; choose a step or a wait")
             if UNDOING in view.records and record.kind is not Kind.UNDO:
                 raise NotMendable(f"job {job_id} is undone; a retry starts from the beginning")
             stored = seal(self._codecs, packed)
             answered = msgspec.structs.replace(
                 record, status=Status.DONE, value=stored, types=b"", error="", note="",
-                is_fatal=False, by=author(self._jobs.site, by),
+                note_code="", is_fatal=False, by=author(self._jobs.site, by),
                 ended_unix_ms=self._jobs.site.timer.now_unix_ms(),
                 order=record.order if record.is_final else _next_order(view),
             )  # fmt: skip
@@ -358,10 +360,10 @@ class FlowStore:
 
         Args:
             job_id: a job that is suspended until a person decides.
-            choice: if it has left its journal, "same" gives the call the record, and with "new"
-                the call is made. "again" begins a step again that is in doubt, and "drop" drops
-                a signal that cannot be read.
-            by: who does it; by default, the user of the cluster or of this process.
+            choice: if the code no longer matches the journal, "same" returns the recorded result,
+                and "new" runs the changed call. "again" repeats a step that may already have taken
+                effect, and "drop" discards a signal that cannot be read.
+            by: the name to record for this change. Defaults to the cluster user or the OS user.
 
         Raises:
             NotMendable: the job does not wait for such a decision, or not for this one.
@@ -444,7 +446,7 @@ class FlowStore:
         )
 
     async def suspended(self, queue: str = "") -> list[SuspendedGroup]:
-        """Return the suspended jobs of a queue or of all by cause, the largest group first."""
+        """Group the suspended jobs of one queue, or of all queues, by cause; largest first."""
         queues = [queue] if queue else await self._jobs.queues()
         return await suspended_groups(self._jobs.site, queues)
 
@@ -467,7 +469,11 @@ class FlowStore:
                 return None
             name = suspension and decode_value(suspension.value)
             if suspension is None or not name:
-                hint = "" if suspension else "; for a cause that a check has found, give its -A"
+                hint = (
+                    ""
+                    if suspension
+                    else "; if `coord job check` found the problem, pass the same -A"
+                )
                 raise NotMendable(f"job {job_id} is not suspended at an ambiguous call{hint}")
             if choice not in suspension.hint.decode().split():
                 raise NotMendable(f"{choice!r} does not resolve job {job_id}: {suspension.note}")
@@ -572,7 +578,7 @@ async def reopen(site: Site, found: JobStatus) -> Move:
     kv = only(await site.client.get(FlowKeys(places, job_id).history))
     if kv is None or (job := decode_job(kv.value)) is None:
         most = f"{REDO_BYTES_MAX >> 10} KiB"
-        raise NotMendable(f"job {job_id} is no longer kept, or its arguments were over {most}")
+        raise NotMendable(f"job {job_id} is no longer stored, or its arguments were over {most}")
     if job.is_staged:
         raise NotMendable(f"job {job_id} belongs to a pipeline, which has used its result")
     move = await replaying(site.client, places, job_id, kv, job)

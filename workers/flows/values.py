@@ -82,7 +82,7 @@ class Values:
                 raise
             decode_value(packed := pack_value(value), kind)  # as for a model with a connection
             name, shape = type(value).__name__, b""
-            log.warning("%s: a %s is kept in plain form: %s", self._job, name, error)
+            log.warning("%s: a %s is stored without its class: %s", self._job, name, error)
         return self._seal(packed, len(shape)), shape
 
     def decode(self, stored: bytes, kind: Any = Any, shape: bytes = b"") -> Any:
@@ -162,7 +162,7 @@ class Values:
                     packed = _pack(split(value))
                 join(*_unpack(packed))
             except Exception as cause:  # noqa: BLE001 - such as for a response or a socket
-                fault = f"it has no plain form ({type(cause).__name__})"
+                fault = f"it cannot be serialized ({type(cause).__name__})"
             else:
                 fault = f"it takes {len(packed)} bytes" if len(packed) > room else ""
             if fault:
@@ -264,7 +264,7 @@ def _only_member(packed: bytes, kind: Any) -> Any:
         if checkable(kind) is not Any:
             return decode_value(packed, kind)
         if any(map(field_names, classes_in(kind))):
-            raise BadValue(f"it does not tell its classes within {kind}")
+            raise BadValue(f"its fields do not identify the classes in {kind}")
         return _unpack(packed)
     return decode_value(packed, _fitting_type(packed, typing.get_args(kind), kind))
 
@@ -278,7 +278,7 @@ def _fitting_type(packed: bytes, members: Iterable[Any], kind: Any) -> Any:
     if len(fitting) > 1:
         fitting = [each for each in fitting if _unpack(pack_value(each[1])) == _unpack(packed)]
     if len(fitting) != 1:
-        raise BadValue(f"it does not fit exactly one of {kind}")
+        raise BadValue(f"it does not match exactly one of {kind}")
     return fitting[0][0]
 
 
@@ -294,7 +294,7 @@ def type_by_fields(plain: object, kind: Any) -> Any:
     if typing.get_origin(kind) in UNIONS and (classes[1:] or _is_vague(kind)):
         kind = _fitting_type(pack_value(plain), typing.get_args(kind), kind)
     if checkable(kind) is Any:
-        raise BadValue(f"it does not tell its classes within {kind}")
+        raise BadValue(f"its fields do not identify the classes in {kind}")
     return _subclass_with(plain, kind) if kind in classes and isinstance(plain, dict) else kind
 
 
@@ -314,7 +314,7 @@ def _subclass_with(fields: dict[str, object], base: type) -> type:
         return base
     fitting = [each for each in subclasses.values() if checkable(each) is each and has_them(each)]
     if fitting[1:]:
-        raise BadValue(f"it fits both {fitting[0].__name__} and {fitting[1].__name__}")
+        raise BadValue(f"it matches both {fitting[0].__name__} and {fitting[1].__name__}")
     return fitting[0] if fitting else base
 
 

@@ -143,7 +143,7 @@ class FlowInspector:
         if found and found.call:
             what = f"differs, because {found.problem}"
         elif again.fault:
-            what = f"is suspended, because {again.fault.partition('. Deploy')[0]}"
+            what = f"is suspended, because {again.fault}"
         elif again.unrecorded is not None and isinstance(other, BaseException):
             what = f"calls {again.unrecorded}, which it did not before"
         elif isinstance(other, BaseException):

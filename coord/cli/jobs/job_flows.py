@@ -1,4 +1,4 @@
-"""`coord job signal`, `wake`, `redo`, `answer` and `resolve`: letting durable functions go on."""
+"""`coord job signal`, `wake`, `redo`, `answer` and `resolve`: commands for durable functions."""
 
 from collections.abc import Sequence
 from typing import get_args
@@ -159,10 +159,10 @@ async def redo(store: JobStore, form: Format, job_id: JobId, step: str, by: str,
     view = await flows.view(job_id)
     names = view.following(step)
     steps = step_list(finished_work(view, view.records[names[0]].order))
-    what = f"forget {len(names)} records of {job_id}, and run their steps again"
+    what = f"discard {len(names)} records of {job_id}, and run their steps again"
     confirm(f"{what} ({steps})" if steps else what, yes)
     count = await flows.redo(job_id, step, by=by)
-    _print(form, job_id, f"continues without {count} records", forgotten=count)
+    _print(form, job_id, f"continues; {count} records were discarded", forgotten=count)
 
 
 @click.command(name="answer")
@@ -269,7 +269,7 @@ async def resolve(
     else:
         await flows.resolve(job_id, choice, by=by)
     if alike:
-        text = f"and {count - 1} more with its cause continue"
+        text = f"and {count - 1} more with the same cause continue"
         _print(form, job_id, text, choice=choice, count=count)
     else:
         _print(form, job_id, "continues", choice=choice)

@@ -87,13 +87,15 @@ def test_open_by_hand_releases_one_batch_unless_one_chooses_otherwise(served, pa
 
 def test_the_question_about_suspended_jobs_shows_both_amounts(served, page):
     async def changed(jobs):
-        job_id = await suspend(jobs, "pay has other arguments than the recorded pay, in `cents`")
+        job_id = await suspend(
+            jobs, "pay has different arguments from the recorded pay, in `cents`"
+        )
         keys, pack = FlowKeys(jobs.places, JobId.parse(job_id)), msgspec.msgpack.encode
         paid = Record(Kind.STEP, Status.DONE, 1, arguments=pack({"to": "ann", "cents": 1000}))
         doubt = Record(
             Kind.SUSPENSION, Status.WAITING, 2, value=encode_value("@resolved.1"),
             note="see pay#1, recorded at shop.py:7", hint=b"same new", function="order",
-            cause="pay has other arguments", arguments=pack({"to": "ann", "cents": 1190}),
+            cause="pay has different arguments", arguments=pack({"to": "ann", "cents": 1190}),
         )  # fmt: skip
         stored = encode_record(doubt)
         step = ops.put(keys.prefix + f"{RECORDS}pay#1".encode(), encode_record(paid))

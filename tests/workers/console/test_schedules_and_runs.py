@@ -201,7 +201,7 @@ def test_a_durable_function_shows_its_steps_and_takes_its_signal(shop, page):
     page.type("[aria-label='Value for @wait.packed#1']", "12")
     page.confirm("button", "Send")
     page.confirm("button", "Drop the signal")
-    page.wait_for(".details .bad", "has dropped a signal")
+    page.wait_for(".details .bad", "dropped a signal")
     page.type("[aria-label='Value for @wait.packed#1']", "box 12")
     page.confirm("button", "Send")
     page.wait_for("h1", "done")

@@ -78,7 +78,7 @@ def test_a_loop_in_another_order_pays_nobody_twice(releases: Releases) -> None:
                 flow.step(did, who)
                 if number == 1: flow.wait('go')
         """)
-    assert "did at shop.py:9 has other arguments than the recorded did" in releases.suspension
+    assert "did at shop.py:9 has different arguments from the recorded did" in releases.suspension
     assert "new" in releases.app.flows.view(releases.handle.id).choices
     releases.resolve("new")
     releases.go()
@@ -193,7 +193,7 @@ def test_a_step_that_is_moved_and_given_other_arguments_suspends(
     releases.deploy("await flow.step(did, 1); await flow.wait('go')")
     releases.deploy(f"{new}; await flow.wait('go')", "async def pay(f): await f.step(did, 2)")
     releases.go()
-    if "has not come to the recorded did" in releases.suspension:  # the wait comes first now
+    if "has skipped the recorded did" in releases.suspension:  # the wait comes first now
         assert (releases.effects, releases.options["lenient"]) == ([1], False)
         return
     assert "the recorded did" in releases.suspension
@@ -215,7 +215,7 @@ def test_a_step_with_another_key_suspends(releases: Releases, keys: tuple[str, s
 def test_a_sleep_that_keeps_its_end_says_so(releases: Releases) -> None:
     for days in (1, 30):
         releases.deploy(f"flow.sleep(days={days})")
-    assert "keeps its end" in releases.records["0/@sleep#1"].note
+    assert "keeps its recorded end" in releases.records["0/@sleep#1"].note
 
 
 def test_objects_without_a_plain_form_in_another_order_suspend(releases: Releases) -> None:
@@ -227,7 +227,7 @@ def test_objects_without_a_plain_form_in_another_order_suspend(releases: Release
     for order in ("ab", "ba"):
         releases.deploy(f"for x in '{order}': flow.step(Customer(x).pay){WAIT}", customer)
     releases.go()
-    assert "has the objects with which an earlier call" in releases.suspension
+    assert "swapped places with an earlier call" in releases.suspension
     assert releases.effects == ["a"]
 
 

@@ -77,7 +77,7 @@ def test_a_variable_that_a_replay_would_lose_is_refused(releases: Releases, addi
 @pytest.mark.parametrize(
     ("loop", "problem"),
     [
-        ("x in flow.loop('bac'): flow.wait('go')", "other items"),
+        ("x in flow.loop('bac'): flow.wait('go')", "different items"),
         ("x in flow.loop('abc'): flow.step(did, x)", "comes before the recorded @wait.go"),
         ("renamed in flow.loop('abc'): flow.wait('go')", ""),
     ],
@@ -117,7 +117,7 @@ def test_a_loop_that_has_grown_does_not_repeat_what_came_after_it(releases: Rele
     for rounds in (2, 3):
         after = "flow.step(did, 'closed'); flow.wait('go')"
         releases.deploy(f"for x in flow.loop(range({rounds})): flow.step(did, x)\n{after}")
-    assert "has not come to the recorded did: see did#2" in releases.suspension
+    assert "has skipped the recorded did: see did#2" in releases.suspension
     assert releases.effects == [0, 1, "closed"]
 
 

@@ -143,7 +143,7 @@ def test_a_step_that_has_passed_its_key_on_needs_a_decision_for_that(releases: R
     step = "def pay(flow, to): return did(to) if flow.key and to else open('')"
     releases.deploy("flow.step(pay, flow, '')", step)
     releases.deploy("flow.step(pay, flow, 'Rome')", step)
-    assert ("has other arguments" in releases.suspension, releases.effects) == (True, [])
+    assert ("has different arguments" in releases.suspension, releases.effects) == (True, [])
 
 
 def test_other_arguments_leave_the_mistake_behind(releases: Releases) -> None:

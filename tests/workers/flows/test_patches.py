@@ -135,7 +135,7 @@ def test_a_patch_suspends_the_job_while_older_workers_run(releases, monkeypatch)
     [
         ("flow.patch('a/b')", False, "a/b"),
         ("flow.patch('fee')", True, "lenient=True"),
-        ("flow.step(flow.patch, 'fee')", False, "not its steps"),
+        ("flow.step(flow.patch, 'fee')", False, "not in a step"),
     ],
 )
 def test_a_misused_patch_is_rejected(releases, call, is_lenient, error):

@@ -81,7 +81,7 @@ async def test_a_crash_among_other_jobs_neither_repeats_nor_undoes_a_single_atte
         while len(suspended.keys) < len(ids):
             await suspended.change()
     (group,) = await FlowStore(store.client, store.places).suspended()
-    assert "is in doubt" in group.cause
+    assert "was interrupted on its last attempt" in group.cause
     assert effects.read_text().split() == ["printed"]
 
 

@@ -18,7 +18,7 @@ def test_a_shifted_draw_suspends(
     for each in ("ab", names):
         draws = "".join(f"{name} = {draw}\n" for name in each)
         releases.deploy(f"rng = flow.random\n{draws}flow.step(did, str(b)); flow.wait('go')")
-    assert ("other arguments" not in releases.suspension) == continues
+    assert ("different arguments" not in releases.suspension) == continues
     assert len(releases.effects) == 1
 
 

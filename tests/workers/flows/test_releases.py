@@ -135,9 +135,9 @@ def test_a_plain_function_of_the_same_name_leaves_a_started_job_alone(release: R
 def test_what_cannot_be_mended_is_refused(release: Release) -> None:
     flows, handle = release.shop.app.flows, release.deploy(release.calling("a")).enqueue()
     release.kit.run()
-    with pytest.raises(NotMendable, match="has no record 'b'; there are: a#1, @sleep#1"):
+    with pytest.raises(NotMendable, match="has no record 'b'; its records are: a#1, @sleep#1"):
         flows.redo(handle.id, "b")
     flows.answer(handle.id, "sleep", None)
     assert handle.result() == ["a"]
-    with pytest.raises(NotMendable, match="is done; use redo"):
+    with pytest.raises(NotMendable, match="is done; use `coord job redo`"):
         flows.answer(handle.id, "a", 1)

@@ -73,7 +73,7 @@ def test_a_loop_does_not_get_the_state_of_another(releases: Releases) -> None:
     releases.deploy("flow.repeat(add, Cart())", CART)
     send(releases, 10)
     releases.deploy("other = lambda flow, cart: add(flow, cart)\nflow.repeat(other, Cart())", CART)
-    assert "has another function" in releases.suspension
+    assert "a different function" in releases.suspension
 
 
 @pytest.mark.parametrize(
@@ -89,7 +89,7 @@ def test_the_older_loop_is_suspended_before_it_loses_a_change(
     releases: Releases, body: str, name: str
 ) -> None:
     releases.deploy(body, CART)
-    assert f"would lose at a replay what its rounds change in {name}" in releases.suspension
+    assert f"modifies {name} in its rounds" in releases.suspension
 
 
 def test_the_older_loop_may_change_what_nothing_needs_later(releases: Releases) -> None:

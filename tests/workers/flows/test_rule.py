@@ -115,7 +115,7 @@ def test_another_call_in_a_timeout_that_has_fired_is_suspended(releases, call, w
     else:
         releases.resolve(way_out)
         if "step" in call:  # it cannot be the same call, so the removal is a second decision
-            assert "has not come to the recorded @wait.paid" in releases.suspension
+            assert "has skipped the recorded @wait.paid" in releases.suspension
             releases.resolve(way_out)
     assert not releases.suspension
     releases.go()
@@ -147,5 +147,5 @@ def test_a_decision_does_not_apply_to_a_later_release(
     releases.resolve(choice)
     assert not releases.suspension
     releases.deploy(f"flow.step(charge, 7){WAIT}", STEPS)
-    assert "has other arguments" in releases.suspension
+    assert "has different arguments" in releases.suspension
     assert releases.effects == ["charge 5", *effects]

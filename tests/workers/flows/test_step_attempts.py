@@ -12,7 +12,8 @@ from coord.errors import Misuse
 from coord.recipes.mirror import Mirror
 from coord.testing.local import in_loop
 from coord.workers import App, FlowStore, Hooks, Kit, RunningStep, State, Suspension
-from coord.workers.flows.records import SHARED_CRASH_NOTE, Status, encode_record
+from coord.workers.flows import note_codes
+from coord.workers.flows.records import Status, encode_record
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
@@ -175,7 +176,7 @@ async def test_a_single_attempt_that_is_lost_waits_for_a_person(
     world.crash_before(b"/note#1")
     job_id = await world.start(payout)
     async with world.working():
-        assert "is in doubt" in await suspended(world)
+        assert "was interrupted on its last attempt" in await suspended(world)
         await world.store.wake(job_id)
         await world.asleep(job_id)
         with pytest.raises(NotReplayable, match="needs a decision instead of a retry"):
@@ -214,7 +215,7 @@ async def test_lost_workers_count_against_the_step_and_undo_nothing(shop: Shop) 
 
     await world.start(order, max_attempts=2)
     async with world.working():
-        assert "is in doubt" in await suspended(world)
+        assert "was interrupted on its last attempt" in await suspended(world)
     assert shop.effects == [1, 2, 3]
 
 
@@ -232,13 +233,15 @@ async def test_a_time_to_retry_buys_a_step_no_series_of_lost_workers(shop: Shop)
 
     await world.start(order, retry_for=6 * 3600)
     async with world.working():
-        assert "is in doubt" in await suspended(world)
+        assert "was interrupted on its last attempt" in await suspended(world)
     assert shop.effects == [1, 2, 3, 4, 5]
 
 
 def test_a_crash_among_other_jobs_gives_a_step_one_more_attempt(releases: Releases) -> None:
     releases.deploy("flow.options(max_attempts=2).step(fail)", "def fail(): did(1); raise OSError")
-    crashed = replace(releases.records["0/fail#1"], status=Status.CRASHED, note=SHARED_CRASH_NOTE)
+    crashed = replace(
+        releases.records["0/fail#1"], status=Status.CRASHED, note_code=note_codes.SHARED_CRASH
+    )
     keys = FlowKeys(Places(), releases.handle.id)
     releases.kit.client.put(keys.prefix + f"{RECORDS}0/fail#1".encode(), encode_record(crashed))
     releases.kit.advance(minutes=1)

@@ -69,7 +69,7 @@ def test_long_and_many_logs_do_not_stop_the_function():
 
     logs, _ = logs_of(order)
     assert logs[0] == "…" + "é" * (STEP_LOG_BYTES_MAX // 2 - 2) + "end"
-    assert logs[256:] == ["(not kept: the step logs are full)"] * 44
+    assert logs[256:] == ["(not stored: the step logs are full)"] * 44
 
 
 def test_a_stored_log_stays_readable():

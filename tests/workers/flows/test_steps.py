@@ -278,15 +278,15 @@ def test_a_full_journal_ends_the_job_with_advice(
     [
         (lambda flow: flow.step(lambda: 1), "has no name; give it one"),
         (lambda flow: flow.step(5), "a step needs a function, not a int"),
-        (lambda flow: flow.step(flow.now), "not its steps"),
+        (lambda flow: flow.step(flow.now), "not in a step"),
         (lambda flow: flow.options(retries=1), "no option 'retries'; there are key"),
         (lambda flow: flow.options(attempts_max=0), "attempts_max"),
-        (lambda flow: flow.key, "belongs to a step"),
+        (lambda flow: flow.key, "inside a step"),
         (lambda flow: flow.sleep(days=1e12), "up to ten years"),
         (lambda flow: flow.sleep(seconds="1"), "up to ten years"),
         (lambda flow: flow.sleep_until(datetime(2030, 1, 1)), "with a time zone"),  # noqa: DTZ001
         (lambda flow: flow.wait("a/b"), "signal 'a/b'"),
-        (lambda flow: flow.save(1), "needs flow.saved before it"),
+        (lambda flow: flow.save(1), "call flow.saved before"),
     ],
 )
 def test_a_wrong_call_says_what_is_wrong(shop: Shop, kit: Kit, call: Any, said: str) -> None:

@@ -128,7 +128,7 @@ def test_tasks_that_are_mixed_up_suspend_the_job() -> None:
         handle = mixed.enqueue()
         kit.run()
         names.reverse()
-        with pytest.raises(NotDeterministic, match=r"other arguments .* see chain#1/upper#1"):
+        with pytest.raises(NotDeterministic, match=r"different arguments .* see chain#1/upper#1"):
             kit.advance(seconds=1)
         assert handle.status().state is State.LATER
 
@@ -192,7 +192,7 @@ def test_an_await_that_cannot_wake_the_function_is_named(monkeypatch: pytest.Mon
     async def listen(flow: AsyncFlow) -> None:
         await asyncio.gather(read_socket(), flow.wait("go"))
 
-    with Kit(app), pytest.raises(NotDeterministic, match=r"test_tasks.py:\d+ awaits cannot wake"):
+    with Kit(app), pytest.raises(NotDeterministic, match=r"test_tasks.py:\d+ cannot wake"):
         listen.enqueue().wait()
 
 

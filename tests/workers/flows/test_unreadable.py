@@ -37,7 +37,7 @@ def test_only_a_person_drops_a_signal_and_only_that_one(releases: Releases) -> N
         releases.resolve("new")
     releases.resolve("drop")
     assert releases.app.flows.view(releases.handle.id).signals == {"go": 2}
-    assert "has dropped a signal" in releases.records["0/@wait.go#1"].note
+    assert "dropped a signal" in releases.records["0/@wait.go#1"].note
     releases.resolve("drop")
     assert releases.handle.result() == 3
 

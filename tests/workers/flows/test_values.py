@@ -147,8 +147,8 @@ def test_what_cannot_be_recorded_is_logged(caplog: pytest.LogCaptureFixture) -> 
     assert values.decode(stored, Account, shape).limit == 7
     values.encode_error(CardDeclined(51, day=LATE.day))
     values.encode_error(ValueError("x" * 70_000))
-    assert "Account is kept in plain form" in caplog.text
-    assert "CardDeclined.connection is not recorded: it has no plain form" in caplog.text
+    assert "Account is stored without its class" in caplog.text
+    assert "CardDeclined.connection is not recorded: it cannot be serialized" in caplog.text
     assert "ValueError.args is not recorded: it takes 700" in caplog.text
 
 
@@ -191,7 +191,7 @@ def test_a_result_of_a_child_that_fits_two_classes_suspends(releases: Releases, 
 def test_a_result_that_cannot_be_kept_is_refused_before_the_step(releases: Releases) -> None:
     step = "class Receipt: pass\ndef charge() -> Receipt: did('charged')"
     releases.deploy("flow.step(charge)", step, max_attempts=1)
-    assert "a Receipt cannot be kept" in releases.handle.wait().cause
+    assert "a Receipt cannot be stored" in releases.handle.wait().cause
     assert releases.effects == []
 
 
@@ -289,7 +289,7 @@ def test_a_replay_that_would_miss_such_a_change_suspends(
     answer = "def answer(chat): chat.append(did('hi'))"
     releases.deploy(body, answer)
     releases.go()
-    assert "answer at shop.py:8 would not change its arguments again" in releases.suspension
+    assert "answer at shop.py:8 modified its arguments" in releases.suspension
     if way_out == "resolve":
         releases.resolve("same")
     else:
@@ -306,7 +306,7 @@ def test_an_undo_whose_arguments_have_changed_suspends(
 ) -> None:
     body = "cart = ['a']; flow.{}; cart.pop(); refuse()"
     releases.deploy(body.format("undo(did, cart)"))
-    assert "@undo.did#1 at shop.py:8 were changed after it was planned" in releases.suspension
+    assert "@undo.did#1 at shop.py:8 changed after it was registered" in releases.suspension
     releases.deploy(body.format(fixed))
     assert releases.effects == [undone]
 

@@ -162,7 +162,7 @@ def test_a_durable_function_keeps_its_key_while_it_sleeps_and_cannot_wait_for_it
         kit.advance(seconds=59)
         assert ran == []
         kit.advance(seconds=1)
-        assert "has the order key of this one" in closing.wait().cause
+        assert "has the same order key as this job" in closing.wait().cause
 
 
 @pytest.mark.parametrize(

@@ -51,7 +51,7 @@ def test_the_clock_and_chance_are_found_by_line(is_async: bool, ask: Any, source
 @pytest.mark.parametrize(
     ("fault", "said"),
     [
-        ("arguments", r"note at test_kit_flows.py:\d+ has other arguments .* in `what`"),
+        ("arguments", r"note at test_kit_flows.py:\d+ has different arguments .* in `what`"),
         ("more", r"calls note#1 at test_kit_flows.py:\d+, which it did not before"),
         ("fewer", r"does not call note#1 at test_kit_flows.py:\d+"),
         ("unsaved", "returns 0 instead of 3"),
@@ -131,7 +131,7 @@ class Cart:
         ("object", "changes its object"),
         ("variable", "changes `total`"),
         ("set", "depends on the order of a set"),
-        ("return", "has not come to the recorded"),
+        ("return", "has skipped the recorded"),
         ("none", ""),
     ],
 )

@@ -181,7 +181,7 @@ class Children:
             raise self._run.recorded(DuplicateJob(JobId.parse(found)), call.name)
         if len(found) != len(jobs):
             redo = f"coord job redo {self._run.link.id} --from '{short_name(call.name)}'"
-            problem = f"{call} has {len(jobs)} jobs, and its record {len(found)}"
+            problem = f"{call} has {len(jobs)} jobs, but its record has {len(found)}"
             self._run.suspend_for_fix(call.line, f"{problem}. Deploy a fix, or use `{redo}`")
             raise Suspended
         if self._run.was_cancelled:
@@ -237,7 +237,10 @@ class Children:
             told[number] = self.ending(call, jobs[number])
         if record.status is Status.FAILED:
             for number in jobs.keys() - told.keys():
-                told[number] = late = TimeoutError(f"job {jobs[number]} has not ended in time")
+                told[number] = late = TimeoutError(
+                    # Do not reword: a waiting job may have passed this message to a recorded step.
+                    f"job {jobs[number]} has not ended in time"
+                )
                 self._run.recorded(late, call.name)
         for number in told:
             del jobs[number]
@@ -247,7 +250,7 @@ class Children:
         """Raise Misuse if a wait for one of these jobs could never end."""
         if behind := sorted(self._behind.intersection(jobs)):
             key = "debounce key" if is_debounced(self._run.link.job) else "order key"
-            raise misuse(f"job {behind[0]} has the {key} of this one, and runs only after it")
+            raise misuse(f"job {behind[0]} has the same {key} as this job, so it must wait for it")
 
     def collect(self, strand: Strand, jobs: Collection[JobId]) -> Effects[dict[JobId, int]]:
         """Record the endings of those jobs that have ended; return when each has, in Unix ms."""

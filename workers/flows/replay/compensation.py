@@ -35,12 +35,12 @@ class Compensation:
             run.journal.keep(call.name, planned, is_lazy=True)
 
     def check_complete(self, cause: str) -> None:
-        """Suspend the function if an undo that was planned, in any run, would be left out."""
+        """Suspend the function if an undo that was registered, in any run, would be left out."""
         run = self._run
         if missed := run.unreached_undos():
             name, line = short_name(missed[0]), run.journal.records[missed[0]].line
             note = (
-                f"it must be undone, but no longer comes to {name}, planned at {line}. "
+                f"the code no longer registers the undo {name}, recorded at {line}. "
                 "Deploy code that does, or undo that by hand and confirm it with "
                 f"`coord job answer {run.link.id} '{name}' null`"
             )
@@ -55,7 +55,7 @@ class Compensation:
                 continue
             if self._has_changed(call, step):
                 note = (
-                    f"the arguments of {call} were changed after it was planned. Pass a copy, or "
+                    f"the arguments of {call} changed after it was registered. Pass a copy, or "
                     "use flow.options(strict=False).undo(...) if it should see the changes"
                 )
                 self._run.suspend_for_fix(call.line, note, cause)

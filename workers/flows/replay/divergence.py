@@ -11,6 +11,7 @@ from itertools import chain, islice
 from attrs import frozen
 from msgspec.structs import replace
 
+from coord.workers.flows import note_codes
 from coord.workers.flows.identity import READ, differing
 from coord.workers.flows.journal import Journal
 from coord.workers.flows.records import (
@@ -37,7 +38,7 @@ from coord.workers.flows.replay.matching import (
 from coord.workers.flows.source import find_loaded, short_hash
 from coord.workers.jobs.job import JOURNAL_FORMAT
 
-ARGUMENTS = "has other arguments than the recorded"
+ARGUMENTS = "has different arguments from the recorded"
 _IDLE = (Kind.NOW, Kind.TIMEOUT)  # calls that are no work by themselves
 _PASSING = (*_IDLE, Kind.REMOVAL)
 _KINDS = ("@undo.", "@wait.", "@sleep.", "@asyncio.", ENQUEUE_LABEL)
@@ -219,7 +220,9 @@ class Rule:
         if call.strict is False and is_changed and is_same_function(record.function, call.function):
             if not record.note:
                 note = f"called with other arguments at {call.line}"
-                self._journal.amend(entry.name, replace(record, note=note))
+                self._journal.amend(
+                    entry.name, record.with_note(note, note_codes.ARGUMENTS_IGNORED)
+                )
             return entry
         is_next = entry.name == following and is_same_function(record.function, call.function)
         if is_changed and is_next and _may_get_other_arguments(record, call):
@@ -227,7 +230,7 @@ class Rule:
                 self._rebound(strand, call, entry), status=Status.WAITING, checkpoint=""
             )
             if record.has_mistake:
-                fresh = replace(fresh, is_mistake=False, note="")
+                fresh = replace(fresh.with_note(""), is_mistake=False)
             self._journal.amend(entry.name, replace(fresh, is_fatal=False, types=b""))
             return entry
         decision = self._use(resolution_name(call.label, call.line, entry.label))
@@ -340,8 +343,8 @@ class Rule:
         if self._use(resolution):
             self._excuse(matcher.due)
             return None
-        what = f"comes to {label}" if call else ending
-        problem = f"it {what} at {line}, but has not come to the recorded {first.label}"
+        what = f"reaches {label}" if call else ending
+        problem = f"the code {what} at {line}, but has skipped the recorded {first.label}"
         fix = _RESTORE if self._is_lenient else _PATCH_REMOVED
         return Divergence(line, problem, first.name, fix, resolution, ("new",))
 
@@ -366,8 +369,8 @@ class Rule:
             resolution = resolution_name("patch", line, first.label)
             if not self._use(resolution):
                 patch = f'`flow.patch("{first.label.removeprefix(PATCH_LABEL)}")`'
-                what = f"comes to {call.label}" if call else ending
-                problem = f"it {what} at {line}, but has not come to the recorded {first.label}"
+                what = f"reaches {call.label}" if call else ending
+                problem = f"the code {what} at {line}, but has skipped the recorded {first.label}"
                 fix = f"This job has taken the new branch of {patch}. Deploy that patch again"
                 return Divergence(line, problem, first.name, fix, resolution, ("new",))
             self._excuse([first.name])
@@ -390,7 +393,7 @@ class Rule:
         matcher, entry = self._matcher, self._candidate(call)
         if name := matcher.displaced.get((call.identity, call.hint)) if call.hint else None:
             entry = matcher.entries[name]
-            text = "has the objects with which an earlier call has recorded"
+            text = "may have swapped places with an earlier call, as it has the same objects as"
             return self._found(call, entry, text, _RESTORE, ("new",))
         removed = self._removed_last
         if removed and removed.label == call.label and is_same(removed.record, call):
@@ -399,13 +402,17 @@ class Rule:
         choices = ("same", "new")
         if entry and entry.label == call.label and entry.prefix != call.prefix:
             return self._found(
-                call, entry, "is in another task or loop than the recorded", _PATCH_CHANGED, choices
+                call,
+                entry,
+                "is in a different task or loop from the recorded",
+                _PATCH_CHANGED,
+                choices,
             )
         is_alike = entry and entry.label == call.label and call.kind not in TIMED
         if entry and is_alike and is_same_function(entry.record.function, call.function):
             return self._found(call, entry, ARGUMENTS, _PATCH_CHANGED, choices)
         if entry and (_has_other_key(entry.record, call) or _is_gone(entry.record, call)):
-            fix = f'If it is that one, give it `key="{entry.label.removeprefix("@undo.")}"`'
+            fix = f'If you renamed it, give it `key="{entry.label.removeprefix("@undo.")}"`'
             fix = fix if call.kind is not Kind.ENQUEUE else _PATCH_CHANGED
             return self._found(call, entry, "may be a new name for", fix, choices)
         following = matcher.due.get(call.following) or entry

@@ -90,7 +90,10 @@ class First:
             return self._run.value(call, record, signal.kind)
         if default is not NO_DEFAULT:
             return default
-        late = TimeoutError(f"no signal {signal.name!r} came in time, at {record.line}")
+        late = TimeoutError(
+            # Do not reword: a waiting job may have passed this message to a recorded step.
+            f"no signal {signal.name!r} came in time, at {record.line}"
+        )
         raise self._run.recorded(late, call.name)
 
     def _decide(

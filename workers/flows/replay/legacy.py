@@ -14,6 +14,7 @@ from random import Random as _Random
 from types import CodeType
 from typing import Any, TypeVar, cast
 
+from coord.workers.flows import note_codes
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.records import RESOLUTIONS, Kind, Record, Status
 from coord.workers.flows.replay.calls import Call
@@ -59,7 +60,7 @@ def has_arguments(record: Record, call: Call) -> bool:
     """Tell whether an old record has the arguments of a call."""
     if not (record.digest or record.occurrence):  # version 0.3.0 kept none for waits and undos
         return True
-    if not record.occurrence and record.note.startswith("called with other arguments"):
+    if not record.occurrence and record.code == note_codes.ARGUMENTS_IGNORED:
         return True  # version 0.3.0 has let it stand
     return (
         record.digest in (call.digest, call.unkeyed_digest)

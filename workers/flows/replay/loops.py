@@ -16,6 +16,7 @@ from coord.workers.app.context import NoRetry
 from coord.workers.flows.errors import Unkeepable, misuse
 from coord.workers.flows.loop_syntax import has_loop_between, lines_of, loops_around
 from coord.workers.flows.messages import Change, Edit
+from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.records import POSITIONS, Kind, Status, short_name
 from coord.workers.flows.replay.calls import Call, Strand
 from coord.workers.flows.replay.children import Children
@@ -127,20 +128,21 @@ class Loops:
         return loop
 
     def check_items(
-        self, loop: OpenLoop, items: bytes, former: bytes = b"", problem: str = ""
+        self, loop: OpenLoop, items: bytes, former: bytes = b"", topic: str = Topic.LOOP_ITEMS
     ) -> None:
         """Suspend the function unless the finished rounds of a loop have had these items."""
         if loop.round and loop.progress.items not in (items, former or items):
-            problem = problem or "begins with other items than its finished rounds had"
-            self._run.confirm(loop.call, loop.call.name, problem, "", "same")
+            changed = "a different function" if topic == Topic.LOOP_FUNCTION else "different items"
+            problem = f"ran its finished rounds with {changed}"
+            self._run.confirm(loop.call, topic, problem, "", "same")
         loop.progress.items = items
 
     def confirm_loss(self, loop: OpenLoop, name: str) -> None:
         """Suspend the function, unless a person accepts that a replay loses a variable."""
         if not self._run.is_frozen:
-            problem = f"would lose at a replay what its rounds change in `{name}`"
+            problem = f"modifies `{name}` in its rounds, and a replay would lose that change"
             fix = "Change only the loop's own `state`, or use flow.repeat"
-            self._run.confirm(loop.call, loop.call.name, problem, fix, "same")
+            self._run.confirm(loop.call, Topic.LOOP_VARIABLE.format(name), problem, fix, "same")
 
     def copy(self, state: object, kind: Any, label: str) -> tuple[Any, bytes, bytes]:
         """Return a state as a replay would restore it, its stored value, and its shape."""
@@ -148,7 +150,7 @@ class Loops:
             value, shape = self._run.values.encode_as(state, kind)
             return self._run.values.decode(value, kind, shape), value, shape
         except BadValue as error:
-            raise Unkeepable(f"{label}: the state cannot be kept: {error}") from None
+            raise Unkeepable(f"{label}: the state cannot be stored: {error}") from None
 
     def save(self, strand: Strand, position: object, loop: OpenLoop | None = None) -> Effects[Any]:
         """End a round of a loop, by default the caller's, and return the new position."""
@@ -161,7 +163,9 @@ class Loops:
             self._show(loop, value, shape)
             return loop.position
         if len(self._compensation.undos) > loop.undos:
-            raise misuse(f"flow.{word} would forget the undos of this round; plan them before it")
+            raise misuse(
+                f"flow.{word} would discard the undos of this round; register them earlier"
+            )
         if run.spawns > loop.spawns:
             raise misuse(f"flow.{word}: a replay would lose the spawns of this round; enqueue them")
         yield BEGIN
@@ -225,7 +229,7 @@ class Loops:
         """Return the latest loop of `saved` that the caller of `save` has not left."""
         loops = [each for each in reversed(self._open) if each.stack]
         if not loops:
-            raise misuse("flow.save needs flow.saved before it, which tells where to continue")
+            raise misuse("call flow.saved before flow.save, so that a replay can resume there")
         if len(loops) == 1:
             return loops[0]
         frames = list(callers(calling_frame()))

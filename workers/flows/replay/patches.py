@@ -16,6 +16,7 @@ parallel branch there may be no later call, so the journal also records when all
 import sys
 
 from coord.workers.flows.errors import Suspended, misuse
+from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.records import DETACHED, UNDOING, Kind, Record, Status
 from coord.workers.flows.replay.calls import PATCH_LABEL, Call, Strand
 from coord.workers.flows.replay.run import Run
@@ -43,7 +44,7 @@ class Patches:
         if marker.status is not Status.DONE:
             problem = "is deprecated, but this job passed that line without the patch"
             fix = f'Keep `if flow.patch("{name}"):` and the old branch until such jobs have ended'
-            run.confirm(call, call.name, problem, fix, "same")
+            run.confirm(call, Topic.DEPRECATED_PATCH, problem, fix, "same")
             marker = run.journal.keep(call.name, call.new_record(Status.DONE, run.now_unix_ms()))
         if marker.position != DETACHED:
             run.matcher.detach(call.name)

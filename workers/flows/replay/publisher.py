@@ -92,7 +92,7 @@ def _packed(what: str, value: object) -> bytes:
     try:
         packed = encode_value(value)
     except BadValue as error:
-        raise Unkeepable(f"{what} cannot be kept: {error}") from None
+        raise Unkeepable(f"{what} cannot be stored: {error}") from None
     if len(packed) > VALUE_BYTES_MAX:
-        raise Unkeepable(f"{what} takes {len(packed)} bytes; {VALUE_BYTES_MAX} are allowed")
+        raise Unkeepable(f"{what} is {len(packed)} bytes; the limit is {VALUE_BYTES_MAX}")
     return packed

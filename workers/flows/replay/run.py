@@ -19,11 +19,13 @@ from coord.workers.app.arguments import checkable
 from coord.workers.app.context import Declaration, Link, NoRetry, Retry, Snooze, Suspension
 from coord.workers.codecs.codec import StorageUnavailable
 from coord.workers.errors import JobFailed, UnknownJob, WorkerStopping
+from coord.workers.flows import note_codes
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import Cancelled, StepFailed, Suspended
 from coord.workers.flows.identity import READ, Hasher, Parts
 from coord.workers.flows.journal import Journal
 from coord.workers.flows.messages import Answer, Change, Sleep
+from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.reachable import import_ahead
 from coord.workers.flows.records import (
     IN_DOUBT_NOTE,
@@ -33,7 +35,6 @@ from coord.workers.flows.records import (
     RECORDS_MAX,
     SUSPENDED,
     UNDOING,
-    UNREADABLE_NOTE,
     Kind,
     Record,
     Status,
@@ -284,12 +285,12 @@ class Run:
         causes = {id(each) for each in chain(error, link)} if error else ()
         return [c for e, c in self.cleanups if id(e) in causes or isinstance(e, CancelledError)]
 
-    def confirm(self, call: Call, name: str, problem: str, fix: str, choice: str) -> None:
-        """Suspend the function, unless a person has accepted a problem of a call with a record."""
-        if not self.rule.is_decided(call, problem, choice):
-            resolution = resolution_name(call.label, call.line, problem)
+    def confirm(self, call: Call, topic: str, problem: str, fix: str, choice: str) -> None:
+        """Suspend the function, unless a person has accepted this `Topic` for a recorded call."""
+        if not self.rule.is_decided(call, topic, choice):
+            resolution = resolution_name(call.label, call.line, topic)
             said = f"{call.label} at {call.line} {problem}"
-            self.diverge(Divergence(call.line, said, name, fix, resolution, (choice,)))
+            self.diverge(Divergence(call.line, said, call.name, fix, resolution, (choice,)))
 
     def decision(self, asked: Doubt) -> Record:
         """Use up the decision of a person; without one, suspend the function to ask for it."""
@@ -310,7 +311,7 @@ class Run:
         if found.call is not None and found.call.strict:
             redo = f"coord job redo {job} --from '{name}'"
             self.journal.discard()
-            self.stop(NoRetry(f"{problem}. Fix the code and retry, or forget the record: {redo}"))
+            self.stop(NoRetry(f"{problem}. Fix the code and retry, or discard the record: {redo}"))
         choice = found.choices[0]
         fix = found.fix or (
             f"If that is intended, use `coord job resolve {job} {choice}` {_ADVICE[choice]}"
@@ -397,7 +398,7 @@ class Run:
         is_early = self.is_early(call)
         self.early_calls += is_early
         if call.kind is Kind.SLEEP and record.order and not (record.note or is_same(record, call)):
-            record = replace(record, note="keeps its end, although the code now asks for another")
+            record = record.with_note("keeps its recorded end time, although the code has changed")
             self.journal.amend(call.name, record)
         try:
             return (yield from work(record))
@@ -407,7 +408,7 @@ class Run:
                 for name in list(self.matcher.due):  # the cancellation ends those too
                     self.matcher.detach(name)
             if self.journal.records.get(call.name, record).error_kind == LOST_KIND:
-                record = replace(record, note=IN_DOUBT_NOTE)
+                record = record.with_note(IN_DOUBT_NOTE)
             return self.finish(call, record, Status.CANCELLED, error=self.cancel)
         except CancelledError:
             if self.halt is None and not self.is_frozen:
@@ -427,7 +428,7 @@ class Run:
         if has_consequences() and call.kind is not Kind.TIMEOUT:
             yield Linger(record.ended_unix_ms - record.started_unix_ms + LINGER_MS)
             if has_consequences():
-                self.confirm(call, call.name, "is no longer cancelled", "", "new")
+                self.confirm(call, Topic.NOT_CANCELLED, "is no longer cancelled", "", "new")
 
     def unreached_undos(self) -> list[str]:
         """Return the undos that earlier runs have planned, and this one has not."""
@@ -477,7 +478,7 @@ class Run:
             yield from self.hand_over()
         if self.journal.is_full and call.kind is not Kind.UNDO:
             most = f"{RECORDS_MAX} records or {JOURNAL_BYTES_MAX >> 20} MiB"
-            self.stop(NoRetry(f"{call}: the journal has {most}; use flow.repeat"))
+            self.stop(NoRetry(f"{call}: the journal has reached {most}; use flow.repeat"))
         if not self.has_begun:
             self.has_begun = True
             self.clear_suspension()
@@ -545,7 +546,8 @@ class Run:
         try:
             value = decode()
         except UNREADABLE_VALUE as error:
-            problem = f"{UNREADABLE_NOTE} at {call.line}"
+            code = note_codes.UNREADABLE_RESULT
+            problem = f"{note_codes.OLD_PREFIXES[code]} at {call.line}"
             note = (
                 f"{problem}: {self.values.reason(error)}. See {short_name(call.name)}. Start a "
                 "worker of the earlier release, or use `coord job answer` or `coord job redo`"
@@ -555,10 +557,10 @@ class Run:
                 self._wait_for_storage(note)
             self.suspend_for_fix(call.line, note, cause=problem)
             if record.note != note:
-                self.journal.amend(call.name, replace(record, note=note))
+                self.journal.amend(call.name, record.with_note(note, code))
             raise Suspended from None
         if record.is_unreadable:
-            self.journal.amend(call.name, replace(record, note=""))
+            self.journal.amend(call.name, record.with_note(""))
         return value
 
     def _wait_for_storage(self, note: str) -> None:
@@ -597,7 +599,7 @@ class Run:
             "" if self.values.hides_errors else f": {said}",
         )
         is_mistake = self.mistake_in(error) is not None
-        advice = "Deploy a fix, and it continues"
+        advice = "Deploy a fix, and the job continues"
         if not is_mistake:  # such as an outage of a service
             advice = f"It is retried periodically. To retry it now, run `coord job wake {job}`"
         if self.records_of(error):

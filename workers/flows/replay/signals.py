@@ -4,7 +4,6 @@ from contextlib import suppress
 from typing import Any
 
 from attrs import frozen
-from msgspec.structs import replace
 
 from coord.errors import CoordError
 from coord.workers.app.arguments import runs_code
@@ -62,8 +61,8 @@ class Signals:
         decided = fault and run.decision(doubt_about(run.link.id, head, call.line, fault))
         self._consumed[head.name] = head.key
         if decided:
-            note = f"{decided.by} has dropped a signal of {signal.by}: {fault}"
-            return run.journal.keep(call.name, replace(record, note=note), taking)
+            note = f"{decided.by} dropped a signal from {signal.by}: {fault}"
+            return run.journal.keep(call.name, record.with_note(note), taking)
         fields.update(value=signal.value, by=signal.by)
         if runs_code(kind) and not record.is_legacy:  # it need not be valid at a later replay
             with suppress(*UNREADABLE_VALUE):
@@ -97,6 +96,6 @@ def doubt_about(job: str, head: Head, line: str, fault: str) -> Doubt:
     cause = f"the signal {head.name!r} cannot be read at {line}"
     note = (
         f"{cause}: {fault}. It was sent by {head.signal.by or 'somebody'}. Deploy code that reads "
-        f"it, or use `coord job resolve {job} drop` to wait for the next"
+        f"it, or use `coord job resolve {job} drop` to wait for the next signal"
     )
     return Doubt(resolution_name("signal", "", head.key), "drop", line, cause, note)

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from coord.workers.app.context import NoRetry, Retry, Snooze
 from coord.workers.child_protocol import Tail
 from coord.workers.codecs.codec import StorageUnavailable
+from coord.workers.flows import note_codes
 from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.errors import StepFailed, Suspended, misuse
 from coord.workers.flows.identity import READ
@@ -29,9 +30,7 @@ from coord.workers.flows.records import (
     LOGS_BYTES_MAX,
     LOST_KIND,
     NOTHING,
-    SHARED_CRASH_NOTE,
     STEP_LOG_BYTES_MAX,
-    UNKEPT_NOTE,
     Kind,
     Record,
     Status,
@@ -67,7 +66,7 @@ class StepAttempts:
         """Return the final record of a step, after as many attempts as that takes."""
         run = self._run
         if call.kind is Kind.STEP and not can_be_kept(kind):
-            raise misuse(f"{call}: a {kind.__name__} cannot be kept; return a data class or an id")
+            raise misuse(f"{call}: a {kind.__name__} cannot be stored; return a dataclass or an ID")
         if run.is_dry and (skipped := (yield from run.skip(call, record, kind))):
             return skipped
         record = replace(record, arguments=run.values.summarize(step.arguments))
@@ -164,10 +163,10 @@ class StepAttempts:
             yield from run.begin(call, is_lazy=True)  # at which a cancellation ends the step
         job, name = run.link.id, short_name(call.name)
         is_lost = record.error_kind == LOST_KIND
-        what = "is in doubt" if is_lost else f"has raised {record.error_kind}"
-        cause = f"{call.label} at {call.line} {what} after its last attempt"
+        what = "was interrupted" if is_lost else f"raised {record.error_kind}"
+        cause = f"{call.label} at {call.line} {what} on its last attempt"
         note = (
-            f"{cause}: {IN_DOUBT_NOTE}. If it has had its effect, use `coord job answer {job} "
+            f"{cause}: {IN_DOUBT_NOTE}. If it took effect, use `coord job answer {job} "
             f"'{name}' VALUE`. If not, use `coord job resolve {job} again`"
         )
         resolution = resolution_name(call.label, call.line, call.name)
@@ -249,13 +248,13 @@ class StepAttempts:
         if not invoke.log.written:
             return record
         if self._run.journal.log_bytes >= LOGS_BYTES_MAX:
-            return replace(record, log="(not kept: the step logs are full)")
+            return replace(record, log="(not stored: the step logs are full)")
         values, log = self._run.values, Tail(STEP_LOG_BYTES_MAX)
         try:
             log.add((values.unseal_text(record.log) + invoke.log.text()).encode())
             return replace(record, log=values.seal_text(log.text()))
         except StorageUnavailable:  # the step must not run again for the sake of its log
-            return replace(record, log="(not kept: the storage was unavailable)")
+            return replace(record, log="(not stored: the storage was unavailable)")
 
     def _with_mutation(self, call: Call, step: Step, record: Record) -> Record:
         """Return a record that tells whether its step has changed its arguments."""
@@ -272,7 +271,7 @@ class StepAttempts:
         if changed:
             self.mutating.add(call.name)
             what = f"its arguments (`{changed[0].removeprefix(READ)}`)"
-            run.warn(f"{call} changes {what}, which suspends a replay; return the change")
+            run.warn(f"{call} changes {what}, so a replay will be suspended; return the new value")
         return replace(record, has_mutated=bool(changed))
 
     def _returned(
@@ -284,7 +283,9 @@ class StepAttempts:
         except (BadValue, StorageUnavailable) as error:
             value, shape = NOTHING, b""
             if call.kind is Kind.STEP:  # nothing reads the result of an undo
-                record = replace(record, note=f"{UNKEPT_NOTE}: {run.values.reason(error)}")
+                code = note_codes.UNSTORED_RESULT
+                note = f"{note_codes.OLD_PREFIXES[code]}: {run.values.reason(error)}"
+                record = record.with_note(note, code)
         if len(value) + len(shape) > LARGE_VALUE_BYTES:
             record = replace(record, arguments=b"", error="", log="")
         return run.finish(
@@ -340,7 +341,7 @@ class StepAttempts:
         run, now_unix_ms, attempts = self._run, self._run.now_unix_ms() + in_ms, record.attempts + 1
         has_crashed = record.status is Status.CRASHED
         # Another job may have caused the crash, which alone must not start the undos of this one.
-        is_spared = has_crashed and record.note == SHARED_CRASH_NOTE
+        is_spared = has_crashed and record.code == note_codes.SHARED_CRASH
         most = self._attempts_max(step, record) + is_spared
         record = replace(
             record, status=Status.WAITING, ended_unix_ms=now_unix_ms, attempts=attempts,

@@ -7,10 +7,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from coord.workers.app.context import Context
+from coord.workers.flows import note_codes
 from coord.workers.flows.digests import state_of
 from coord.workers.flows.errors import StepFailed, misuse
+from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.records import (
-    UNKEPT_NOTE,
     Kind,
     Status,
     short_name,
@@ -88,16 +89,18 @@ class StepCalls:
             and call.name not in self._attempts.mutating
         ):
             fix = "If the function does not need the change, give the step `strict=False`"
-            run.confirm(call, call.name, "would not change its arguments again", fix, "same")
+            problem = "modified its arguments, and a replay would lose that change"
+            run.confirm(call, Topic.MUTATED_ARGUMENTS, problem, fix, "same")
             run.journal.amend(call.name, record := replace(record, has_mutated=False))
-        if record.note.startswith(UNKEPT_NOTE):
+        if record.code == note_codes.UNSTORED_RESULT:
             fix = (
-                f"The step has run, but {record.note}. The record has None. Give the result with "
+                f"The step has run, but {record.note}. None was recorded. Supply the result with "
                 f"`coord job answer {run.link.id} '{short_name(call.name)}' VALUE`, or fix the "
                 "step and run it again with `coord job redo`"
             )
-            run.confirm(call, call.name, "has returned what cannot be kept", fix, "same")
-            record = replace(record, note="", types=run.values.encode_as(None, kind)[1])
+            problem = "returned a value that cannot be stored"
+            run.confirm(call, Topic.UNSTORED_RESULT, problem, fix, "same")
+            record = replace(record.with_note(""), types=run.values.encode_as(None, kind)[1])
             run.journal.amend(call.name, record)
         if record.status is Status.DONE:
             return None if call.kind is Kind.UNDO else run.value(call, record, kind, step.function)

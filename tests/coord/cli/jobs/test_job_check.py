@@ -214,7 +214,7 @@ def test_what_the_check_finds_is_decided_before_any_job_is_suspended(
 ) -> None:
     suspend(shop, kit, waiting[2:3])
     resolve = ("job", "resolve", waiting[1].id, choice, "--all")
-    assert "give its -A" in coord_command(*resolve).stderr
+    assert "pass the same -A" in coord_command(*resolve).stderr
     assert "and 2 more" in coord_command(*resolve, "-A", "checked_shop:app").stdout
     assert waiting[1].status().state is State.LATER
     for each in waiting:

@@ -122,8 +122,10 @@ def test_redo_asks_first(shop: Shop, kit: Kit, coord_command: Any) -> None:
     handle = shop.fulfil.enqueue()
     kit.run()
     redo = ("job", "redo", handle.id, "--from", "charge")
-    assert "this would forget 2 records" in coord_command(*redo).stderr
-    assert coord_command(*redo, "--yes").stdout == f"{handle.id} continues without 2 records\n"
+    assert "this would discard 2 records" in coord_command(*redo).stderr
+    assert (
+        coord_command(*redo, "--yes").stdout == f"{handle.id} continues; 2 records were discarded\n"
+    )
     kit.run()
     assert shop.effects == ["charge", "charge"]
     assert coord_command("job", "wake", handle.id).stdout == f"{handle.id} ready\n"
@@ -148,7 +150,10 @@ def test_the_history_of_a_finished_job(shop: Shop, kit: Kit, coord_command: Any)
     assert "has ended with unread 'comment' signals: 1" in shown
     assert f'(number=0) -> "{0:070}"' in coord_command("job", "history", job).stdout
     assert len(json.loads(coord_command("job", "history", job, "-w", "json").stdout)) == 101
-    assert "without 2" in coord_command("job", "redo", job, "--from", "note#100", "--yes").stdout
+    assert (
+        "2 records were discarded"
+        in coord_command("job", "redo", job, "--from", "note#100", "--yes").stdout
+    )
 
 
 def test_a_chat_by_its_business_key(shop: Shop, kit: Kit, coord_command: Any) -> None:

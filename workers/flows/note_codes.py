@@ -1,0 +1,46 @@
+"""The stored codes that say what the note of a journal record means, and what a decision is about.
+
+A note is a message for people; code reads `Record.code` instead. Releases before 0.8.0 stored no
+code, so this module is the one place that has their texts. Do not change these when a message
+changes. While 0.7.0 can run alongside, the notes with the codes UNREADABLE_RESULT, UNSTORED_RESULT
+and SHARED_CRASH must also keep their prefixes, because that release matches on them.
+"""
+
+UNREADABLE_RESULT = "unreadable_result"
+UNSTORED_RESULT = "unstored_result"
+SHARED_CRASH = "shared_crash"  # another job may have killed the process
+MISTAKE = "mistake"  # only in old records; see `Record.is_mistake`
+ARGUMENTS_IGNORED = "arguments_ignored"
+OTHER = "other"
+
+OLD_PREFIXES = {
+    UNREADABLE_RESULT: "this release cannot read its value",
+    UNSTORED_RESULT: "its result cannot be kept",
+    SHARED_CRASH: "its process has died with other jobs in it",
+    MISTAKE: "a mistake in the code",
+    ARGUMENTS_IGNORED: "called with other arguments",
+}
+
+
+class Topic:
+    """What a person is asked to decide. A stored decision is named by a hash of its topic.
+
+    The values are never shown. Most are the messages that earlier releases hashed.
+    """
+
+    MUTATED_ARGUMENTS = "would not change its arguments again"
+    UNSTORED_RESULT = "has returned what cannot be kept"
+    NOT_CANCELLED = "is no longer cancelled"
+    LOOP_ITEMS = "begins with other items than its finished rounds had"
+    LOOP_FUNCTION = "has another function than its finished rounds had"
+    LOOP_VARIABLE = "would lose at a replay what its rounds change in `{}`"
+    DEPRECATED_PATCH = "deprecated_patch"
+
+
+def code_of_old_note(note: str) -> str:
+    """Return the code of a note that was stored without one."""
+    if note:  # a replay asks for every record, and few have a note
+        for code, prefix in OLD_PREFIXES.items():
+            if note.startswith(prefix):
+                return code
+    return OTHER
