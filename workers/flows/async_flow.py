@@ -33,6 +33,7 @@ from coord.workers.flows.pending_call import PendingCall
 from coord.workers.flows.repeat import Done, Rounds
 from coord.workers.flows.replay.effects import (
     Begin,
+    Drain,
     Effect,
     Effects,
     Execute,
@@ -46,7 +47,7 @@ from coord.workers.flows.replay.effects import (
 )
 from coord.workers.flows.replay.first import Winner
 from coord.workers.flows.scheduler import Scheduler
-from coord.workers.flows.step_work import wait_after_error
+from coord.workers.flows.step_work import wait_for_work
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
 from coord.workers.flows.tasks import Activity, task_here
 from coord.workers.jobs.calls.new_job import NewJob
@@ -60,7 +61,7 @@ S = TypeVar("S")
 Awaited = Coroutine[Any, Any, R]
 _AMONG_TASKS = (Turn, Begin, Settled, Race)  # effects that a single task passes at once
 _READS = frozenset(get_args(Request))
-_WORK = _READS | {Flush, Invoke, Linger}  # during which the function is not suspended
+_WORK = _READS | {Flush, Invoke, Drain, Linger}  # during which the function is not suspended
 
 
 class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
@@ -281,8 +282,8 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
                 case Wait():  # of an undo, after the end of all tasks
                     self._replay.run.suspend([effect])
                     raise Suspended
-                case Linger():
-                    await asyncio.sleep(effect.ms / 1000)
+                case Linger() | Drain():
+                    await _pause(effect)
                 case Execute():
                     return await self._run(effect.body)
                 case _:
@@ -299,7 +300,7 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
         try:
             result = await self._call_with_hooks(invoke)
         except Exception as error:
-            for pause_s in wait_after_error(invoke, error):
+            for pause_s in wait_for_work(invoke, error):
                 await asyncio.sleep(pause_s)
             raise
         invoke.log.release_work()
@@ -395,6 +396,12 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
                 if not done.done():
                     done.set_result(None)
             self._post_urgent()
+
+
+async def _pause(effect: Linger | Drain) -> None:
+    pauses_s = wait_for_work(effect.invoke) if isinstance(effect, Drain) else [effect.ms / 1000]
+    for pause_s in pauses_s:
+        await asyncio.sleep(pause_s)
 
 
 def _activity(effect: Effect) -> Activity:

@@ -22,6 +22,7 @@ from coord.workers.flows.repeat import Done, Rounds
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import (
     Begin,
+    Drain,
     Effect,
     Effects,
     Execute,
@@ -35,7 +36,7 @@ from coord.workers.flows.replay.effects import (
 )
 from coord.workers.flows.replay.first import Winner
 from coord.workers.flows.replay.step_attempts import too_long
-from coord.workers.flows.step_work import wait_after_error
+from coord.workers.flows.step_work import wait_for_work
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import JobId
@@ -267,6 +268,9 @@ class Flow(FlowBase[None, Winner]):
                     self._last_write = 0
             case Invoke():
                 return self._invoke(effect)
+            case Drain():
+                for pause_s in wait_for_work(effect.invoke):
+                    time.sleep(pause_s)
             case Execute():
                 return self._run(effect.body)
             case Wait():
@@ -287,7 +291,7 @@ class Flow(FlowBase[None, Winner]):
         try:
             result = self._call_with_hooks(invoke)
         except Exception as error:
-            for pause_s in wait_after_error(invoke, error):
+            for pause_s in wait_for_work(invoke, error):
                 time.sleep(pause_s)
             raise
         invoke.log.release_work()

@@ -1,4 +1,4 @@
-"""Waits for the work that a failed attempt of a step has started; see `child.started_work`."""
+"""Waits for the work that a failed or cancelled step has started; see `child.started_work`."""
 
 from collections.abc import Iterator
 
@@ -6,7 +6,7 @@ from coord.workers.app.context import Snooze
 from coord.workers.flows.replay.effects import Invoke
 
 
-def wait_after_error(invoke: Invoke, error: Exception) -> Iterator[float]:
+def wait_for_work(invoke: Invoke, error: Exception | None = None) -> Iterator[float]:
     """Yield seconds to sleep until the work has ended, or the grace period is over.
 
     Work that is still running then remains with the job, whose run must end next.

@@ -11,7 +11,7 @@ import threading
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 
-from coord.workers import App, AsyncFlow, Context, Flow, Snooze
+from coord.workers import App, AsyncFlow, Context, Flow, NoRetry, Snooze
 from tests.waiting import until, until_async
 
 app = App()
@@ -137,6 +137,26 @@ def plain_step(flow: Flow, path: str, kind: str, ending: str) -> bool:
 @app.job
 async def async_step(flow: AsyncFlow, path: str, kind: str, ending: str) -> bool:
     return await flow.step(coroutine.function, path, kind, ending)
+
+
+async def until_started(path):
+    await until_async(Path(f"{path}.started").exists)
+
+
+def report_overlap(path):
+    Path(f"{path}.overlaps").write_text(str(is_working(path)))
+
+
+@app.job
+async def cancel_step(flow: AsyncFlow, path: str, kind: str, then: str) -> bool:
+    flow.undo(report_overlap, path)
+    first = asyncio.create_task(flow.step(coroutine.function, path, kind, "cancel"))
+    await flow.step(until_started, path)
+    first.cancel()
+    await asyncio.wait([first])
+    if then == "undo":
+        raise NoRetry
+    return await flow.step(coroutine.function, path, kind, "cancel")
 
 
 def item(path: str, kind: str, ending: str):

@@ -124,12 +124,19 @@ class Invoke:
 
 
 @frozen
+class Drain:
+    """Wait for the work that a cancelled attempt has started, and set its `has_left_work`."""
+
+    invoke: Invoke
+
+
+@frozen
 class Execute:
     """Run the body of the function; the result is what it has returned, and what it has raised."""
 
     body: Callable[[], Any]
 
 
-Effect = Flush | Begin | Turn | Settled | Race | Linger | Wait | Invoke | Execute | Request
+Effect = Flush | Begin | Turn | Settled | Race | Linger | Wait | Invoke | Drain | Execute | Request
 Effects = Generator[Effect, Any, T]
 FLUSH, BEGIN = Flush(), Begin()

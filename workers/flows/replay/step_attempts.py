@@ -10,6 +10,7 @@ A step with a single attempt is recorded before it begins, and only a person let
 """
 
 import random
+from asyncio import CancelledError
 from functools import cached_property, partial
 from types import CodeType
 from typing import Any
@@ -38,7 +39,7 @@ from coord.workers.flows.records import (
 )
 from coord.workers.flows.replay.calls import Call
 from coord.workers.flows.replay.divergence import Doubt, resolution_name
-from coord.workers.flows.replay.effects import BEGIN, Effects, Invoke, Wait
+from coord.workers.flows.replay.effects import BEGIN, Drain, Effects, Invoke, Wait
 from coord.workers.flows.replay.failures import has_any, is_expected, origin_of, suspending_in
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import callers, calling_frame, is_library
@@ -61,6 +62,8 @@ class StepAttempts:
     def __init__(self, run: Run) -> None:
         self._run = run
         self.mutating: set[str] = set()
+        self._cancelled: dict[str, tuple[Call, Invoke]] = {}
+        """By name, the steps that the function has cancelled, and whose work may continue."""
 
     def make(self, call: Call, step: Step, kind: Any, record: Record) -> Effects[Record]:
         """Return the final record of a step, after as many attempts as that takes."""
@@ -72,6 +75,8 @@ class StepAttempts:
         record = replace(record, arguments=run.values.summarize(step.arguments))
         if record.order:
             record = yield from self._resume(call, step, record)
+        if self._cancelled:
+            yield from self._wait_for_cancelled(call)
         while not record.is_final:
             is_spent = record.attempts >= self._attempts_max(step, record)
             if is_spent and (self._is_single(step) or record.error_kind == LOST_KIND):
@@ -85,6 +90,19 @@ class StepAttempts:
                 record = yield from self._note_start(call, record)
             record = yield from self._attempt(call, step, kind, record)
         return record
+
+    def _wait_for_cancelled(self, call: Call) -> Effects[None]:
+        """Let neither an undo nor an identical step overlap the work of a cancelled step."""
+        for name, (cancelled, invoke) in list(self._cancelled.items()):
+            if call.kind is Kind.UNDO or call.identity == cancelled.identity:
+                yield Drain(invoke)
+                self._restart_if_work_is_left(invoke)
+                self._cancelled.pop(name, None)
+
+    def _restart_if_work_is_left(self, invoke: Invoke) -> None:
+        if invoke.has_left_work:  # it ends with this process, and a new one continues the job
+            self._run.suspend([Wait(self._run.now_unix_ms())])
+            raise Suspended from None
 
     def _attempts_max(self, step: Step, record: Record | None = None) -> int:
         """Return the attempts of a step; with `retry_for`, as known so far."""
@@ -204,6 +222,10 @@ class StepAttempts:
         started_unix_ms = run.now_unix_ms()
         try:
             result = yield invoke
+        except CancelledError:
+            if invoke.log.work is not None:
+                self._cancelled[call.name] = (call, invoke)
+            raise
         except Exception as error:  # noqa: BLE001 - any error of a step is recorded
             if isinstance(error, TypeError) and not step.fits_signature:
                 run.suspend_for_error(error, call.line)  # of the body: the step has not run
@@ -216,9 +238,7 @@ class StepAttempts:
             record = self._with_mutation(call, step, self._with_log(record, invoke))
             record = _with_checkpoint(record, invoke.checkpoint)
             record = self._raised(call, step, record, error)
-            if invoke.has_left_work:  # it ends with this process, and a new one continues the job
-                run.suspend([Wait(run.now_unix_ms())])
-                raise Suspended from None
+            self._restart_if_work_is_left(invoke)
             return record
         if run.link.has_seen_interruption:  # so the step may be half done
             run.check()

@@ -73,6 +73,20 @@ async def test_the_whole_table(store, path, function, kind, ending):
     await check(store, path, function, kind, ending)
 
 
+@pytest.mark.parametrize("kind", ["thread pool", "program"])
+@pytest.mark.parametrize("then", ["repeat", "undo"])
+@in_loop
+async def test_a_cancelled_step_ends_before_it_is_repeated_or_undone(store, path, kind, then):
+    job = Job("cancel_step", {"path": str(path), "kind": kind, "then": then})
+    async with working(store.client, APP, crew=CREW, grace=0, cleanup=0.2):
+        ending = await ended(store, job)
+    with guaranteed():
+        if then == "undo":
+            assert path.with_suffix(".overlaps").read_text() == "False"
+        else:
+            assert result(ending) is False
+
+
 def test_the_guard_kills_owned_programs_when_its_worker_dies(path):
     worker = (
         "import os; from coord.process.mark_guard import MarkGuard; guard = MarkGuard();"
