@@ -5,6 +5,7 @@ entry under the lease of its ending stands for all of them; when that is gone, t
 Before that, signals that may start a function are forwarded.
 """
 
+import asyncio
 from collections.abc import AsyncIterator, Iterable, Sequence
 
 from coord.client import ops
@@ -12,7 +13,7 @@ from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
-from coord.recipes.parts.paging import ask
+from coord.recipes.parts.paging import Pages, ask
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import first_of
 from coord.workers.jobs.job import JobId
@@ -26,6 +27,7 @@ from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_KEYS = 1_000
 JOBS_AT_ONCE = 125
+FORWARD_RETRY_MS = 60_000
 _FINISHED = (State.DONE, State.CANCELLED, State.EXPIRED)
 
 
@@ -40,7 +42,9 @@ class RetentionChore:
     async def run(self, tenure: Tenure) -> None:
         """Forward signals and delete histories until cancelled."""
         cleaner = _Cleaner(tenure, JobStore(tenure.client, tenure.places, self._timer))
-        await first_of(cleaner.follow_forwards(), cleaner.follow_histories())
+        await first_of(
+            cleaner.follow_forwards(), cleaner.retry_forwards(), cleaner.follow_histories()
+        )
 
 
 class _Cleaner:
@@ -51,6 +55,7 @@ class _Cleaner:
         self._client = tenure.client
         self._places = tenure.places
         self._site = store.site
+        self._has_postponed = asyncio.Event()
 
     async def follow_forwards(self) -> None:
         async with Mirror(self._client, self._places.forwards) as forwards:
@@ -60,9 +65,20 @@ class _Cleaner:
                     await self._forward(kv)
                 entries = [e.kv for e in await forwards.change() if e.kind is EventKind.PUT]
 
+    async def retry_forwards(self) -> None:
+        timer = self._site.timer
+        while await self._has_postponed.wait():
+            await timer.until(timer.now_unix_ms() + FORWARD_RETRY_MS)
+            self._has_postponed.clear()
+            async for page in Pages(self._client, self._places.forwards, limit=PAGE_KEYS):
+                for kv in page.kvs:
+                    await self._forward(kv)
+
     async def _forward(self, entry: KeyValue) -> None:
         job = _forwarder(entry)
-        await forward_signals(self._site, job)
+        if not await forward_signals(self._site, job):
+            self._has_postponed.set()
+            return
         unchanged = ops.modified(entry.key, "==", entry.mod_revision)
         await make_moves(self._tenure, [Move((unchanged,), (ops.delete(entry.key),))])
         await self._delete_expired([job])

@@ -139,7 +139,7 @@ def test_a_new_signal_does_not_overtake_those_to_be_forwarded() -> None:
         assert digests.sent == [["a"], ["b", "c"]]
 
 
-def test_a_signal_is_not_forwarded_to_a_function_with_other_values() -> None:
+def test_a_forwarded_signal_waits_while_other_values_have_its_key() -> None:
     digests = Digests(unique=Unique(key="{user}-{language}"))
 
     def comment(user: str, language: str, text: str) -> Any:
@@ -153,9 +153,12 @@ def test_a_signal_is_not_forwarded_to_a_function_with_other_values() -> None:
         kit.advance(minutes=5)
         digests.job.enqueue("ann-de", "ch")
         comment("ann-de", "ch", "c")
-        kit.advance(minutes=5)
-        assert digests.sent == [["a"], ["c"]]
+        kit.client.revoke(lease)
+        kit.run()
         assert digests.app.flows.view(first.id).signals == {"comment": 1}
+        kit.advance(minutes=10)
+        assert digests.sent == [["a"], ["c"], ["b"]]
+        assert not kit.client.get("coord/forward/", prefix=True).kvs
 
 
 def test_a_signal_that_nobody_waits_for_starts_one_function() -> None:

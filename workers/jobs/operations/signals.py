@@ -163,18 +163,25 @@ async def signal_or_start(
     raise Contended
 
 
-async def forward_signals(site: Site, ended: JobId) -> None:
+async def forward_signals(site: Site, ended: JobId) -> bool:
     """Send those signals of a finished job again that may start a function, oldest first.
 
     Several programs can do so at once. A signal that is refused stays in the history of the job.
+
+    Returns:
+        False if the rest must be sent later, because a job with other values has their key.
     """
     stored, _ = await read_all(site.client, FlowKeys(site.places, ended).signals, prefix=True)
     for kv in sorted(stored.values(), key=lambda kv: kv.create_revision):
         try:
             await _forward(site, ended, kv)
-        except (SignalRefused, KeyClash) as error:
+        except KeyClash as error:
+            log.warning("signal will be forwarded later", job=ended, error=str(error))
+            return False
+        except SignalRefused as error:
             log.warning("signal not forwarded", job=ended, error=str(error))
-            return
+            break
+    return True
 
 
 async def _forward(site: Site, ended: JobId, kv: KeyValue) -> None:
