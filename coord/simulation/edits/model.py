@@ -48,6 +48,7 @@ class Model:
         """Run a program as far as it gets; return the state of the job."""
         self._hour, self._setting, self.results = hour, release.setting, {}
         self._unmet = set(self._begun)
+        self._unmet_rounds = set(self._finished_rounds)
         self._undos: dict[Meaning, Statement] = {}
         self._waits: Counter[Meaning] = Counter()
         self._round: Key = (0, "")
@@ -114,7 +115,7 @@ class Model:
     def _wait(self) -> NoReturn:
         """End the run at a wait. An added one takes a cancellation if only waits are behind it."""
         waits = self._deadlines.keys() - self._ended.keys() - self._children.keys()
-        if self._is_cancelled and self._unmet <= waits:
+        if self._is_cancelled and self._unmet <= waits and not self._unmet_rounds:
             self._unmet.clear()
             raise _Stop("cancelled")
         raise _Stop("waiting")
@@ -122,6 +123,7 @@ class Model:
     def _loop(self, loop: Statement, items: str, rounds: str) -> None:
         for at, item in enumerate(loop.items):
             if (loop.site, item) in self._finished_rounds:
+                self._unmet_rounds.discard((loop.site, item))
                 continue
             if loop.kind == "loop":
                 self._round = loop.site, item

@@ -170,3 +170,9 @@ def test_patched_functions_do_what_the_model_does():
 def test_a_planted_bug_in_patches_is_found(monkeypatch, owner, name, planted):
     monkeypatch.setattr(owner, name, planted)
     assert any(play_patches(seed).outcome == "wrong" for seed in range(300))
+
+
+def test_a_marked_wait_before_a_finished_round_ends_before_the_cancellation() -> None:
+    old = [Statement(1, "loop", items="ab"), Statement(2, "wait", "x", 9)]
+    added = Statement(3, "sleep", "x", 10, mark="added")
+    assert play(Case("marked add", False, old, [added, *old], 1, {}, 16)) == Verdict("right")
