@@ -103,6 +103,8 @@ class FlowStore:
         """Iterate over up to `limit` jobs that have a journal, and have not finished."""
     def redo(self, job_id: JobId | str, step: str, *, by: str = ...) -> int:
         """Delete the records from a step onwards, and continue the job at that step."""
+    def keep_children(self, job_id: JobId | str, *, by: str = ...) -> list[JobId]:
+        """Let a job's unfinished descendants that have unique keys continue if the job runs again."""
     def answer(self, job_id: JobId | str, step: str, value: object, *, by: str = ...) -> str:
         """Set the result of a step or a wait, and let the job continue."""
     def resolve(self, job_id: JobId | str, choice: Choice, *, by: str = ...) -> None:
@@ -120,7 +122,7 @@ class FlowStore:
     ) -> list[FoundFlow]:
         """Return the functions that have begun and not finished, and meet all given conditions."""
     def suspended(self, queue: str = ...) -> list[SuspendedGroup]:
-        """Return the suspended jobs of a queue or of all by cause, the largest group first."""
+        """Group the suspended jobs of one queue, or of all queues, by cause; largest first."""
 
 class GateStore:
     """The gates of one space, accessed through one client."""
@@ -535,13 +537,13 @@ class ScheduleStore:
         by: str = ...,
         why: str = ...,
         revisions: Mapping[str, int] | None = ...,
-        next_period: bool = ...,
+        next_period: bool | None = ...,
         stop_runs: bool = ...,
         progress: Progress | None = ...,
     ) -> ActionResult:
         """Create, change and remove many schedules, all or none, as one action with one undo."""
     def plan_many(
-        self, changes: Mapping[str, Change], *, next_period: bool = ...
+        self, changes: Mapping[str, Change], *, next_period: bool | None = ...
     ) -> tuple[Planned, ...]:
         """Return what `update_many` would do to each schedule, or why it would fail."""
     def actions(self) -> Iterator[ScheduleAction]:
@@ -578,7 +580,7 @@ class ScheduleStore:
         choices: Mapping[str, SheetsChoice] | None = ...,
         overwrite: bool = ...,
         by: str = ...,
-        next_period: bool = ...,
+        next_period: bool | None = ...,
         progress: Progress | None = ...,
     ) -> ChangePlan:
         """Return what a CSV or .xlsx file would create and change; nothing is changed."""
@@ -588,7 +590,7 @@ class ScheduleStore:
         cells: Mapping[str, str] | None = ...,
         *,
         replace: tuple[str, str] | None = ...,
-        next_period: bool = ...,
+        next_period: bool | None = ...,
         progress: Progress | None = ...,
     ) -> ChangePlan:
         """Return what one edit would change in many schedules; nothing is changed."""
@@ -747,7 +749,7 @@ class ScheduleStore:
         by: str = ...,
         why: str = ...,
         revision: int | None = ...,
-        next_period: bool = ...,
+        next_period: bool | None = ...,
         **settings: Any,
     ) -> int:
         """Change some settings of a schedule, and keep all others: `edit("a", cron="0 9 * * *")`."""
@@ -759,7 +761,7 @@ class ScheduleStore:
         by: str = ...,
         why: str = ...,
         revision: int | None = ...,
-        next_period: bool = ...,
+        next_period: bool | None = ...,
         warn: Callable[[str], object] | None = ...,
     ) -> int:
         """Like `edit`, but store the result of `change(current)`; `current` may be None."""
@@ -767,7 +769,9 @@ class ScheduleStore:
         self, name: str, new_name: str, *, by: str = ..., why: str = ..., **settings: Any
     ) -> int:
         """Create a copy of a schedule, without its skips and runs; return its revision."""
-    def preview(self, old: Schedule | None, new: Schedule, *, next_period: bool = ...) -> Preview:
+    def preview(
+        self, old: Schedule | None, new: Schedule, *, next_period: bool | None = ...
+    ) -> Preview:
         """Preview an `update` of a valid schedule, without changing anything."""
     def pause(
         self,

@@ -100,7 +100,7 @@ def test_examples_run_on_a_build(line, kit, shop, shell, tmp_path):
     assert shell(line)
 
 
-@examples("job (answer|find|history|redo|resolve|signal|state|stream)")
+@examples("job (answer|find|history|keep-children|redo|resolve|signal|state|stream)")
 def test_examples_run_on_a_durable_function(line, kit, shop, shell):
     carrier = ["DHL"]
 

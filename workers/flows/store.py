@@ -57,7 +57,13 @@ from coord.workers.jobs.lifecycle.durable import (
 )
 from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.operations.ids import resolved
-from coord.workers.jobs.operations.old_children import cancel_replaced, unfinished_children
+from coord.workers.jobs.operations.old_children import (
+    cancel_replaced,
+    check_none_continues,
+    keep_children,
+    unfinished_below,
+    unfinished_children,
+)
 from coord.workers.jobs.operations.wakeup import act, author, resuming
 from coord.workers.jobs.queries.business_keys import replaying
 from coord.workers.jobs.queries.lookup import JobStatus, find_surely, range_replies
@@ -280,6 +286,8 @@ class FlowStore:
         Raises:
             NotMendable: the job runs or is undone, or it has no such step; or it has finished, and
                 belongs to a pipeline or another job has its unique key.
+            Refused: child jobs from these steps would continue alongside their replacements.
+                Nothing was changed. Wait for them, cancel them, or see `keep_children`.
             UnknownJob: the job is unknown, or no longer known.
             MaybeDone: the last records may have been deleted; it is safe to repeat the call.
         """
@@ -289,6 +297,8 @@ class FlowStore:
             if UNDOING in view.records:
                 raise NotMendable(f"job {job_id} is undone; it can only restart from the beginning")
             names = view.following(step)
+            if not forgotten:
+                await self._check_old_children(view, names)
             # The latest go first, so that what is left is always a journal that once existed.
             some, prefix = names[-FORGOTTEN_AT_ONCE:], self._records(view)
             changes: list[TxnOp] = [ops.delete(prefix + name.encode()) for name in some]
@@ -307,6 +317,32 @@ class FlowStore:
                 if is_last:
                     return forgotten
         raise Contended
+
+    async def _check_old_children(self, view: FlowView, names: Sequence[str]) -> None:
+        site = self._jobs.site
+        if children := await unfinished_below(site, set(_children_of(view, names))):
+            await check_none_continues(site, children, f"job {view.found.id}", view.found)
+
+    @recorded("job", is_rare=True)
+    async def keep_children(self, job_id: JobId | str, *, by: str = "") -> list[JobId]:
+        """Let a job's unfinished descendants that have unique keys continue if the job runs again.
+
+        They no longer block `again=True` or `redo`, and are no longer cancelled with their parent.
+        Use this only if the new run will use the same keys; otherwise old and new children run.
+        This reads all queues.
+
+        Args:
+            job_id: a durable function, which may have ended. A child job is itself kept too.
+            by: the name to record for this change. Defaults to the cluster user or the OS user.
+
+        Returns:
+            The IDs of the kept jobs.
+
+        Raises:
+            MaybeDone: only some may have been kept; it is safe to repeat the call.
+        """
+        site = self._jobs.site
+        return await keep_children(site, await resolved(site, job_id))
 
     @recorded("job", is_rare=True)
     async def answer(self, job_id: JobId | str, step: str, value: object, *, by: str = "") -> str:

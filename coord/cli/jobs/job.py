@@ -7,7 +7,7 @@ import click
 from coord.cli.jobs import job_history
 from coord.cli.jobs.job_check import check
 from coord.cli.jobs.job_codecs import codecs, decoded
-from coord.cli.jobs.job_flows import answer, flows_of, redo, resolve, signal, wake
+from coord.cli.jobs.job_flows import answer, flows_of, keep_children, redo, resolve, signal, wake
 from coord.cli.jobs.job_list import list_
 from coord.cli.jobs.job_logs import logs
 from coord.cli.jobs.job_move import move
@@ -60,6 +60,7 @@ job.add_command(logs)
 job.add_command(move)
 job.add_command(redo)
 job.add_command(resolve)
+job.add_command(keep_children)
 job.add_command(job_history.find)
 job.add_command(job_history.history)
 job.add_command(job_history.state)

@@ -1,4 +1,4 @@
-"""`coord job signal`, `wake`, `redo`, `answer` and `resolve`: commands for durable functions."""
+"""The `coord job` commands that signal, wake and repair durable functions."""
 
 from collections.abc import Sequence
 from typing import get_args
@@ -163,6 +163,29 @@ async def redo(store: JobStore, form: Format, job_id: JobId, step: str, by: str,
     confirm(f"{what} ({steps})" if steps else what, yes)
     count = await flows.redo(job_id, step, by=by)
     _print(form, job_id, f"continues; {count} records were discarded", forgotten=count)
+
+
+@click.command(name="keep-children")
+@click.argument("job_id", type=JOB_ID, metavar="ID")
+@_BY
+@write_out()
+@with_job_store
+async def keep_children(store: JobStore, form: Format, job_id: JobId, by: str) -> None:
+    """Let child jobs continue when their parent reruns.
+
+    Unfinished children of a durable function block --again and `coord job redo`. This command
+    exempts the descendants of ID that have a unique key. They are also no longer cancelled with
+    their parent. If ID is such a child, it is kept too.
+
+    Use it only if the new run will use the same unique keys. Otherwise both the old and the new
+    children run.
+
+    \b
+    Example:
+        coord job keep-children orders:5000000000000012a0000
+    """
+    kept = await flows_of(store).keep_children(job_id, by=by)
+    _print(form, job_id, f"keeps {len(kept)} of its child jobs", kept=list(map(str, kept)))
 
 
 @click.command(name="answer")

@@ -1,5 +1,8 @@
 """A call in `flow.added` never acts on a record that may belong to another call."""
 
+import re
+from pathlib import Path
+
 import msgspec
 import pytest
 
@@ -92,16 +95,18 @@ def test_a_step_that_is_marked_one_release_late_runs_once(releases, is_old):
 
 
 def test_a_deployed_mark_is_replaced_as_the_upgrade_notes_say(releases):
-    months = "for month in range(3):\n    flow.wait('go')\n    {}\n    flow.step(int, month)"
-    releases.deploy(months.format("pass"))
-    releases.go()
-    releases.deploy(months.format("with flow.added(): flow.step(did, month)"))
-    as_written_by_0_7(releases)
-    releases.deploy(months.format("flow.step(did, month)"))
-    releases.go()
-    releases.deploy(months.format("if not flow.patch('no-fee'): flow.step(did, month)"))
-    releases.go()
-    assert (releases.state, releases.effects) == (State.DONE, [0, 1])
+    page = (Path(__file__).parents[3] / "docs/operations/upgrading.md").read_text()
+    marked, unmarked, patched = re.findall(r"def subscription\(.*?\n(.*?)```", page, re.DOTALL)
+    without_fee = re.sub(r".*(flow.added|charge_fee).*\n", "", marked)
+    steps = "def charge_fee(month, fee): did((month, fee))\ndef send_invoice(month): did(month)"
+    for body in (without_fee, marked, unmarked, patched):
+        releases.deploy(body, steps)
+        releases.handle.signal("renewed")
+        releases.kit.run()
+        if body in (without_fee, marked):
+            as_written_by_0_7(releases)
+    assert releases.state is State.DONE
+    assert releases.effects == [0, (0, 5), (1, 5), 1, (2, 5), 2, (3, 7), 3]
 
 
 def test_a_step_does_not_run_again_because_removed_has_taken_its_record(releases):

@@ -113,6 +113,8 @@ def leave(flow: Flow, how: str) -> None:
             leave.enqueue("awaited")
         case "awaited":
             send_late.enqueue(90).result()
+        case "left by a dead child with a key":
+            leave.options(unique=Unique(policy="keep")).enqueue("left").result()
         case "left by a dead child":
             leave.enqueue("left").result()
     flow.step(check)
@@ -257,11 +259,46 @@ def test_a_dead_child_does_not_hold_back_its_successor_by_an_order_key(kit: Kit)
 @pytest.mark.parametrize("way", ["again", "retry", "nothing", "last step"])
 def test_unfinished_children_do_not_run_beside_new_ones(kit: Kit, how: str, way: str) -> None:
     if way in ("again", "retry"):
-        kit.pipelines.retry(bad_night(kit, how, leave), "bill", again=way == "again")
+        pipeline = bad_night(kit, how, leave)
+        if (how, way) == ("left with a key", "again"):
+            app.flows.keep_children(dead(kit, "leave"))
+        kit.pipelines.retry(pipeline, "bill", again=way == "again")
     else:
         job = leave.enqueue(how)
         kit.advance(hours=1)
         broken.clear()
+        if (how, way) == ("left with a key", "nothing"):
+            app.flows.keep_children(job.id)
         app.flows.redo(job.id, way if way == "nothing" else app.flows.history(job.id)[-1].name)
     kit.advance(hours=3)
     assert sent == ["invoice"]
+
+
+@app.job
+def nest(flow: Flow, depth: int) -> None:
+    flow.step(nothing)
+    flow.set_state("child", str(app.enqueue(nest.call(depth - 1) if depth else send.call()).id))
+
+
+@pytest.mark.parametrize("generation", [2, 4, None])
+def test_the_restart_of_an_ancestor_is_noticed_at_any_depth(kit, generation):
+    unrelated = bill.enqueue("durable")
+    kit.run()
+    ancestor = nest.enqueue(10)
+    kit.run()
+    broken.clear()
+    if generation is None:
+        app.flows.redo(unrelated.id, "nothing")
+        app.jobs.replay(dead(kit))
+        return
+    for _ in range(generation):
+        ancestor = app.handle(ancestor.get_state("child"))
+    app.flows.redo(ancestor.id, "nothing")
+    with pytest.raises(NotReplayable, match="has restarted"):
+        app.jobs.replay(dead(kit))
+
+
+def test_the_children_of_a_dead_child_with_a_key_block_a_restart(kit):
+    pipeline = bad_night(kit, "left by a dead child with a key", leave)
+    with pytest.raises(Refused, match="unfinished child jobs"):
+        kit.pipelines.retry(pipeline, "bill", again=True)

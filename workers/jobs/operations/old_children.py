@@ -1,14 +1,14 @@
 """Keeps the child jobs of an earlier run from overwriting the results of a new run.
 
 The waiting children of a failed function are cancelled. They run no undos, because an undo could
-revert the work of their successors. A child with a unique key continues if its work may be shared:
-the key then keeps the new run from enqueuing the same work.
+revert the work of their successors.
 
-All other unfinished children block the new run: those that are running, and those whose work may
-still be needed, such as the children of a parent that has succeeded.
+Every unfinished child that would not be cancelled blocks the new run. A unique key does not exempt
+it, because the new run may use another key. The exception is a child with a recorded owner that is
+not a durable function: somebody has enqueued it too, or has called `keep_children`.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -17,12 +17,13 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import UnknownJob
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.fields.owners import ANYONE, LEVEL, owner_of, owners_in
+from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lifecycle.durable import DEAD, DEAD_ENDING, FlowKeys, job_under
 from coord.workers.jobs.operations.cancellation import WAITING, cancel
-from coord.workers.jobs.operations.ownership import cancel_unless_shared
+from coord.workers.jobs.operations.ownership import cancel_unless_shared, keep_child
 from coord.workers.jobs.operations.purge import newest_first
-from coord.workers.jobs.queries.lookup import JobStatus, find_moved
+from coord.workers.jobs.queries.lookup import JobStatus, find, find_moved
 from coord.workers.jobs.queries.queues import queues
 from coord.workers.jobs.queries.search import find_all
 from coord.workers.jobs.site import Site
@@ -51,48 +52,114 @@ async def all_unfinished_children(site: Site) -> list[JobStatus]:
     return await find_all(site, await queues(site), states, lambda found: bool(_parents(found)))
 
 
-async def blocking_children(site: Site, children: Sequence[JobStatus]) -> list[JobId]:
-    """Return those unfinished children of an earlier run that must end before a new run starts."""
-    parents = sorted({parent for child in children for parent in _parents(child)})
-    keys = [FlowKeys(site.places, parent) for parent in parents]
-    deaths = await read_keys(site.client, [flow.prefix + DEAD.encode() for flow in keys])
+async def unfinished_below(site: Site, jobs: Collection[JobId]) -> list[JobStatus]:
+    """Return the unfinished children among these jobs and their descendants."""
+    children = await all_unfinished_children(site) if jobs else []
+    return [child for child in children if any(job in jobs for job in (*_parents(child), child.id))]
+
+
+async def keep_children(site: Site, job: JobId) -> list[JobId]:
+    """Exempt the children with unique keys from `blocking_children`; return their IDs."""
+    children = await unfinished_below(site, {job})
+    kept = await with_each(children, partial(keep_child, site))
+    return [child.id for child, is_kept in zip(children, kept, strict=True) if is_kept]
+
+
+async def blocking_children(
+    site: Site, children: Sequence[JobStatus], redone: JobStatus | None = None
+) -> list[JobId]:
+    """Return those unfinished children of an earlier run that must end before a new run starts.
+
+    `redone` is their ancestor, if the new run is a redo of that job.
+    """
+    owners = await _owners(site, children)
+    may_cancel_keyed = redone is None and await site.levels.is_reached(LEVEL)
     # `cancel_replaced` reaches a child only through parents that have failed or are unfinished.
-    reachable = {child.id for child in children if _is_replaceable(child)}
-    for flow, death in zip(keys, deaths, strict=True):
-        if death and not await is_undoing(site.client, flow):
-            reachable.add(flow.id)
-    keyed = {child.id for child in children if child.job and child.job.unique}
+    reachable = {
+        child.id
+        for child in children
+        if _is_replaceable(child, owners.get(child.id, []) if may_cancel_keyed else [])
+    }
+    if redone is not None and redone.job is not None:
+        reachable.update(_parents(redone), [redone.id])
+    reachable.update(await _dead_parents(site, children))
 
     def blocks(child: JobStatus) -> bool:
-        for job in (*_parents(child), child.id):
-            if job in keyed:  # a new run that joins it also takes over its descendants
-                return False
-            if job not in reachable:
-                return True
-        return False
+        line = (*_parents(child), child.id)
+        if any(ANYONE in owners.get(job, ()) for job in line):
+            return False
+        has_unknown_ancestors = child.job is not None and "" in child.job.origins
+        return has_unknown_ancestors or not reachable.issuperset(line)
 
     return [child.id for child in children if blocks(child)]
 
 
-async def check_none_continues(site: Site, children: Sequence[JobStatus], what: str) -> None:
+async def check_none_continues(
+    site: Site, children: Sequence[JobStatus], what: str, redone: JobStatus | None = None
+) -> None:
     """Check that no child of an earlier run of `what` blocks a new run.
 
     Raises:
         Refused: some do; the message lists them.
     """
-    if continuing := await blocking_children(site, children):
-        more = f" and {len(continuing) - NAMED_MAX} more" if continuing[NAMED_MAX:] else ""
-        raise Refused(
-            f"an earlier run of {what} has unfinished child jobs, which could overwrite the new "
-            f"results: {', '.join(continuing[:NAMED_MAX])}{more}. Wait for them, or cancel them "
-            "with `coord job cancel`, and then repeat this request"
+    continuing = await blocking_children(site, children, redone)
+    if not continuing:
+        return
+    more = f" and {len(continuing) - NAMED_MAX} more" if continuing[NAMED_MAX:] else ""
+    message = (
+        f"an earlier run of {what} has unfinished child jobs, which could overwrite the new "
+        f"results: {', '.join(continuing[:NAMED_MAX])}{more}. Wait for them, or cancel them "
+        "with `coord job cancel`, and then repeat this request"
+    )
+    blocking = set(continuing)
+    keyed = [child for child in children if child.id in blocking and child.job and child.job.unique]
+    if keyed:
+        message += (
+            ". If the new run will use the same unique keys, you can let those jobs continue with "
+            f"`coord job keep-children {redone.id if redone else _parents(keyed[0])[0]}`"
         )
+    raise Refused(message)
 
 
-def _is_replaceable(child: JobStatus) -> bool:
+async def _dead_parents(site: Site, children: Sequence[JobStatus]) -> list[JobId]:
+    """Return the failed ancestors of these jobs whose children `cancel_replaced` would reach."""
+    roots = {_parents(child)[0] for child in children}
+    parents = sorted({parent for child in children for parent in _parents(child)})
+    keys = [FlowKeys(site.places, parent) for parent in parents]
+    deaths = await read_keys(site.client, [flow.prefix + DEAD.encode() for flow in keys])
+    reached = []
+    for flow, death in zip(keys, deaths, strict=True):
+        if not death or await is_undoing(site.client, flow):
+            continue
+        found = None if flow.id in roots else await find(site, flow.id)
+        job = found.job if found else None
+        if flow.id in roots or (job and job.has_parent and not job.unique):
+            reached.append(flow.id)
+    return reached
+
+
+async def _owners(site: Site, children: Sequence[JobStatus]) -> dict[JobId, list[str]]:
+    """Return the recorded owners of the children that hold a unique key."""
+    keys = {
+        child.id: site.places.unique(child.job.unique) + child.id.encode()
+        for child in children
+        if child.job and child.job.unique
+    }
+    entries = await read_keys(site.client, list(keys.values()))
+    return {job: owners_in(entry.value) for job, entry in zip(keys, entries, strict=True) if entry}
+
+
+def _is_replaceable(child: JobStatus, owners: list[str]) -> bool:
     """Tell whether `cancel_replaced` would end a child immediately."""
     job = child.job
-    return job is not None and job.has_parent and not job.unique and child.state in WAITING
+    if job is None or not job.has_parent or child.state not in WAITING:
+        return False
+    return not job.unique or (_can_pass_on_key(job) and owners == [owner_of(job.group)])
+
+
+def _can_pass_on_key(job: Job) -> bool:
+    """Tell whether a successor would neither repeat recorded steps, nor fall into a window."""
+    return not (job.is_durable or job.unique_until_unix_ms)
 
 
 def _parents(found: JobStatus) -> list[JobId]:
@@ -121,9 +188,7 @@ async def _cancel(site: Site, child: JobId, *, is_redo: bool) -> list[JobId]:
         if found.job is None:
             return []
         if found.job.unique:
-            # A successor would repeat recorded steps, or be dropped within the window of the key.
-            has_progress = found.job.is_durable or found.state not in WAITING
-            if not (is_redo or has_progress or found.job.unique_until_unix_ms):
+            if found.state in WAITING and _can_pass_on_key(found.job) and not is_redo:
                 await cancel_unless_shared(site, found, REPLACED)
             return []
         if found.job.is_durable:

@@ -5,20 +5,18 @@ both compare the entry of the key, so a caller never joins a job that its parent
 """
 
 from coord.client import ops
+from coord.errors import ErrorCode, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.fields.owners import joined, owner_of, owners_in, with_owners
+from coord.workers.jobs.fields.owners import ANYONE, LEVEL, joined, owner_of, owners_in, with_owners
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.operations.cancellation import try_cancel
 from coord.workers.jobs.queries.lookup import JobStatus, find, find_moved
-from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
-
-LEVEL = 4  # below this format level, some workers join a job without recording that
 
 
 def last_call(entry: KeyValue) -> int:
@@ -38,12 +36,16 @@ def _rewriting(entry: KeyValue, value: bytes) -> Put:
 
 
 async def add_owner(site: Site, call: Job, entry: KeyValue, holder: JobId) -> bool:
-    """Record that a call has joined the holder of its key; return False if it must try again."""
+    """Record that a call has joined the holder of its key; return False if it must try again.
+
+    Raises:
+        Refused: the caller's role cannot record that, so the holder's parent could drop the call.
+    """
     if (value := joined(entry.value, call.group)) == entry.value:
         return True
     not_cancelled = [site.places.cancel(holder), FlowKeys(site.places, holder).undo]
     guards = [] if call.unique_until_unix_ms else [ops.missing(key) for key in not_cancelled]
-    with if_permitted():  # a role for some queues can share a key with a job that it cannot change
+    try:
         # Each lost race adds an owner, and the entry stops changing at OWNERS_MAX.
         while value != entry.value:
             unchanged = ops.modified(entry.key, "==", entry.mod_revision)
@@ -57,7 +59,32 @@ async def add_owner(site: Site, call: Job, entry: KeyValue, holder: JobId) -> bo
                 return False
             entry = current
             value = joined(entry.value, call.group)
+    except Refused as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:
+            raise
+        raise Refused(
+            f"permission denied: job {call.name} was not enqueued, because the child job {holder} "
+            f"has its unique key, and this role cannot keep that job from being cancelled. Give "
+            f"the role access to queue {holder.queue}, or try again after that job has ended",
+            error.code,
+        ) from error
     return True
+
+
+async def keep_child(site: Site, child: JobStatus) -> bool:
+    """Record that a job is needed regardless of its parent; False if it holds no unique key."""
+    if child.job is None or not child.job.unique:
+        return False
+    key = site.places.unique(child.job.unique) + child.id.encode()
+    for _ in range(TRIES_MAX):
+        entry = only(await site.client.get(key))
+        if entry is None:
+            return False
+        unchanged = ops.modified(key, "==", entry.mod_revision)
+        keeping = _rewriting(entry, with_owners(entry.value, [ANYONE]))
+        if (await site.client.txn([unchanged], [keeping])).succeeded:
+            return True
+    raise Contended
 
 
 async def owns(site: Site, parent: FlowKeys, child: JobId) -> bool:

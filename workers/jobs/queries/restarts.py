@@ -12,9 +12,10 @@ from itertools import pairwise
 import msgspec
 
 from coord.client import ops
+from coord.errors import ErrorCode, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
-from coord.recipes.parts.paging import read_keys
+from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.fields.names import PIPELINE_GROUPS
 from coord.workers.jobs.fields.unknown_fields import decode_as
@@ -25,6 +26,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 
 PERIOD_MS = 400 * DAY_MS
+PAGE_NOTES = 1_000
 
 
 class Restart(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -46,18 +48,25 @@ async def noting_retry(site: Site, job_id: JobId, job: Job, revision: int) -> li
     """Do the same for a failed job, if its retry has no journal to continue from."""
     if not job.is_durable:
         return []
-    with if_permitted():
-        keys = FlowKeys(site.places, job_id)
-        kept, undoing = await read_keys(site.client, [keys.prefix + DEAD.encode(), keys.undoing])
-        is_anew = is_undone(undoing.value) if undoing else not kept
-        if is_anew:
-            return noting_restart(site, job_id, revision, Restart())
-    return []
+    keys = FlowKeys(site.places, job_id)
+    kept, undoing = await read_keys(site.client, [keys.prefix + DEAD.encode(), keys.undoing])
+    restarts = is_undone(undoing.value) if undoing else not kept
+    return noting_restart(site, job_id, revision, Restart()) if restarts else []
 
 
 async def why_replaced(site: Site, job_id: JobId, job: Job) -> str:
     """Return why a retry of a dead job would repeat the work of a new start; "" if it would not."""
-    if why := await _restarted(site, job_id, job, {}):
+    try:
+        why = await _restarted(site, job_id, job, {})
+        suspect = "" if why else await _restarted_in_gap(site, job)
+    except Refused as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:
+            raise
+        prefix = site.places.restarts.decode(errors="replace")
+        return f"this role cannot read {prefix}, which records whether its parent has restarted"
+    if suspect:
+        return f"job {suspect} has restarted with new child jobs, and may be its ancestor"
+    if why:
         with if_permitted():  # while it has its unique key, the new start has got no other job
             entry = site.places.unique(job.unique) + job_id.encode()
             if job.unique and (await site.client.get(entry)).kvs:
@@ -77,7 +86,10 @@ async def are_replaced(site: Site, dead: Iterable[JobStatus]) -> bool:
         # By its keys, a job may have stood for the new child too, or may hold that back.
         if not (job := found.job) or job.unique or order_limit(job):
             return False
-        if not await _restarted(site, found.id, job, notes):
+        origin = ""
+        with if_permitted():
+            origin = await _restarted(site, found.id, job, notes)
+        if not origin:
             return False
     return True
 
@@ -90,7 +102,7 @@ async def _restarted(site: Site, job_id: JobId, job: Job, notes: dict[str, list[
             owner, _, stage = origin.removeprefix(PIPELINE_GROUPS).partition(".")
         if owner not in notes:
             notes[owner] = await _read_notes(site, owner)
-        revision = enqueued_revision(child.rpartition(":")[2].encode())
+        revision = _enqueued(child)
         for kv in notes[owner]:
             note = decode_as(kv.value, Restart) if revision < kv.mod_revision else None
             if note and note.from_revision <= revision and stage in ("", *note.stages):
@@ -102,18 +114,38 @@ async def _read_notes(site: Site, owner: str) -> list[KeyValue]:
     now = site.timer.now_unix_ms() // PERIOD_MS
     periods = (now - 1, now, now + 1)  # another clock may be ahead
     reads = [ops.get(_period(site, it) + f"{owner}/".encode(), prefix=True) for it in periods]
-    with if_permitted():
-        return [kv for it in range_replies(await site.client.txn(success=reads)) for kv in it.kvs]
-    return []
+    replies = range_replies(await site.client.txn(success=reads))
+    return [kv for reply in replies for kv in reply.kvs]
+
+
+async def _restarted_in_gap(site: Site, job: Job) -> str:
+    """Return a restarted job that may be an ancestor which `origins` omits; "" if there is none.
+
+    Those ancestors were enqueued between the two that surround the gap.
+    """
+    if "" not in job.origins:
+        return ""
+    gap = job.origins.index("")
+    first = _enqueued(job.origins[gap - 1])
+    last = _enqueued(job.origins[gap + 1])
+    async for page in Pages(site.client, site.places.restarts, limit=PAGE_NOTES, keys_only=True):
+        for kv in page.kvs:
+            owner = kv.key.split(b"/")[-2].decode()
+            if ":" in owner and first <= _enqueued(owner) < last:
+                return owner
+    return ""
+
+
+def _enqueued(job_id: str) -> int:
+    return enqueued_revision(job_id.rpartition(":")[2].encode())
 
 
 async def undone_origin(site: Site, job: Job) -> JobId | None:
     """Return an origin of a job that has undone its work, so that its retry would start anew."""
-    with if_permitted():
-        for origin in filter(None, (job_under(b"", each.encode()) for each in job.origins)):
-            kvs = (await site.client.get(FlowKeys(site.places, origin).undoing)).kvs
-            if kvs and is_undone(kvs[0].value):
-                return origin
+    for origin in filter(None, (job_under(b"", name.encode()) for name in job.origins)):
+        kvs = (await site.client.get(FlowKeys(site.places, origin).undoing)).kvs
+        if kvs and is_undone(kvs[0].value):
+            return origin
     return None
 
 

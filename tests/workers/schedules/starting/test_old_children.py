@@ -1,5 +1,6 @@
 """A new run of a due time cancels what the failed functions of the old one have left under way."""
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -8,6 +9,7 @@ import pytest
 from coord.errors import ErrorCode, Refused
 from coord.workers import App, Flow, Kit, NoRetry, Pipeline, Stage, Unique, listed
 from coord.workers.errors import NotEnded
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.schedules.changes import manual_runs
 
 app = App()
@@ -181,8 +183,64 @@ def test_again_replaces_a_child_with_a_unique_key_unless_it_is_shared(kit, way, 
     broken.clear()
     if how == "joined":
         send.options(unique=Unique(policy="keep")).enqueue(-1)
-    if way == "run":
-        app.schedules.run("s", due=DAY, again=True)
-    else:
-        app.pipelines.retry(app.schedules.runs("s")[0].id, stage="bill", again=True)
+
+    def again():
+        if way == "run":
+            app.schedules.run("s", due=DAY, again=True)
+        else:
+            app.pipelines.retry(app.schedules.runs("s")[0].id, stage="bill", again=True)
+
+    if how in ("window", "started"):
+        with pytest.raises(Refused, match="coord job keep-children") as refusal:
+            again()
+        parent = re.search(r"keep-children (\S+)`", str(refusal.value))[1]
+        assert len(app.flows.keep_children(parent)) == 1
+    again()
     assert delivered(kit) == expected
+
+
+@app.job(unique=Unique(policy="keep"))
+def upload(flow: Flow, amount: int) -> None:
+    flow.sleep(hours=2 if amount < 0 else 0)
+    send.enqueue(amount).result()
+
+
+@app.job
+def report(flow: Flow, fails: bool) -> None:
+    upload.enqueue(flow.step(total))
+    flow.step(check, int(fails))
+
+
+@pytest.mark.parametrize("fails", [False, True])
+@pytest.mark.parametrize("way", ["again", "redo"])
+def test_a_started_child_with_a_unique_key_cannot_overwrite_its_correction(kit, way, fails):
+    broken.add(1)
+    app.schedule("s", "0 1 * * *", report.call(fails))
+    kit.advance(minutes=90)
+    broken.clear()
+
+    def correct():
+        if way == "redo":
+            app.flows.redo(app.schedules.runs("s")[0].id, "total")
+        else:
+            app.schedules.run("s", due=DAY, again=True)
+
+    with pytest.raises(Refused, match="unfinished child jobs"):
+        correct()
+    upload.find(amount=-1).cancel()
+    kit.run()
+    correct()
+    kit.advance(hours=3)
+    assert delivered(kit) == [100]
+
+
+def test_owners_are_not_trusted_while_older_workers_run(kit, monkeypatch):
+    async def is_reached(self, level):
+        return level <= 3
+
+    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
+    broken.add(1)
+    app.schedule("s", "0 1 * * *", bill_with_key.call("unshared"))
+    kit.advance(minutes=90)
+    with pytest.raises(Refused, match="unfinished child jobs"):
+        app.schedules.run("s", due=DAY, again=True)

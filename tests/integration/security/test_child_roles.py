@@ -1,0 +1,70 @@
+"""A role that cannot record or check who needs a child job is refused."""
+
+import pytest
+from msgspec.structs import replace
+
+import coord
+from coord.client.auth import permission
+from coord.errors import Refused
+from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
+from coord.testing.local_cluster import started_cluster
+from coord.workers import App, NotReplayable, State, Unique, roles
+from coord.workers.jobs.job import Job, encode_job
+from coord.workers.jobs.lifecycle.durable import Mark, marked
+
+pytestmark = pytest.mark.integration
+WITHOUT_RESTARTS = (
+    permission("readwrite", "coord/", range_end="coord/group/@restart/"),
+    permission("readwrite", "coord/group/@restart0", range_end="coord0"),
+)
+
+
+@pytest.fixture(scope="module")
+def endpoints(tmp_path_factory):
+    with started_cluster(tmp_path_factory.mktemp("roles"), nodes=1) as cluster:
+        web = user_ops("web", "web", *roles.enqueuer(b"coord/", ["mail"]))
+        request = users_on(0, *web, *user_ops("custom", "custom", *WITHOUT_RESTARTS))
+        with coord.connect(cluster.endpoints) as client:
+            assert client.txn(request.compare, request.success).succeeded
+        yield cluster.endpoints
+
+
+@pytest.mark.parametrize("queue", ["mail", "other"])
+def test_a_join_is_recorded_or_refused(endpoints, queue):
+    with (
+        App(endpoints, user="web", password="web") as app,
+        App(endpoints, user="root", password=ROOT_PASSWORD) as root,
+    ):
+        unique = Unique(key=queue, policy="keep")
+        send = app.job(name="send", queue="mail", unique=unique)(lambda: None)
+        (new,) = app.new_jobs([send.call()])
+        child = root.jobs.enqueue(queue, replace(new.job, group="@flow.abc.0"))
+        if queue == "mail":
+            assert send.enqueue().id == child
+        else:
+            with pytest.raises(Refused, match="access to queue other"):
+                send.enqueue()
+
+
+def dead_job(endpoints, queue, job):
+    item = "5" + "0" * 20
+    with coord.connect(endpoints, user="root", password=ROOT_PASSWORD) as root:
+        root.put(f"coord/queue/{queue}/dead/{item}", encode_job(job))
+    return f"{queue}:{item}"
+
+
+def test_a_role_that_cannot_read_restarts_must_force_the_retry_of_a_child(endpoints):
+    child = dead_job(endpoints, "children", Job("send", origins=("parents:5" + "0" * 20,)))
+    with App(endpoints, user="custom", password="custom") as app:
+        with pytest.raises(NotReplayable, match="cannot read coord/group/@restart/"):
+            app.jobs.replay(child)
+        app.jobs.replay(child, force=True)
+        assert app.handle(child).status().state is State.READY
+
+
+def test_a_role_that_cannot_record_a_restart_cannot_restart_a_function(endpoints):
+    parent = dead_job(endpoints, "parents", marked(Job("bill"), Mark(1, 0, 1)))
+    with App(endpoints, user="custom", password="custom") as app:
+        with pytest.raises(Refused, match="@restart/"):
+            app.jobs.replay(parent)
+        assert app.handle(parent).status().state is State.DEAD
