@@ -2,6 +2,7 @@
 
 view                     decides which version a process uses, and joins the election
 server_reports           tells operators which version that is
+server_keys              the key that still shows a server once it is unreachable
 loader                   downloads one version and calls the program's `load`
 copies, load_records     the version folders of a machine, and the crashes during their loads
 builder                  the election, and the leader's attempt to compute and publish

@@ -1,6 +1,7 @@
 """One version of a build, and the keys in which it is stored. No I/O."""
 
 import hashlib
+import os
 from contextlib import suppress
 
 from attrs import frozen
@@ -37,6 +38,15 @@ class Content:
     def blob(self) -> Blob | None:
         """Its blob if it is large; Undecodable if the reference is damaged."""
         return decode_blob(self.reference) if self.reference else None
+
+    @property
+    def blob_folder(self) -> str:
+        """The folder in which the builder stored its blob; "" if it has none, or that is a URL.
+
+        A URL is not enough to find the blob, because options such as the endpoint are not stored.
+        """
+        location = os.fsdecode(self.value).removeprefix("file://") if self.reference else ""
+        return "" if "://" in location else location.rpartition("/")[0]
 
     @property
     def digest(self) -> str:

@@ -28,6 +28,10 @@ from coord.recipes.errors import Undecodable
 _SQLITE_HEADER = b"SQLite format 3\0"
 
 
+class NoBlobStore(Misuse):
+    """A result is in a blob store, but this program was not given one."""
+
+
 class BuildResults:
     """The results of the build with the key prefix `prefix`."""
 
@@ -132,7 +136,7 @@ class BuildResults:
     def _store(self) -> BlobStore:
         if self._blobs is None:
             detail = "the result of this build is in a blob store; pass it to Build as blobs"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise NoBlobStore(detail, ErrorCode.INVALID_OPTION)
         return self._blobs
 
 

@@ -10,9 +10,11 @@ from typing import cast
 
 import msgspec
 
+from coord.client.client import Client
 from coord.client.concurrency.tasks import first_of
 from coord.client.retrying import OUTAGE, until_answered
-from coord.errors import Refused
+from coord.errors import ErrorCode, Refused
+from coord.recipes.builds.server_keys import has_exited, last_report_key, machine_prefix
 from coord.recipes.builds.status import BEHIND, SERVERS, Server
 from coord.recipes.builds.versions import Versions
 from coord.recipes.errors import SessionLost
@@ -20,6 +22,7 @@ from coord.recipes.parts.interfaces import SessionStore
 from coord.recipes.presence import Presence
 
 REFUSED_PAUSE_S = 60.0
+LAST_REPORT_TTL_MS = 36 * 3_600_000  # renewed after a third, so at least a day remains
 _REFUSED = (
     "coord doctor cannot see which version of a build this process uses: %s; "
     "as root, run coord role grant ROLE readwrite --prefix %s"
@@ -33,14 +36,16 @@ async def report_server(versions: Versions, describe: Callable[[], Server], unti
     """Keep the keys of a view up to date until cancelled. `until` waits for changes of the view."""
     client = cast("SessionStore", versions.client)
     view_id = secrets.token_hex(8).encode()
+    prefix = versions.prefix
+    denied: set[bytes] = set()
 
-    async def report_version(key: bytes) -> None:
+    async def report_version(key: bytes, ttl_ms: int) -> None:
         def has_changed() -> bool:
             return describe() != reported
 
         reported = describe()
         value = msgspec.json.encode(reported)
-        async with Presence(client, key, value, ttl_ms=versions.report_ttl_ms) as presence:
+        async with Presence(client, key, value, ttl_ms=ttl_ms) as presence:
             while True:
                 await until(has_changed)
                 reported = describe()
@@ -55,19 +60,38 @@ async def report_server(versions: Versions, describe: Callable[[], Server], unti
         async with Presence(client, key, f"{server.name} ({server.problem})"):
             await until(lambda: describe().problem != server.problem)
 
+    async def forget_exited() -> None:
+        """Delete the last reports of killed processes, at the start and with each new version."""
+        version = describe().version
+        await _revoke_exited(cast("Client", client), prefix)
+        await until(lambda: describe().version != version)
+
+    async def keep(report: Callable[[], Awaitable[None]], folder: bytes) -> None:
+        while True:
+            try:
+                await until_answered(report, on=(*OUTAGE, SessionLost))
+            except Refused as error:
+                if folder not in denied:
+                    name = (prefix + folder).decode(errors="backslashreplace")
+                    log.warning(_REFUSED, error, shlex.quote(name))
+                denied.add(folder)
+                await asyncio.sleep(REFUSED_PAUSE_S)
+
+    last_key = last_report_key(prefix, view_id)
     await first_of(
-        _keep(report_version, versions.prefix + SERVERS, view_id),
-        _keep(report_problem, versions.prefix + BEHIND, view_id),
+        keep(partial(report_version, prefix + SERVERS + view_id, versions.report_ttl_ms), SERVERS),
+        keep(partial(report_version, last_key, LAST_REPORT_TTL_MS), SERVERS),
+        keep(forget_exited, SERVERS),
+        keep(partial(report_problem, prefix + BEHIND + view_id), BEHIND),
     )
 
 
-async def _keep(report: Callable[[bytes], Awaitable[None]], prefix: bytes, view_id: bytes) -> None:
-    has_warned = False
-    while True:
-        try:
-            await until_answered(partial(report, prefix + view_id), on=(*OUTAGE, SessionLost))
-        except Refused as error:
-            if not has_warned:
-                log.warning(_REFUSED, error, shlex.quote(prefix.decode(errors="backslashreplace")))
-            has_warned = True
-            await asyncio.sleep(REFUSED_PAUSE_S)
+async def _revoke_exited(client: Client, prefix: bytes) -> None:
+    """Revoke the leases, since a process pool can leave thousands of them within their lifetime."""
+    for kv in (await client.get(machine_prefix(prefix), prefix=True)).kvs:
+        if kv.lease and has_exited(kv.key):
+            try:
+                await client.revoke(kv.lease)
+            except Refused as error:
+                if error.code is not ErrorCode.LEASE_NOT_FOUND:  # another view was faster
+                    raise

@@ -37,6 +37,8 @@ BEHIND = b"behind/"
 """Begins a leased key for each view that fails to receive a version. It has its name and why."""
 SERVERS = b"servers/"
 """Begins a leased key for each open view, with a Server. Its key under BEHIND ends the same."""
+LAST_REPORTS = SERVERS + b"last-"
+"""Begins a copy of each such key that has a long lease; see `server_keys`."""
 
 CRASHES_MAX = 3  # for one rebuild request
 PAUSE_S = 1.0  # after a failure; it doubles with each further one

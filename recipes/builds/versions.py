@@ -45,6 +45,7 @@ from coord.recipes.builds.results import (
 from coord.recipes.builds.status import (
     ATTEMPT,
     BESIDE_RESULT,
+    LAST_REPORTS,
     LISTED,
     PUBLISHED,
     ROLLBACK,
@@ -213,7 +214,8 @@ class Versions:
 
     async def _versions_in_use(self) -> set[int]:
         reply = await self.client.get(self.prefix + SERVERS, prefix=True)
-        return {server.version for kv in reply.kvs if (server := decoded(kv, Server))}
+        connected = (kv for kv in reply.kvs if not kv.key.startswith(self.prefix + LAST_REPORTS))
+        return {server.version for kv in connected if (server := decoded(kv, Server))}
 
     def _slot(self, version: int) -> bytes:
         return b"%s%d/" % (self._previous, version)
@@ -372,7 +374,10 @@ class Versions:
             return found
         content = target.content
         if verifies and (blob := content.blob) is not None:
-            await self._transfer(partial(self._results.verify, blob))
+            results = self._results
+            if not self._has_blobs and content.blob_folder:
+                results = BuildResults(self.prefix, BlobStore(content.blob_folder))
+            await self._transfer(partial(results.verify, blob))
         later = [kept for kept in reversed(history.versions) if kept.version > target.version]
         digests = (*found.stamp.withdrawn, *(kept.content.digest for kept in later))
         stamp = self._stamp(content, found.stamp.took_ms, digests)

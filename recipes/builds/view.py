@@ -7,7 +7,7 @@ Once set, `current` is only replaced by a version that was downloaded and loaded
 
 What breaks it: nothing is built unless a job or a view with `compute` runs.
 
-Cost: one read, two watches and a lease. Each version adds one write to the cost of `Build.wait`.
+Cost: three watches and two leases. Each version costs a read and two writes more than `Build.wait`.
 """
 
 import asyncio

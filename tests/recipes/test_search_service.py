@@ -9,6 +9,7 @@ import json
 import logging
 import os
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -19,6 +20,7 @@ from pathlib import Path
 import pytest
 
 import coord
+from coord.recipes.builds.loader import CRASHES_MAX
 from coord.testing.local_cluster import free_base_port
 from tests.recipes.lone_member import LoneMember
 from tests.violations import guaranteed
@@ -29,13 +31,15 @@ psutil = pytest.importorskip("psutil")
 pytest.importorskip("flask")
 pytest.importorskip("gevent")
 pytest.importorskip("gunicorn")
+pytest.importorskip("uvicorn")
+pytest.importorskip("fastapi")
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(1500)]
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "search_service"
 INDEX_MB = int(os.environ.get("INDEX_MB", "2"))
 PREFIX = "coord/build/search_index/"
-SERVERS = {"sync": "-w 2", "gevent": "-k gevent", "threads": "--threads 2"}
-PROCESSES = 4
+SERVERS = {"sync": "-w 2", "gevent": "-k gevent", "threads": "--threads 2", "uvicorn": ""}
+PROCESSES = 5
 # The example, with an index library that fails on certain words.
 FRAGILE = """
 import os, signal, indexer
@@ -49,12 +53,29 @@ class Searcher(indexer.Searcher):
             os.kill(os.getpid(), signal.SIGKILL)
 
 indexer.Searcher = Searcher
-from search import web
+"""
+# The same service with asyncio, as in the manual.
+ASGI = """
+from contextlib import asynccontextmanager
+from fastapi import FastAPI, Request
+
+@asynccontextmanager
+async def lifespan(web):
+    view = await indexer.search_index.follow_async(into=os.environ["INDEX"], load=Searcher)
+    async with view as index:
+        await index.wait()
+        yield {"index": index}
+
+web = FastAPI(lifespan=lifespan)
+
+@web.get("/search")
+async def search(request: Request, words: str):
+    return {"found": request.state.index.current.loaded.find(words)}
 """
 
 
 class Site:
-    """A member, workers, three gunicorn servers, and a user who keeps searching."""
+    """A member, workers, three gunicorn servers, uvicorn, and a user who keeps searching."""
 
     def __init__(self, root, stack):
         self.root = root
@@ -63,7 +84,8 @@ class Site:
         for name in ("documents", "blobs", "tmp"):
             (root / name).mkdir()
         (root / "blobs/coord-values").touch()
-        (root / "fragile.py").write_text(FRAGILE)
+        (root / "fragile.py").write_text(FRAGILE + "from search import web")
+        (root / "fragile_asgi.py").write_text(FRAGILE + ASGI)
         for number in range(40):
             text = "needle" * (number == 0) + " " * (INDEX_MB * 25_000)
             (self.documents / f"{number}.md").write_text(text)
@@ -98,8 +120,11 @@ class Site:
 
     def start_server(self, name, options=""):
         address = self.addresses[name]
-        options += f" {SERVERS[name]} -t 0 -b {address} --pythonpath {self.root}"
         index = str(self.root / f"{name}.db")
+        if name == "uvicorn":
+            options = f"--port {address.partition(':')[2]} --app-dir {self.root} --no-access-log"
+            return self.start(f"uvicorn {options} fragile_asgi:web", INDEX=index)
+        options += f" {SERVERS[name]} -t 0 -b {address} --pythonpath {self.root}"
         return self.start(f"gunicorn {options} fragile:web", ADDRESS=address, INDEX=index)
 
     def coord(self, line):
@@ -115,7 +140,8 @@ class Site:
         return self.client.get(prefix, prefix=True).kvs
 
     def reports(self):
-        reports = (json.loads(kv.value) for kv in self.keys(PREFIX + "servers/"))
+        connected = (kv for kv in self.keys(PREFIX + "servers/") if b"/last-" not in kv.key)
+        reports = (json.loads(kv.value) for kv in connected)
         return Counter((report["version"], report["problem"]) for report in reports)
 
     def all_serve(self, version, problem="", processes=PROCESSES):
@@ -177,15 +203,24 @@ def kill(process):
         process.communicate()
 
 
-def publish_two_bad_versions_and_roll_back(site):
+def publish_two_bad_versions_and_roll_back(site, servers):
     site.rebuild("raises")
     site.published(3)
     site.all_serve(2, "LookupError")
     site.rebuild("crashes")
     site.published(4)
+    for _ in range(CRASHES_MAX):  # a single uvicorn process needs a supervisor
+        servers["uvicorn"].communicate(timeout=TIMEOUT_S)
+        servers["uvicorn"] = site.start_server("uvicorn")
     site.all_serve(2, "LoadCrashed")
     assert site.coord("doctor -w json").count("on version 2 (LoadCrashed)") == PROCESSES
+    servers["uvicorn"].suspend()
     assert "version 5" in site.coord("build rollback search_index --to 2")
+    site.all_serve(5, processes=PROCESSES - 1)
+    frozen = f"{socket.gethostname()}-{servers['uvicorn'].pid}"
+    # Only that process is reported, and none of those that have crashed.
+    assert f"withdrawn version: {frozen} on version 2;" in site.coord("doctor -w json")
+    servers["uvicorn"].resume()
     site.all_serve(5)
 
 
@@ -207,7 +242,7 @@ def kill_one_builder_and_freeze_the_next(site, worker):
     site.published(7)
     site.all_serve(7)
     with guaranteed():
-        assert [site.find(name, "fresh") for name in SERVERS] == [["new.md"]] * 3
+        assert [site.find(name, "fresh") for name in SERVERS] == [["new.md"]] * len(SERVERS)
 
 
 def test_through_bad_versions_lost_builders_restarts_and_an_outage(tmp_path, monkeypatch):
@@ -227,7 +262,8 @@ def test_through_bad_versions_lost_builders_restarts_and_an_outage(tmp_path, mon
         assert not site.keys("services/")
         assert site.coord("job submit search_index -A indexer")
         site.published(1)
-        site.until(lambda: len(site.keys("services/")) == len(SERVERS))
+        site.until(lambda: len(site.keys("services/")) == 3)  # the gunicorn servers
+        site.until(lambda: site.find("uvicorn", "needle"))
         stop = threading.Event()
         user = stack.enter_context(ThreadPoolExecutor(1)).submit(site.keep_searching, stop)
         stack.callback(stop.set)
@@ -236,12 +272,13 @@ def test_through_bad_versions_lost_builders_restarts_and_an_outage(tmp_path, mon
         site.published(2)
         site.all_serve(2)
         assert not site.searches["failed over"]
-        publish_two_bad_versions_and_roll_back(site)
+        publish_two_bad_versions_and_roll_back(site, servers)
         kill_one_builder_and_freeze_the_next(site, worker)
         restart("sync", "--preload")
         restart("gevent")
         site.member.stop()
         restart("threads")
+        restart("uvicorn")
         site.member.start()
         site.rebuild("after the outage")
         site.published(8)

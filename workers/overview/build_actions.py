@@ -5,10 +5,13 @@ from typing import Any
 import msgspec
 
 from coord.errors import ErrorCode, Refused
+from coord.recipes.blobs import BlobStore
 from coord.recipes.build import Build
 from coord.recipes.builds.history import History
 from coord.recipes.builds.publications import Publication
+from coord.recipes.builds.results import NoBlobStore
 from coord.recipes.builds.versions import Versions
+from coord.recipes.errors import StorageUnavailable, Undecodable
 from coord.workers.app.catalog import Catalog
 from coord.workers.builds.job_versions import JobVersions
 from coord.workers.jobs.store import JobStore
@@ -62,17 +65,42 @@ async def rebuild(jobs: JobStore, build: BuildReport, catalog: Catalog) -> str:
     return str(job_id)
 
 
-async def roll_back(jobs: JobStore, build: BuildReport, to: int, newest: int | None = None) -> int:
-    """Return to the version `to`, and return the new number. Errors as for `Build.roll_back`."""
-    published = await _versions(jobs, build).roll_back(newest, to, verifies=False)
+async def roll_back(
+    jobs: JobStore,
+    build: BuildReport,
+    to: int,
+    newest: int | None = None,
+    *,
+    blobs: BlobStore | None = None,
+    verify: bool = True,
+) -> int:
+    """Return to the version `to`, and return the new number.
+
+    With `verify`, a large result is first read from `blobs`, or else from the builder's folder.
+
+    Raises:
+        Refused: the result cannot be read. Other errors are those of `Build.roll_back`.
+    """
+    try:
+        published = await _versions(jobs, build, blobs).roll_back(newest, to, verifies=verify)
+    except Undecodable as error:
+        raise Refused(
+            f"version {to} is lost: {error}. Nothing was rolled back; choose another version"
+        ) from error
+    except (NoBlobStore, StorageUnavailable) as error:
+        cause = "it is in an object store" if isinstance(error, NoBlobStore) else error
+        raise Refused(
+            f"cannot verify version {to} from this machine: {cause}. Nothing was rolled back. "
+            "Run coord build rollback with --blobs PLACE, or turn verification off (--no-verify)"
+        ) from error
     await jobs.activity.record("rollback", "build", build.name, f"to version {to}")
     return published.version
 
 
-def _versions(jobs: JobStore, build: BuildReport) -> Versions:
+def _versions(jobs: JobStore, build: BuildReport, blobs: BlobStore | None = None) -> Versions:
     if build.function:
-        return JobVersions(jobs, build.function)
-    return Versions(jobs.client, build.prefix, None)
+        return JobVersions(jobs, build.function, blobs)
+    return Versions(jobs.client, build.prefix, blobs)
 
 
 def _describe_version(version: Publication, history: History) -> dict[str, Any]:

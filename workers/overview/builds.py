@@ -15,9 +15,11 @@ from coord.diagnostics.finding import Finding, error, note, warning
 from coord.durations import span_text
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply
+from coord.recipes.builds.server_keys import view_id_of
 from coord.recipes.builds.status import (
     BEHIND,
     BESIDE_RESULT,
+    LAST_REPORTS,
     LISTED,
     RESULT,
     SERVERS,
@@ -39,6 +41,7 @@ from coord.workers.jobs.store import JobStore
 TASKS_MAX = 100  # reports of progress that are read of each build
 STUCK_MS = 600_000  # a server with an old version is reported after that, even without a problem
 BEHIND_ONLY = "behind"  # the problem of a view that has written only its key under BEHIND
+UNREACHABLE = "unreachable"  # the problem of a view of which only the last report is left
 
 
 @frozen
@@ -80,7 +83,16 @@ class BuildReport:
         return [
             server
             for server in self.servers
-            if server.problem or (is_overdue and server.version not in (0, self.status.version))
+            if server.problem != UNREACHABLE
+            and (server.problem or (is_overdue and server.version not in (0, self.status.version)))
+        ]
+
+    def unreachable_servers(self) -> list[Server]:
+        """Return the servers that stopped reporting before they had the newest version."""
+        return [
+            server
+            for server in self.servers
+            if server.problem == UNREACHABLE and server.version != self.status.version
         ]
 
     def state(self, now_unix_ms: int) -> str:
@@ -185,17 +197,26 @@ async def _read_keys(client: KeyStore, prefix: bytes) -> BuildReport:
         except UNREADABLE:
             continue  # not a report
         progress[kv.key.removeprefix(tasks).decode(errors="replace")] = report
-    return BuildReport(prefix, status, line.count, progress, _servers(servers.kvs, behind.kvs))
+    return BuildReport(
+        prefix, status, line.count, progress, _servers(prefix, servers.kvs, behind.kvs)
+    )
 
 
-def _servers(reports: Iterable[KeyValue], behind: Iterable[KeyValue]) -> tuple[Server, ...]:
+def _servers(
+    prefix: bytes, reports: Iterable[KeyValue], behind: Iterable[KeyValue]
+) -> tuple[Server, ...]:
     by_id = {
-        kv.key.rpartition(b"/")[2]: Server(kv.value.decode(errors="replace"), 0, BEHIND_ONLY)
+        view_id_of(kv.key): Server(kv.value.decode(errors="replace"), 0, BEHIND_ONLY)
         for kv in behind
     }
     for kv in reports:
-        if server := decoded(kv, Server):
-            by_id[kv.key.rpartition(b"/")[2]] = server
+        server = decoded(kv, Server)
+        if server is None:
+            continue
+        if kv.key.startswith(prefix + LAST_REPORTS):
+            by_id.setdefault(view_id_of(kv.key), Server(server.name, server.version, UNREACHABLE))
+        else:
+            by_id[view_id_of(kv.key)] = server
     return tuple(sorted(by_id.values(), key=lambda server: server.name))
 
 
@@ -211,6 +232,9 @@ def build_findings(builds: Builds, now_unix_ms: int) -> Iterator[Finding]:
         if stuck := build.stuck_servers(now_unix_ms):
             text = f"{_behind(stuck)}; {_in_use(status, now_unix_ms)}"
             yield warning(f"build {build.name}", text).named("behind", status.revision)
+        if build.unreachable_servers():
+            finding = warning(f"build {build.name}", _unreachable(build))
+            yield finding.named(UNREACHABLE, status.revision)
         if problem in ("current", "building"):
             continue
         text = f"{_trouble(build, problem, now_unix_ms)}; {_in_use(status, now_unix_ms)}"
@@ -226,6 +250,18 @@ def _behind(stuck: list[Server]) -> str:
 
     count = "1 server" if len(stuck) == 1 else f"{len(stuck)} servers"
     return f"{count} cannot use the newest version: {', '.join(map(describe, stuck))}"
+
+
+def _unreachable(build: BuildReport) -> str:
+    servers = ", ".join(
+        f"{server.name} on version {server.version}" if server.version else server.name
+        for server in build.unreachable_servers()
+    )
+    keys = shlex.quote((build.prefix + LAST_REPORTS).decode(errors="backslashreplace"))
+    return (
+        f"unreachable servers may still use an old or withdrawn version: {servers}; the newest is "
+        f"{build.status.version}. If these processes no longer exist, run coord del --prefix {keys}"
+    )
 
 
 def _trouble(build: BuildReport, problem: str, now_unix_ms: int) -> str:

@@ -8,6 +8,7 @@ from coord.cli.jobs.parts.application import using_catalog
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.durations import span_text
+from coord.recipes.blobs import BlobStore
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview import build_actions
 from coord.workers.overview.builds import read_builds
@@ -65,7 +66,7 @@ async def show(store: JobStore, form: Format, name: str) -> None:
     """Show the versions of a build, and its servers.
 
     Each process that follows the build is listed with the version that it uses, and with the reason
-    if it cannot load the newest one.
+    if it cannot load the newest one. A frozen or disconnected process is listed as unreachable.
 
     \b
     Example:
@@ -115,21 +116,33 @@ async def rebuild(store: JobStore, form: Format, name: str) -> None:
     metavar="VERSION",
     help="The version to return to; coord build show lists them.",
 )
+@click.option(
+    "--blobs",
+    metavar="PLACE",
+    help="The folder or URL of the build's blob store. Default: the folder that the builder used.",
+)
+@click.option("--no-verify", is_flag=True, help="Do not check that the version's data is intact.")
 @write_out()
 @with_job_store
-async def rollback(store: JobStore, form: Format, name: str, to: int) -> None:
+async def rollback(
+    store: JobStore, form: Format, name: str, to: int, blobs: str | None, no_verify: bool
+) -> None:
     """Return all servers to an earlier version.
 
     That version is published again under the next number, and all versions after it are withdrawn.
     Rebuilds that are waiting or running are cancelled. Later ones still run, so pause the build's
     queue until its input is fixed. Repeating the command changes nothing.
 
+    A version above 1 MiB is read from the blob store first. If that fails, nothing is changed.
+
     \b
     Example:
         coord build rollback search_index --to 1
     """
     report = await build_actions.find_build(store, name)
-    version = await build_actions.roll_back(store, report, to)
+    version = await build_actions.roll_back(
+        store, report, to, blobs=BlobStore(blobs) if blobs else None, verify=not no_verify
+    )
     if form is Format.JSON:
         print_json({"name": report.name, "version": version, "rollback_to": to})
     else:

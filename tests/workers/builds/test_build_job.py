@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import tempfile
 from datetime import timedelta
 from pathlib import Path
@@ -223,7 +224,9 @@ def test_the_stored_form_stays(site):
     def read():
         kvs = site.call(lambda jobs: jobs.client.get("coord/build/", prefix=True)).kvs
         found = {kv.key.decode().removeprefix("coord/build/index/"): kv.value for kv in kvs}
-        keys = {"servers/ID" if "servers" in key else key: json.loads(found[key]) for key in found}
+        keys = {
+            re.sub(r"[0-9a-f]{16}|(?<=-)\d+", "ID", key): json.loads(found[key]) for key in found
+        }
         return keys | {"builder": sorted(keys["builder"])}
 
     site.publish(2)

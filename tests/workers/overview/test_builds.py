@@ -1,6 +1,7 @@
 """The doctor and the metrics tell how elected builds are going."""
 
 import asyncio
+import os
 from typing import Any
 
 import pytest
@@ -8,12 +9,13 @@ import pytest
 from coord.auth.records import RoleRecipe
 from coord.client.auth import RoleInfo, UserInfo, permission
 from coord.errors import ErrorCode, Refused
-from coord.recipes import Build, Reporter
+from coord.recipes import BlobStore, Build, Reporter
 from coord.recipes.builds import status
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.jobs.store import JobStore
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS
+from coord.workers.overview import build_actions
 from coord.workers.overview.builds import build_findings, read_builds
 from coord.workers.overview.problems import ProblemStore
 from coord.workers.overview.role_findings import RoleFacts, unwatched_builds
@@ -193,3 +195,58 @@ async def test_a_view_that_may_not_report_says_so_and_goes_on(tmp_path, monkeypa
         assert caplog.text.count("readwrite --prefix b/behind/") == 1
         await site.build.take_part(None, lambda _: "7", after=await site.build.revision())
         assert ((await view.wait()).loaded, view.error) == (7, None)
+
+
+async def leave_last_report(site, pid=None):
+    """Leave the keys of a view whose short lease has expired."""
+    async with site.build.follow(name="n1") as view:
+        await view.wait()
+        await settle(300)
+        assert len((await read_builds(site.jobs)).reports[0].servers) == 1
+        (last,) = (await site.client.get("b/servers/last-", prefix=True)).kvs
+    assert not (await site.client.get("b/servers/", prefix=True)).kvs
+    key = last.key.replace(b"-%d-" % os.getpid(), b"-%d-" % pid) if pid else last.key
+    await site.client.put(key, last.value, lease=(await site.client.grant(ttl=3600)).lease)
+
+
+@pytest.mark.parametrize("has_exited", [False, True])
+@in_loop
+async def test_an_unreachable_server_is_reported_unless_its_process_has_exited(has_exited):
+    site = await Site().start()
+    await leave_last_report(site, pid=2**30 if has_exited else None)
+    assert await site.said() == []  # it has the newest version
+    await site.build.take_part(None, lambda _: "new", after=await site.build.revision())
+    ((_, problem, text),) = await site.said()
+    assert (problem, "n1 on version 1" in text) == ("unreachable", True)
+    async with site.build.follow(name="n2"):
+        await settle(300)
+    assert bool(await site.said()) != has_exited
+
+
+@pytest.mark.parametrize("trouble", ["none", "damaged", "deleted", "not mounted", "object store"])
+@in_loop
+async def test_an_operators_rollback_verifies_the_stored_data(tmp_path, trouble):
+    place = str(tmp_path / "blobs")
+    (tmp_path / "blobs").mkdir()
+    if trouble == "object store":
+        pytest.importorskip("fsspec")
+        place = f"memory://{place}"
+    site = await Site().start()
+    build = Build(site.client, "large/", blobs=BlobStore(place, create=True))
+    good = await build.take_part(None, lambda _: bytes(2**20 + 1))
+    bad = await build.take_part(None, lambda _: "bad", after=good.revision)
+    report = await build_actions.find_build(site.jobs, "large/")
+    if trouble == "damaged":
+        next(tmp_path.glob("blobs/build-*")).write_bytes(b"x" * (2**20 + 1))
+    elif trouble == "deleted":
+        next(tmp_path.glob("blobs/build-*")).unlink()
+    elif trouble == "not mounted":
+        place = (tmp_path / "blobs").rename(tmp_path / "elsewhere")
+    remedy = {}
+    if trouble != "none":
+        is_lost = trouble in ("damaged", "deleted")
+        with pytest.raises(Refused, match="is lost" if is_lost else "cannot verify"):
+            await build_actions.roll_back(site.jobs, report, 1)
+        assert await build.revision() == bad.revision
+        remedy = {"verify": False} if is_lost else {"blobs": BlobStore(place)}
+    assert await build_actions.roll_back(site.jobs, report, 1, **remedy) == 3

@@ -44,11 +44,14 @@ class BuildRollback(Body, frozen=True):
         name: the name of the build's job function, or its key prefix.
         to: the version to return to.
         newest: the newest version that the caller has seen; the request fails if a newer exists.
+        verify: whether to read a version above 1 MiB first. The request then fails unless the
+            console finds the intact data in the builder's folder.
     """
 
     name: Name
     to: Version
     newest: Version | None = None
+    verify: bool = True
 
 
 @operation("GET /builds", answer={"builds": [_BUILD], "is_partial": bool})
@@ -73,4 +76,5 @@ async def roll_back_build(request: Request, body: BuildRollback) -> dict[str, An
     """Publish an earlier version again, withdraw all later ones, and cancel earlier rebuilds."""
     jobs = console_of(request).jobs
     build = await build_actions.find_build(jobs, body.name)
-    return {"version": await build_actions.roll_back(jobs, build, body.to, body.newest)}
+    version = await build_actions.roll_back(jobs, build, body.to, body.newest, verify=body.verify)
+    return {"version": version}
