@@ -52,8 +52,9 @@ class BearerAuthentication:
         elif not cookie or "/api/" not in request.scope["path"]:
             return  # pages and scripts must load even without the cluster
         elif sessions.find(cookie) is None and (token := _parse(cookie)) and token.lease:
+            session = sessions.bearing(token, is_cookie=True)
             try:
-                request.scope[SESSION] = await stack.enter_async_context(sessions.bearing(token))
+                request.scope[SESSION] = await stack.enter_async_context(session)
             except Refused:
                 return  # the session has ended, and the page will ask for a new login
         await sessions.renew(token_of(request))

@@ -18,7 +18,7 @@ from typing import Protocol, cast
 
 from attrs import define
 
-from coord.auth.tokens import Token, parse
+from coord.auth.tokens import Token
 from coord.client.client import Client
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, Unavailable
 from coord.workers.console.console import Console
@@ -168,7 +168,7 @@ class Sessions:
             session.renew_at_s = time.monotonic() + RENEW_S
             return
         if not reply.ttl_ms:
-            self.log_out(token)
+            self._close_login(token)
 
     async def revoke(self, token: str) -> None:
         """End a session on all consoles; does nothing if it does not exist."""
@@ -179,11 +179,21 @@ class Sessions:
         except CoordError as error:
             log.warning("cannot revoke a session, which ends once it is idle: %s", error)
         finally:
-            self.log_out(token)
+            self._close_login(token)
+
+    def _close_login(self, token: str) -> None:
+        """Close a session, and those with the same cookie that streams have kept open."""
+        lease = self._sessions[token].lease if token in self._sessions else 0
+        for other, session in list(self._sessions.items()):
+            if other == token or (lease and session.lease == lease):
+                self.log_out(other)
 
     @asynccontextmanager
-    async def bearing(self, token: Token) -> AsyncIterator[str]:
+    async def bearing(self, token: Token, *, is_cookie: bool = False) -> AsyncIterator[str]:
         """Yield a session for a token of the cluster, which concurrent requests share.
+
+        Only the lease of a cookie is renewed and revoked. That of another token belongs to a
+        program, and may hold its locks.
 
         Raises:
             Refused, Unavailable: see `log_in`.
@@ -198,6 +208,8 @@ class Sessions:
         session = ""
         try:
             session = await asyncio.shield(bearer.session)
+            if is_cookie and session in self._sessions:
+                self._sessions[session].lease = token.lease
             yield session
         finally:
             if session not in self._sessions and self._bearers.get(token) is bearer:
@@ -251,7 +263,6 @@ class Sessions:
                 raise Refused("this cluster has no users; reload the page")
             now_s = time.monotonic()
             session = _Session(Console.of(jobs), connection.pop_all(), now_s, now_s)
-        session.lease = parse(bearer).lease if bearer else 0
         token = secrets.token_urlsafe(32)
         self._sessions[token] = session
         return token

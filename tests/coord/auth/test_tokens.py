@@ -65,3 +65,13 @@ def test_a_stored_named_token_goes_on_logging_in() -> None:
     assert (tokens.name_of(token.head), kept.user, kept.edition) == ("checkout", "shop", 7)
     assert scram.is_proof(kept.verifier, b"dialogue", scram.proof(token.secret, b"dialogue"))
     assert not scram.is_proof(kept.verifier, b"dialogue", scram.proof(bytes(32), b"dialogue"))
+
+
+@pytest.mark.parametrize(("kind", "lease"), [("plain", 0), ("leased", 2**53 - 1)])
+def test_the_format_of_a_temporary_token_is_stable(kind, lease) -> None:
+    golden = json.loads((Path(__file__).parents[2] / "golden/temporary-token-2.json").read_text())
+    assert tokens.issue("ann", _SALTED, 1000, lease, issued_ms=500).text == golden[kind]
+    token = tokens.parse(golden[kind])
+    assert _lets_in(_KEPT, token, time_ms=999)
+    assert [tokens.required_lease(token.head, time_ms) for time_ms in (499, 500)] == [0, lease]
+    assert _lets_in(_KEPT, tokens.parse(golden["0.7.0"]))

@@ -1,6 +1,7 @@
 """Log-ins to a console on a cluster with users."""
 
 import asyncio
+import base64
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,6 +10,7 @@ from typing import Any
 import pytest
 
 import coord
+from coord.auth import tokens
 from coord.client.config.credentials import Access
 from coord.errors import CoordError
 from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
@@ -40,6 +42,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalProcesses
                 *user_ops("team", "team", *roles.viewer(at, ("team",))),
                 *user_ops("operator", "operator", *roles.operator(at)),
                 *user_ops("mia", "mia", *roles.operator(at, schedules=("push-*", "letter"))),
+                *user_ops("ned", "ned", *roles.operator(at, schedules=("news-*",))),
                 *user_ops("worker", "worker", *roles.worker(at)),
             )
             request = users_on(0, *people)
@@ -107,6 +110,35 @@ def test_a_role_for_some_schedules_changes_only_those(
     assert "letter" in str(browser.get("/api/activity?text=mia+remove"))
 
 
+def test_a_role_for_some_schedules_can_schedule_only_their_functions(browser):
+    def sheet(*rows):
+        return base64.b64encode("\n".join(("name,job,every", *rows)).encode()).decode()
+
+    changes = "/api/v1/schedule-changes"
+    refund = {"job": "refund", "cron": "@daily"}
+    pipeline = {"name": "p", "stages": [{"name": "s", "jobs": [{"name": "refund"}]}]}
+    log_in(browser, "ned")
+    browser.post(f"{changes}/import", file=sheet("news-a,push,1d", "news-b,mail,1d"))
+    assert browser.get("/api/signature")["offered"] == ["mail", "push"]
+    for path, status, body in [
+        ("/api/schedules/news-c/set", 403, refund),
+        ("/api/schedules/news-c/preview", 403, refund),
+        ("/api/schedules/news-c/set", 403, {"pipeline": pipeline, "cron": "@daily"}),
+        ("/api/v1/schedules", 403, {"name": "news-c", "settings": refund}),
+        ("/api/v1/schedules/news-a/edit", 403, {"settings": refund}),
+        (f"{changes}/import", 422, {"file": sheet("news-c,refund,1d")}),
+        (f"{changes}/edit", 422, {"names": ["news-a"], "cells": {"job": "refund"}}),
+    ]:
+        assert "function 'refund', only mail, push" in browser.post(path, status, **body)["error"]
+    log_in(browser, "operator")
+    browser.post("/api/schedules/news-c/set", **refund)
+    log_in(browser, "ned")
+    browser.post("/api/v1/schedules/news-a/edit", settings=refund)
+    browser.post("/api/schedules/news-a/undo")
+    for name in "abc":
+        browser.post(f"/api/schedules/news-{name}/remove")
+
+
 def test_a_wrong_password_is_refused(browser: Browser) -> None:
     refused = browser.post("/api/log-in", 401, user="viewer", password="no")
     assert "authentication failed" in refused["error"]
@@ -153,6 +185,37 @@ def test_a_login_and_its_logout_reach_every_console(cluster, browser, monkeypatc
     ):
         client.get(SPACE)
     log_in(browser, "viewer")  # the old cookie is no obstacle
+
+
+def test_a_logout_closes_the_session_of_an_older_stream(cluster, browser):
+    log_in(browser, "viewer")
+    token = tokens.parse(browser.token)
+    with browse(reaching(cluster.endpoints, SPACE), SPACE) as other:
+        other.http.cookies.update(browser.http.cookies)
+        stream = other.sessions.bearing(token, is_cookie=True)
+        with other.http.portal.wrap_async_context_manager(stream) as session:
+            other.http.portal.call(other.sessions._retire, token)  # as after a minute
+            other.post("/api/log-out")
+            assert other.sessions.find(session) is None
+
+
+def test_the_lease_of_a_programs_token_is_neither_renewed_nor_revoked(
+    cluster, browser, monkeypatch
+):
+    renewed = []
+
+    async def keep_alive(self, lease, **_):
+        renewed.append(lease)
+
+    with coord.connect(cluster.endpoints, user="viewer", password="viewer") as client:
+        lease = client.grant(ttl=3600).lease
+        browser.http.headers["authorization"] = f"Bearer {client.token(ttl=3600, lease=lease)}"
+        with monkeypatch.context() as patch:
+            patch.setattr("coord.client.client.Client.keep_alive", keep_alive)
+            browser.get("/api/v1/rights")
+            browser.post("/api/log-out")
+        assert lease not in renewed
+        assert client.keep_alive(lease).ttl_ms
 
 
 @pytest.mark.parametrize("bound", ["AGE_S", "IDLE_S"])

@@ -205,6 +205,11 @@ def test_alongside_older_workers_imports_work_but_recurring_rules_are_rejected(s
         store.edit("a", repeat="2 weeks", start="2031-03-04T18:00")
     with pytest.raises(Refused, match="format level 4"):
         store.undo("b")
+    cells = {"every": "2 weeks", "date": "2031-03-04", "time": "18:00"}
+    with pytest.raises(Misuse, match="format level 4"):
+        store.apply_plan(store.plan_edit(["a"], cells))
+    with pytest.raises(Misuse, match="format level 4"):
+        load(store, "name,job,every,date,time\nc,push,2 weeks,2031-03-04,18:00")
     load(store, SHEET.replace("old", "new"))
     assert texts(store) == {"a": "new a", "b": "new b"}
 
