@@ -72,7 +72,9 @@ def unpack(chunks: Iterator[bytes | memoryview], folder: Path, mode: int | None)
                 path = folder / entry.name
                 is_outside = ".." in Path(entry.name).parts or not path.is_relative_to(folder)
                 if is_outside or not (entry.isdir() or entry.isreg()):
-                    raise Undecodable(f"{entry.name!r:.200} is no file or folder of the result")
+                    raise Undecodable(
+                        f"{entry.name!r:.200} is not a valid file or folder in the result"
+                    )
                 if entry.isdir():
                     path.mkdir()
                     folders.append(path)

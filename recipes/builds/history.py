@@ -68,7 +68,7 @@ class History:
         """Return the version to publish again, or None if that is done. See `Build.roll_back`."""
         newest = self.newest
         if newest is None or not self.earlier:
-            raise Refused("this build has kept no previous version", ErrorCode.KEY_NOT_FOUND)
+            raise Refused("this build has no previous version", ErrorCode.KEY_NOT_FOUND)
         previous = self.earlier[0]
         same = f"version {previous.version} has the same content as {newest.version}"
         if version is None and to is None:

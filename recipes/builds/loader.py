@@ -195,7 +195,7 @@ class Loader:
             finally:
                 turn.delete()
         except OSError as error:  # the caller needs the outcome of `load`
-            log.warning("%s did not get the last good version back: %s", self._target, error)
+            log.warning("cannot restore the last good version in %s: %s", self._target, error)
 
 
 def _call(load: Load, path: Path) -> Any:

@@ -164,7 +164,9 @@ class Status:
         stamp = Stamp.of(published, revision)
         attempt = decoded(attempted, Attempt)
         if attempt and not (attempt.has_ended or running or unended):
-            error = f"a cause for which the cluster had no room: see the log of {attempt.builder}"
+            error = (
+                f"an error that the full cluster could not store: see the log of {attempt.builder}"
+            )
             attempt = msgspec.structs.replace(attempt, error=error, has_ended=True)
         if attempt and attempt.wish:
             is_open = wanted is not None and wanted.create_revision <= attempt.wish
@@ -240,7 +242,7 @@ class Status:
     def trouble(self, now_unix_ms: int) -> str:
         """Return why the newest version may be out of date; "" if all is well."""
         if self.is_given_up:
-            return f"was given up after the loss of {self.crashes} builders; rebuild() tries again"
+            return f"was given up after {self.crashes} builders were lost; call rebuild() to retry"
         if self.attempt is not None and self.is_slow(now_unix_ms):
             running = span_text(self.running_ms(now_unix_ms))
             return f"seems to hang: {self.attempt.builder} has been computing for {running}"

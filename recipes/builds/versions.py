@@ -80,7 +80,7 @@ T = TypeVar("T")
 Load = Callable[[Path], Any]
 _READ = (*NAMES, PUBLISHED)
 _SHOWN_BYTES = 200
-_NOT_DELETED = "old results of a build were not deleted; its next leader tries again: %s"
+_NOT_DELETED = "cannot delete old results of a build; the next builder will retry: %s"
 _WITHDRAWN = (
     "the result has the same bytes as a version that a rollback withdrew, so it is not published; "
     "fix its input, or allow all withdrawn results again with coord del %s"

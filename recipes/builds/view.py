@@ -54,10 +54,10 @@ OVERTAKE_S = 10.0  # how long a version may take, at least, before a later one r
 CLEANUP_S = 30.0
 CRASHED_PAUSE_S = 60.0
 _FETCH_HANGS = (
-    "receiving the newest version seems to hang: it has waited %s for the blob store, for load, "
-    "or for another follower with the same into"
+    "loading the newest version seems to hang: it has waited %s for the blob store, for load, "
+    "or for another process with the same into"
 )
-_NOT_ASKED = "%s; this view may not ask for another (%s), so run coord put %s ''"
+_NOT_ASKED = "%s; this user may not request a rebuild (%s), so run coord put %s ''"
 
 log = logging.getLogger("coord")
 # By the id of a client, its last view that has timed out waiting for the first read.
@@ -160,9 +160,9 @@ class BuildView(View):
         if hung_ms := self._hung_ms():
             return Unavailable(_FETCH_HANGS % span_text(hung_ms))
         if self._current and not self._published:
-            return Unavailable("the store has no version any more")
+            return Unavailable("the published version was deleted from the cluster")
         if self._current and not self._current.revision:
-            return Unavailable("it uses a local copy until the newest version has loaded")
+            return Unavailable("a local copy is in use until the newest version has loaded")
         return None
 
     def _hung_ms(self) -> int:
@@ -232,7 +232,7 @@ class BuildView(View):
         tried = self._published
         found = (await self._versions.newest()).found
         if found is None:
-            raise Unavailable("its version was deleted")
+            raise Unavailable("the published version was deleted from the cluster")
         try:
             loaded = await unless(self._until_obsolete(found), self._fetch(found), None)
         except Exception as error:
@@ -308,7 +308,7 @@ class BuildView(View):
         self._failure = type(cause).__name__
         self._wake()
         if not isinstance(error, CoordError):
-            text = "%s failed loading version %d, and tries again"
+            text = "%s failed to load version %d, and will retry"
             log.error(text, self._label, failed.version, exc_info=cause)
             error = Unavailable(f"loading the newest version has failed with {cause!r}")
             error.__cause__ = cause

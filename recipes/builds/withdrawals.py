@@ -26,7 +26,7 @@ def note(path: Path, withdrawn: Iterable[str], published: str = "") -> None:
         if published in _marked(path):
             (marks / published).unlink(missing_ok=True)
     except OSError as error:  # it must not hold up the version that replaces the withdrawn one
-        log.warning("the withdrawn versions of %s were not noted: %s", path, error)
+        log.warning("cannot record the withdrawn versions of %s: %s", path, error)
 
 
 def is_withdrawn(path: Path, digest: str) -> bool:

@@ -181,7 +181,7 @@ async def test_an_archive_cannot_write_elsewhere(name: str, tmp_path: Path) -> N
     await site.client.txn(
         [], [ops.put("b/result", archive.getvalue()), ops.put("b/folder"), notice]
     )
-    with pytest.raises(Undecodable, match="no file or folder"):
+    with pytest.raises(Undecodable, match="not a valid file or folder"):
         await site.build.wait(into=site.into)
     assert not os.listdir(site.into.parent)
 

@@ -297,7 +297,7 @@ async def test_an_attempt_that_ends_in_a_full_cluster_is_no_crash(how, monkeypat
             await call
     found = await site.status()
     assert (found.attempts, found.crashes, found.is_due) == (3, 0, True)
-    assert found.error == "a cause for which the cluster had no room: see the log of a"
+    assert found.error == "an error that the full cluster could not store: see the log of a"
 
 
 @in_loop

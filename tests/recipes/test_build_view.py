@@ -238,7 +238,7 @@ async def test_a_deleted_version_stays_in_use_and_is_an_error(tmp_path, caplog) 
         await view.wait()
         await site.client.delete("b/", prefix=True)
         await view.until(lambda: view.error is not None)
-        assert ((await view.wait()).value, "no version any more" in caplog.text) == (b"1", True)
+        assert ((await view.wait()).value, "version was deleted" in caplog.text) == (b"1", True)
 
 
 @in_loop
@@ -418,5 +418,5 @@ async def test_a_view_tells_when_a_version_does_not_arrive(tmp_path) -> None:
             timer.advance(60_000)
             assert not view.error
             timer.advance(1_000)
-            assert "receiving the newest version seems to hang" in str(view.error)
+            assert "loading the newest version seems to hang" in str(view.error)
         await reaches(view, 2)

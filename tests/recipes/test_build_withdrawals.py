@@ -101,7 +101,7 @@ async def test_a_mark_that_cannot_be_written_holds_up_no_version(tmp_path, caplo
     await machine.publish(b"good", b"bad")
     await machine.build.roll_back(version=2)
     await machine.build.wait(into=machine.into)
-    assert (machine.into.read_bytes(), "were not noted" in caplog.text) == (b"good", True)
+    assert (machine.into.read_bytes(), "cannot record" in caplog.text) == (b"good", True)
 
 
 @pytest.mark.parametrize("kind", ["small", "large", "folder"])

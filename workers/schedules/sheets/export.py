@@ -25,7 +25,7 @@ async def exported(
     """Return the file for schedules and their keys, with the columns that any of them needs."""
     if separator not in get_args(Separator):
         raise Misuse(
-            f"separator {separator!r:.20}: a comma or a semicolon", ErrorCode.INVALID_OPTION
+            f"separator {separator!r:.20}: use a comma or a semicolon", ErrorCode.INVALID_OPTION
         )
     rows = []
     for number, (schedule, kv) in enumerate(schedules, 1):
