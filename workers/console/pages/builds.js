@@ -44,12 +44,20 @@ function buildSection(build, refresh) {
       {
         ...options,
         question: `Return all servers of ${name} to version ${version}?`,
-        details: () => [h(
-          "p",
-          null,
-          "All later versions are withdrawn, and rebuilds that are waiting or running are cancelled. ",
-          "Future rebuilds still run, including scheduled ones.",
-        ), h("label", { class: "choice" }, h("input", { type: "checkbox", name: "verify", checked: true }), "Verify the stored data first")],
+        details: () => [
+          h(
+            "p",
+            null,
+            "All later versions are withdrawn, and rebuilds that are waiting or running are cancelled. ",
+            "Future rebuilds still run, including scheduled ones.",
+          ),
+          h(
+            "label",
+            { class: "choice" },
+            h("input", { type: "checkbox", name: "verify", checked: true }),
+            "Verify the stored data first",
+          ),
+        ],
       },
     );
   const versionColumns = [
