@@ -416,6 +416,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
         is_declared: for a "set" of a paused schedule, whether a declaration in code or a file made
             it; None for other edits, and for those before 0.8.0.
         occurrences: those that it has given another time, or dropped.
+        rolls_back: the ID of the failed bulk action that it reverts; "" for other edits.
     """
 
     what: str
@@ -432,6 +433,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     imported: Annotated[Schedule | None, Since(4, is_optional=True)] = None
     is_declared: Annotated[bool | None, Since(4, is_optional=True)] = None
     occurrences: Annotated[tuple[Occurrence, ...], Since(4, is_optional=True)] = ()
+    rolls_back: Annotated[str, Since(4, is_optional=True)] = ""
 
 
 # --- encoding -------------------------------------------------------------------------------------

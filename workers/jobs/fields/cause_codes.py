@@ -64,6 +64,12 @@ def code_of_old_text(text: str) -> str:
     return next((code for code, prefix in _OLD_PREFIXES.items() if text.startswith(prefix)), OTHER)
 
 
+def action_of_old_rollback(reason: str) -> str:
+    """Return the failed bulk action that a schedule edit without `rolls_back` reverted, or ""."""
+    found = re.fullmatch(r"action (\S+) has failed", reason)
+    return found[1] if found else ""
+
+
 def code_to_store(text: str, code: str = OTHER) -> str:
     """Return the value to store with a message, so that `code_of` returns `code`.
 

@@ -95,6 +95,7 @@ class EditAuthor:
     withdraws: tuple[int, ...] = ()
     imported: Schedule | None = None
     is_declared: bool = False
+    rolls_back: str = ""
     next_period: bool | None = False
     guards: tuple[Compare, ...] = ()
 
@@ -342,6 +343,7 @@ class EditContext:
             action=self.action,
             until_unix_ms=signed.until_unix_ms,
             withdraws=signed.withdraws,
+            rolls_back=signed.rolls_back,
             is_import=signed.imported is not None,
             imported=None if is_as_imported else signed.imported,
             is_declared=signed.is_declared if signed.what == "set" and new and new.paused else None,

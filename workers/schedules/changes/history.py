@@ -14,6 +14,7 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
 from coord.workers.errors import NothingToUndo
+from coord.workers.jobs.fields.cause_codes import action_of_old_rollback
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.stops import has_same_settings, pause_end, with_stops_of
 from coord.workers.schedules.schedule import Edit, Schedule, decode
@@ -26,6 +27,11 @@ class Version:
     number: int
     revision: int
     edit: Edit
+
+    @property
+    def rolled_back_action(self) -> str:
+        """The ID of the failed bulk action that this edit reverted; "" for other edits."""
+        return self.edit.rolls_back or action_of_old_rollback(self.edit.why)
 
 
 @frozen

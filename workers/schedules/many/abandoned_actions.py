@@ -18,7 +18,7 @@ from coord.workers.schedules.changes.history import read_history
 from coord.workers.schedules.changes.kind import ScheduleKind
 from coord.workers.schedules.changes.manual_runs import site_of
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.many.action_plans import Planner, why_set_back
+from coord.workers.schedules.many.action_plans import Planner
 from coord.workers.schedules.many.action_records import (
     ActionState,
     find_action,
@@ -44,7 +44,9 @@ async def settle(context: EditContext, planner: Planner, action: str, since: int
     state: ActionState = "interrupted"
     steps: list[TxnOp] = [ops.delete(at.action_mark(action))]
     if since is not None:
-        work = ActionWork(context, EditAuthor("undo", why=why_set_back(action)), None)
+        # Imports of 0.7.0 recognise a rollback by this reason.
+        author = EditAuthor("undo", why=f"action {action} has failed", rolls_back=action)
+        work = ActionWork(context, author, None)
         decide = partial(planner.roll_back, action=action, since_revision=since)
 
         async def set_back(name: str) -> None:

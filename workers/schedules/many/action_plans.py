@@ -391,11 +391,6 @@ def _position(history: Sequence[Version], action: str) -> int | None:
     return next((at for at, each in enumerate(history) if each.edit.action == action), None)
 
 
-def why_set_back(action: str) -> str:
-    """Return the reason in the edits that set back a failed action."""
-    return f"action {action} has failed"
-
-
 def did(version: Version, verb: str) -> str:
     """Return who has made an edit, and why: "ann has paused it (sold out)"."""
     edit = version.edit

@@ -9,7 +9,7 @@ from coord.errors import Misuse
 from coord.workers.reconcile.merge import ABSENT, changed_fields, merge, same
 from coord.workers.schedules.changes.history import Version
 from coord.workers.schedules.changes.kind import ScheduleKind
-from coord.workers.schedules.many.action_plans import did, why_set_back
+from coord.workers.schedules.many.action_plans import did
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.sheets.imported_rows import (
     MergedRow,
@@ -67,12 +67,12 @@ def merge_with_export(
     versions = [(it, kind.fields(it.edit.schedule)) for it in since if it.edit.schedule]
     base, ours, theirs = dict(versions[0][1]), kind.fields(present), kind.fields(wanted)
     editors = last_editors(kind, since)
-    failures = {why_set_back(it.edit.action) for it in since}
+    actions = {version.edit.action for version in since} - {""}
     reverted = []
     for name, last in editors.items():
         is_new = not any(same(it.get(name, ABSENT), theirs.get(name, ABSENT)) for _, it in versions)
         is_own = (last.edit.by, last.edit.user) == author
-        is_withdrawn = last.edit.what == "undo" and (is_own or last.edit.why in failures)
+        is_withdrawn = last.edit.what == "undo" and (is_own or last.rolled_back_action in actions)
         is_exported = same(base.get(name, ABSENT), theirs.get(name, ABSENT))
         if is_own and not is_new and last.edit.action in imports:
             reverted.append(name)  # or it is an older copy of the file, which must change nothing

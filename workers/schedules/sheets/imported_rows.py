@@ -15,7 +15,7 @@ from coord.errors import Misuse
 from coord.workers.reconcile.merge import ABSENT, Fields, changed_fields, field_label, merge, same
 from coord.workers.schedules.changes.history import Version
 from coord.workers.schedules.changes.kind import ScheduleKind
-from coord.workers.schedules.many.action_plans import did, why_set_back
+from coord.workers.schedules.many.action_plans import did
 from coord.workers.schedules.schedule import Schedule
 
 Choice: TypeAlias = Literal["current", "file"]
@@ -52,12 +52,12 @@ def last_imported(
     An import does not count if it was rolled back, or if `author` (`by` and `user`) has undone it.
     Somebody else's undo is a correction, which the next import keeps.
     """
-    reasons = {version.edit.why for version in history}
+    failed_actions = {version.rolled_back_action for version in history} - {""}
     imports: list[tuple[Schedule | None, Version]] = []
     before = None
     for version in history:
         edit = version.edit
-        if edit.is_import and why_set_back(edit.action) not in reasons:
+        if edit.is_import and edit.action not in failed_actions:
             imports.append((before, version))
         elif edit.what == "undo" and edit.schedule is None:
             del imports[-1:]

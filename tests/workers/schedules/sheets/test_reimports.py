@@ -8,6 +8,7 @@ import pytest
 from coord.errors import Misuse, Refused
 from coord.workers import App, Cron, Every, Job, Kit, Recurring, Schedule
 from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.schedules.changes.history import Version
 from coord.workers.schedules.schedule import Edit, decode, encode
 from coord.workers.views.schedule_text import version_json
 
@@ -88,6 +89,10 @@ def test_an_import_that_was_rolled_back_is_no_base(store):
     sheet = SHEET.replace("old", "new") + "c,push,daily,9:00,C,new c"
     with pytest.raises(OSError, match="terminal"):
         store.apply_plan(store.plan_import(sheet.encode()), by="bob", progress=fail)
+    imported, rollback = store.history("a")[-2:]
+    assert rollback.edit.rolls_back == imported.edit.action
+    of_older_release = Version(3, 3, Edit("undo", None, why=rollback.edit.why))
+    assert of_older_release.rolled_back_action == imported.edit.action
     load(store, sheet)
     assert texts(store) == {"a": "new a", "b": "new b", "c": "new c"}
 
