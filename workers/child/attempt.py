@@ -650,7 +650,9 @@ class Execution:
             after_ms = _wait_ms(error)
             if error.pause and error.pause not in self.job.limits:
                 own = ", ".join(self.job.limits) or "none"
-                return self.failed(f"it cannot pause the limit {error.pause}; its limits: {own}")
+                return self.failed(
+                    f"cannot pause the limit {error.pause}; this job's limits are: {own}"
+                )
             if after_ms is not None:
                 return msgspec.structs.replace(self.put_off(after_ms), pause=error.pause)
         if isinstance(error, Retry):
@@ -757,7 +759,7 @@ def begin(
     function = functions.find(job.name)
     if function is None:
         known = ", ".join(functions.names) or "none"
-        why = f"no job function named {job.name!r}; there are: {known}"
+        why = f"no job function named {job.name!r}; known functions: {known}"
         raise NotRunnable(why, is_misfit=True)
     context, tail = JobContext(run, job, send, stopping), Tail(log_bytes)
     context.no_retry_for, tail.fields = function.no_retry_for, context.get_log_fields

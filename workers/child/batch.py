@@ -99,7 +99,7 @@ class _CallContext(JobContext):
         self._refuse("a spawned job")
 
     def _refuse(self, what: str) -> NoReturn:
-        detail = f"{what} belongs to one job of a call: give the item a first field of type Context"
+        detail = f"{what} belongs to one job of a batch; make Context the first field of the item"
         raise Misuse(f"{self.name}: {detail}", ErrorCode.INVALID_OPTION)
 
 
@@ -355,7 +355,7 @@ def begin_any(
     attempt = begin(functions, run, send, tell_rss=tell_rss, stopping=stopping, log_bytes=log_bytes)
     batch = batch_of(attempt.function)
     if (batch is None) is bool(run.members):
-        raise NotRunnable("its function has changed", is_outdated=True)
+        raise NotRunnable("the job's function has changed", is_outdated=True)
     if batch is None:
         return attempt
     jobs = [begin(functions, each, send, stopping=stopping) for each in run.members]

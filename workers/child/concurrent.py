@@ -236,7 +236,10 @@ class ConcurrentRunner:
         """
         if attempt := next((each for each, own in self._running.values() if own is task), None):
             error = asyncio.CancelledError() if task.cancelled() else task.exception()
-            self._answer(attempt, attempt.raised(error or RuntimeError("its task had no outcome")))
+            self._answer(
+                attempt,
+                attempt.raised(error or RuntimeError("the job's task ended without a result")),
+            )
 
     def _answer(self, attempt: Execution, outcome: Outcome) -> None:
         attempt.tail.release_work()
@@ -327,7 +330,7 @@ class ConcurrentRunner:
             for log in self._logs.running():  # their jobs may start again before this one exits
                 if log.work is not None:
                     log.work.kill_programs()
-            cause = f"it ended its process: os._exit({code})"
+            cause = f"the job ended its process with os._exit({code})"
             lost = guilty.failed(cause, replace=True, is_lost=True)
             self._channel.answer(msgspec.structs.replace(lost, has_crashed=True))
             others = tuple(run for run in self._running if run != guilty.run.run)

@@ -56,7 +56,9 @@ class HeldCall(HeldJob):
         """Yield each member with its outcome, or else with that of the whole call."""
         count = len(self.members)
         if isinstance(outcome, Finished):
-            outcome = Failed(self.run, outcome.took_us, "its call has ended without its outcome")
+            outcome = Failed(
+                self.run, outcome.took_us, "the batch ended without a result for this job"
+            )
         elif isinstance(outcome, Failed) and outcome.is_lost and outcome.took_us == 0:
             # The worker has written this text, so no codec covers it.
             cause = f"{outcome.cause} (in a call of {count} jobs)" if count > 1 else outcome.cause

@@ -99,7 +99,7 @@ class PoolSettings(_PoolSettingsAliases):
     Attributes:
         app: where the job functions are: "package.module:attribute", or a module with one App.
         slots: number of jobs at a time, 1 to 100,000.
-        jobs_per_child_max: a child is replaced after so many jobs; 0 for never.
+        jobs_per_child_max: a child is replaced after this many jobs; 0 for never.
         child_memory_bytes_max: a child that uses more memory than this after a job is replaced; 0
             for never.
         child_memory_bytes_hard: limit for the address space of a child; 0 for none.
@@ -110,7 +110,7 @@ class PoolSettings(_PoolSettingsAliases):
         preload: whether children are forked from a process that has imported the application. If
             that is not safe, or this is not Linux, a warning says so and each child imports it.
         processes: how many of the slots have a process for functions that run in a child, up to
-            1,024. With 0, all have; of more than 1,024 slots, one for each processor.
+            1,024. With 0, there is one per slot, or one per CPU above 1,024 slots.
         child_memory_bytes_kill: a child whose resident memory exceeds this while a job runs is
             killed, and the attempt fails; 0 for never.
         job_log_bytes: how much of the end of an attempt's output is kept, 1 KiB to 256 KiB.
@@ -202,14 +202,14 @@ class WorkerSettings(_WorkerSettingsAliases):
         crew: settings of its child processes.
         queues: the queues it claims jobs from: at most 64 names, or patterns such as "mail.*" and
             "*", which also cover queues that appear later. A queue has the place of its name, or
-            else of the longest pattern that it fits.
+            else of the longest pattern that it matches.
         fair: claim from all queues evenly; if not, from the first one that has jobs, and evenly
             from those of one pattern.
-        ttl: time to live of its session: after so long without a renewal, its jobs go to other
+        ttl: time to live of its session: after this long without a renewal, its jobs go to other
             workers; at least 100 ms.
         grace: how long running jobs may continue when the worker is told to stop. The default
             is five seconds, but no limit for jobs that cannot run again.
-        tags: labels for people.
+        tags: labels shown in lists of workers.
         places: the keys of its space. Default: the space of the application.
         steward: whether it may become the steward.
         hand_back: how long it tries to return jobs when it ends; after that, they return when its
@@ -222,10 +222,10 @@ class WorkerSettings(_WorkerSettingsAliases):
         queue_slots: how many jobs of a queue it holds at most, by the name of the queue.
         format_level: the highest format level that it announces. A lower one keeps its space
             readable for the release of that level.
-        excluded_queues: names or patterns of queues that it does not serve, although they fit a
-            pattern of `queues`. Among all of both, the longest match decides.
-        max_jobs: it exits after so many attempts; 0 for never.
-        max_idle: it exits once it has had no job for so long; 0 for never.
+        excluded_queues: names or patterns of queues that it does not serve, even if they match a
+            pattern of `queues`. The longest match in either list wins.
+        max_jobs: it exits after this many attempts; 0 for never.
+        max_idle: it exits once it has had no job for this long; 0 for never.
         finish_unrestartable: wait for jobs that cannot run again even if `grace` is given.
     """
 

@@ -55,7 +55,7 @@ class Worker:
     """Runs jobs until told to stop.
 
     Call `await worker.run()`, and `worker.shutdown.request(Urgency.STOP)` from a signal handler.
-    Unlike `coord worker start`, it relays no outbox; run a `Relay` beside it.
+    Unlike `coord worker start`, it relays no outbox; run a `Relay` alongside it.
     """
 
     def __init__(
@@ -67,7 +67,7 @@ class Worker:
         crew: ChildPool | None = None,
         draw: Draw = RANDOM,
     ) -> None:
-        """Prepare; nothing is sent and no process is started.
+        """Create a worker, without sending requests or starting processes.
 
         Args:
             client: connection to the store.
@@ -133,7 +133,7 @@ class Worker:
 
     @property
     def deferred_key(self) -> bytes:
-        """A key that exists while jobs are `later` only because they could not run apart here."""
+        """A key that exists while jobs are `later` only because they could not be isolated here."""
         return b"" if self._session is None else self._session.deferred_key
 
     def entry(self) -> WorkerEntry:
@@ -187,7 +187,7 @@ class Worker:
     async def run(self) -> None:
         """Work until told to stop; return once all held jobs have ended or were returned.
 
-        If the cluster cannot be reached, nothing can be returned. The call ends all the same, and
+        If the cluster cannot be reached, nothing can be returned. The call still returns, and
         the jobs return to the queue when the lease of the session expires.
 
         Raises:
@@ -215,7 +215,7 @@ class Worker:
 
     def _drop_work(self) -> None:
         self._pool.owner = None
-        self._pool.abandon("the session it ran under was lost")
+        self._pool.abandon("the worker's session was lost")
 
     def _meet_application(self) -> None:
         """Use the space of the application, and log which job functions it has."""

@@ -72,7 +72,7 @@ def test_dev_runs_everything_follows_edits_and_ends_with_control_c(tmp_path):
         project.run("job submit sweep --max-attempts 1")
         project.until_logged("coord job run sweep")
         (tmp_path / "shop.py").write_text(shop + "def (")
-        project.until_logged("a child ended before it was ready")
+        project.until_logged("a child exited before it was ready")
         (tmp_path / "shop.py").write_text(shop.replace("0 3", "0 4"))
         project.until_logged("schedule changed name=sweep")
         assert project.log.read_text().count("def (") == 1

@@ -70,7 +70,7 @@ async def test_children_are_replaced_while_busy_and_keep_their_index(
         await store.enqueue("default", Job("neighbour", args))
         await shows(store, "waiting")
         assert len({result(await ended(store, Job("pid"))) for _ in range(5)}) == 2
-        assert "150 are allowed" in (await ended(store, Job("grow", attempts_max=1))).cause
+        assert "limit: 150 MiB" in (await ended(store, Job("grow", attempts_max=1))).cause
         assert {result(await ended(store, Job("index"))) for _ in range(4)} == {0}
 
 

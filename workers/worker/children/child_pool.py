@@ -515,7 +515,7 @@ class ChildPool:
         for child in list(self._children) if most else ():
             if child.assigned and child.pid and (used := resident_bytes(child.pid)) > most:
                 child.is_overgrown = True
-                child.kill(f"its process took {used >> 20} MiB of memory; {most >> 20} are allowed")
+                child.kill(f"the process used {used >> 20} MiB of memory; limit: {most >> 20} MiB")
 
     def ask_for_stacks(self) -> None:
         """Have every child write the stacks of its threads to standard error."""
@@ -620,7 +620,7 @@ class ChildPool:
         for child, jobs in interrupted.items():
             for held in jobs:
                 if held.started_unix_ms and child.assigned.get(held.run) is held:
-                    child.doomed.setdefault(held, "it did not stop, and was killed")
+                    child.doomed.setdefault(held, "the job did not stop, and was killed")
             is_exiting = child.retiring and not child.assigned
             if child.is_spoiled or is_exiting or any(held in child.doomed for held in jobs):
                 self._kill_doomed(child, type(child).kill)
@@ -844,7 +844,7 @@ class ChildPool:
         held.is_overdue = True
         if not held.is_interrupted:  # else it is cleaning up already
             child.send([Interrupt(held.run, is_overdue=True)])
-        self._kill_after_grace(held, "it did not stop, and was killed")
+        self._kill_after_grace(held, "the job did not stop, and was killed")
 
     def _kill_after_grace(self, held: HeldJob, cause: str) -> None:
         grace_s = self._settings.cancel_grace_ms / 1000
@@ -1058,7 +1058,7 @@ class ChildPool:
 
         def kill(child: ChildProcess) -> None:
             log.warning("an attempt has left work running, so its child is killed", job=held.id)
-            self._kill_for(child, held, "the work that it started did not end")
+            self._kill_for(child, held, "work started by the job did not end")
 
         self._later(kill_after_ms / 1000, held, kill)
 
@@ -1091,7 +1091,7 @@ class ChildPool:
             self._is_loaded.set()
             return
         if child.functions is None and child.killed_for not in (_STOPPED, _RELOADED):
-            log.error("a child ended before it was ready", cause=cause)
+            log.error("a child exited before it was ready", cause=cause)
             if not self._failed_starts:
                 self._starts_failing_since_s = asyncio.get_running_loop().time()
             self._failed_starts[child.concurrent] = cause

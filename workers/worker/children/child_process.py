@@ -293,7 +293,9 @@ class ChildProcess(asyncio.SubprocessProtocol):
         # The pipe stays open while it has jobs, which may still be cancelled or interrupted.
         if not self.assigned and self._stdin is not None and not self._stdin.is_closing():
             self._stdin.close()
-            late = asyncio.get_running_loop().call_later(EXIT_S, self.kill, "it did not end")
+            late = asyncio.get_running_loop().call_later(
+                EXIT_S, self.kill, "the child did not exit"
+            )
             self._over.add_done_callback(lambda _: late.cancel())
 
     def watch_loop(self, now_s: float) -> None:
@@ -400,7 +402,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         try:
             self._receive(data)
         except (FramingError, msgspec.MsgspecError) as error:
-            self.kill(f"it sent invalid data: {error}")
+            self.kill(f"the child sent invalid data: {error}")
         self._pause = None
         if overtaking is not None and not self.output.written:  # the answers have cleared it
             self.output = overtaking
@@ -419,7 +421,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         """See asyncio.SubprocessProtocol. A living child that cannot answer any more is killed."""
         assert self._transport is not None
         if fd == _ANSWERS and self._transport.get_returncode() is None and not self.retiring:
-            asyncio.get_running_loop().call_later(DRAIN_S, self.kill, "it closed its pipes")
+            asyncio.get_running_loop().call_later(DRAIN_S, self.kill, "the child closed its pipes")
 
     def process_exited(self) -> None:
         """See asyncio.SubprocessProtocol. Processes started by its jobs may hold its pipes open."""
@@ -557,7 +559,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         """Fail attempts that the child has received but no longer has: their outcome was lost."""
         for run in sorted(self.assigned.keys() - recalled.left):
             if run <= recalled.last:
-                lost = Failed(run, 0, "its process no longer has it, and its outcome was lost")
+                lost = Failed(run, 0, "the child process lost the job and its outcome")
                 self._owner.on_answered(self, [(self.assigned.pop(run), lost)])
 
     def _autopsy(self, code: int | None) -> str:

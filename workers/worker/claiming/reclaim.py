@@ -26,7 +26,7 @@ from coord.workers.worker.outage_log import warn
 JOBS_MAX = 64  # per transaction
 BYTES_MAX = REPLY_BYTES_MIN // 4  # the reply has each job twice
 
-_on_error = warn("cannot claim its jobs again")
+_on_error = warn("cannot reclaim this worker's jobs")
 
 
 async def reclaim(

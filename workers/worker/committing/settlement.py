@@ -103,7 +103,7 @@ def storable(
         except Misuse:
             continue
     bare = msgspec.structs.replace(held.job, history=(), args={}, tags=())
-    cause = "its arguments leave no room for its result"
+    cause = "the job's arguments are too large to store with its result"
     lighter = HeldJob(held.id, held.kv, bare, held.attempt)
     verdict = dead_letter(lighter, cause, worker, now_unix_ms)
     return _fitting(places, worker, lighter, verdict, lease, now_unix_ms)

@@ -136,7 +136,7 @@ class Reloader:
             folder = json.loads(await reader.readline())
             if self._folder is None and folder != os.readlink("/proc/self/cwd"):
                 advice = "Set PWD in its unit to the WorkingDirectory, and restart it"
-                writer.write(_line(Result(f"it runs in another folder. {advice}")))
+                writer.write(_line(Result(f"the worker runs in another folder. {advice}")))
                 return
             has_answer = asyncio.Event()
             task = self.start(postponed=has_answer)

@@ -50,7 +50,7 @@ class RelayProcess:
             if pool.is_stopping:  # a fork dies with the application
                 return
             if code and not self._is_outdated:  # one that still starts dies of the TERM
-                log.error("the relay has ended, and is started again", exit_code=code)
+                log.error("the relay exited; restarting it", exit_code=code)
                 await asyncio.sleep(RESTART_S)
 
     async def run_once(self) -> int:
@@ -62,7 +62,7 @@ class RelayProcess:
         self._is_outdated = False
         code, output = await self._run("--once")
         if code:
-            raise click.ClickException("the relay has failed, so rows of the outbox may be left")
+            raise click.ClickException("the relay failed, so rows may remain in the outbox")
         return int(output.rpartition(b" rows enqueued")[0].split()[-1])
 
     def restart(self) -> None:

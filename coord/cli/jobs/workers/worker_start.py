@@ -362,7 +362,7 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
 @click.option("--parent-pid", type=int, hidden=True)
 @click.option("--reload-pid", type=int, hidden=True, help="For ExecReload of the systemd unit.")
 @access_options
-@endpoints_option("those of the application, else the embedded store")
+@endpoints_option("the application's endpoints, or the embedded store")
 @click.option(
     "--read-from",
     type=click.Choice(["leader", "any"]),
