@@ -429,7 +429,6 @@ class PipelineStore:
             Misuse: there is no such stage, or no reason.
         """
         said = await decision(self.site, "gate opened", reason, by)
-        await self.site.levels.require(4, "opening the gate of a stage")
         request = RetryRequest(stage, removed=stage_names(removed), scope="open", reason=said)
         await self._repair(pipeline, request, None, overlap=True)
 
@@ -466,6 +465,8 @@ class PipelineStore:
     async def _prepare_retry(
         self, pipeline: str, request: RetryRequest, definition: Pipeline | None
     ) -> PreparedRetry:
+        if request.scope == "open":
+            await self.site.levels.require(4, "opening the gate of a stage")
         hook = self._before_start
         if definition is not None and hook is not None:
             definition = hook(definition)

@@ -3,6 +3,7 @@
     group/@partition/Q/date/NAME/NUMBER   a job whose partition has a date    value: PartitionState
     group/@partition/Q/time/NAME/NUMBER   a job whose partition has a time    value: PartitionState
     group/@partition/Q/declared           a function of this queue has the `partition` option
+    group/@partition/Q/declared/LEASE     the same, only while the declaring worker runs
     group/@partition/Q/expired            records up to this date were deleted   value: the date
 
 A record is written in the same transaction that enqueues, ends or retries its job. It does not
@@ -97,13 +98,20 @@ def delete_record(places: Places, job_id: JobId, job: Job) -> DeleteRange:
     return ops.delete(_key(places, job_id, job))
 
 
-def declare_queues(places: Places, known: KnownFunctions) -> list[Put]:
-    """Return the operations that mark the queues of the functions that have a partition."""
+def declare_queues(places: Places, known: KnownFunctions, lease: int = 0) -> list[Put]:
+    """Return the operations that mark the queues of the functions that have a partition.
+
+    With a `lease`, the marks end with it.
+    """
     declarations = (
         msgspec.json.decode(found.options or "{}") for found in known.functions.values()
     )
     queues = {options.get("queue", "default") for options in declarations if "partition" in options}
-    return [ops.put(PartitionKeys.of(places, queue).declared) for queue in sorted(queues)]
+    suffix = b"/%x" % lease if lease else b""
+    return [
+        ops.put(PartitionKeys.of(places, queue).declared + suffix, lease=lease)
+        for queue in sorted(queues)
+    ]
 
 
 def _key(places: Places, job_id: JobId, job: Job) -> bytes:

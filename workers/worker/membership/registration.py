@@ -68,6 +68,7 @@ class Registration:
         """
         self._resize = resize
         self._format_level = format_level
+        self._is_newest_level = False
         self._client = client
         self._session = session
         self._current_entry = look
@@ -111,6 +112,7 @@ class Registration:
 
     async def _outlive_old_workers(self) -> None:
         if await FormatLevel(self._client, self._places).is_reached(NEWEST_LEVEL):  # it is cheap
+            self._is_newest_level = self._format_level == NEWEST_LEVEL
             return
         found, revision = await read_all(self._client, self._places.workers, prefix=True)
         for kv in found.values():
@@ -207,7 +209,9 @@ class Registration:
         puts: list[TxnOp] = [ops.put(key, value, lease=self._session.lease)]
         if self._application and any(each.options for each in known.functions.values()):
             puts.append(ops.put(last_functions_key(self._places, self._application), value))
-        puts += declare_queues(self._places, known)
+        # Partitioned jobs are rejected at a lower level, so such a release may well be reverted.
+        is_permanent = self._is_newest_level and self._application
+        puts += declare_queues(self._places, known, 0 if is_permanent else self._session.lease)
         return key, puts
 
     async def follow_commands(self) -> None:

@@ -1,0 +1,28 @@
+"""The HTTP API rejects partitions, approvals and opened gates while an older worker runs."""
+
+import pytest
+
+from coord.workers.jobs.fleet.format_level import FormatLevel
+
+pytestmark = pytest.mark.integration
+
+
+def pipeline(gate, **options):
+    stage = {"name": "s", "jobs": [{"name": "f", **options}], "gate": {"type": gate, "name": "go"}}
+    return {"name": "p", "stages": [stage]}
+
+
+def test_the_new_features_are_rejected_at_level_3(browser, monkeypatch):
+    async def is_reached(_, level):
+        return level < 4
+
+    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
+    made = browser.post("/api/v1/pipelines", pipeline=pipeline("signal"))["id"]
+    for path, body in (
+        ("pipelines", {"pipeline": pipeline("approval")}),
+        ("pipelines", {"pipeline": pipeline("signal", partition="2026-03-01")}),
+        (f"pipelines/{made}/stages/s/open-gate", {"reason": "closed"}),
+        (f"pipelines/{made}/stages/s/open-gate", {"reason": "closed", "dry_run": True}),
+        ("jobs", {"name": "f", "options": {"partition": "2026-03-01"}}),
+    ):
+        assert "needs format level 4" in browser.post(f"/api/v1/{path}", 409, **body)["error"]
