@@ -45,7 +45,7 @@ from coord.workers.steward.chore import Tenure
 HISTORY_MAX = 100  # events stored per gate
 HISTORY_SLACK = 20  # additional events before old ones are deleted
 RECOUNT_JOBS_PER_S = 2_000  # while a batch is under way; counting the next one reads past its jobs
-_REST = "the rest of a call of enqueue_many that has waited for room"
+_REST = "the remaining jobs of an enqueue_many call that waited for a quota"
 _BATCH_NEWS = "/"  # in place of the name of a gate
 
 log = LazyLog("gates")
@@ -293,7 +293,7 @@ class Keeper:
                 f"{state.first[0]} has succeeded" if state.first else reading.verdict.missing_text()
             )
             waited = duration_text(timeout_ms(self.gate.timeout))
-            by = (f"it has waited {waited} in vain until {missing}",)
+            by = (f"it timed out after {waited}, waiting until {missing}",)
             after = GateState(False, now_unix_ms, by, openings=state.openings, has_failed=True)
         if after is not None:
             await self._change(kv, after, reading)
@@ -361,7 +361,7 @@ class Keeper:
                 gone.remove(name)
                 states.add(State.DONE)
         if gone:
-            why = f"{gone[0]} was deleted or has kept no result, so its success is not known"
+            why = f"{gone[0]} was deleted or stored no result, so its outcome is unknown"
             failed = GateState(False, now_unix_ms, (why,), openings=state.openings, has_failed=True)
             return failed if state.first else None
         if states & {State.CANCELLED, State.EXPIRED}:  # it waits for another one
@@ -396,8 +396,8 @@ class Keeper:
         if not state.is_open or await self._stays_open(state, reading):
             return None
         batches = self.gate.rearm == "empty"
-        emptied = "no job of its queue waits for it" if reading.ready else "its queue is empty"
-        by = (emptied if batches else "its condition does not hold any more",)
+        emptied = "no job in its queue is waiting for it" if reading.ready else "its queue is empty"
+        by = (emptied if batches else "its condition is no longer true",)
         return msgspec.structs.replace(state, is_open=False, since_unix_ms=now_unix_ms, by=by)
 
     async def _stays_open(self, state: GateState, reading: GateReading) -> bool:

@@ -163,7 +163,7 @@ class PipelineDone(
 
 
 class JobExists(msgspec.Struct, frozen=True, tag="job", forbid_unknown_fields=True):
-    """A job is waiting or running; with `ended`, it has ended and its ending is stored."""
+    """A job is waiting or running; with `ended`, it has ended and its outcome is still stored."""
 
     job: str
     ended: bool = False
@@ -194,7 +194,7 @@ class Approval(msgspec.Struct, frozen=True, tag="approval", forbid_unknown_field
 
 
 class Time(msgspec.Struct, frozen=True, tag="time", forbid_unknown_fields=True):
-    """The time has come, by the clock of the evaluating process.
+    """A fixed time has been reached, according to the clock of the evaluating process.
 
     It may be given as a `datetime`; one without a time zone raises Misuse.
     """
@@ -254,7 +254,7 @@ def condition_text(condition: Condition) -> str:  # noqa: C901 - one case for ea
         case Ended(stage):
             return f"stage {stage} has succeeded"
         case Size(stage, at_least, well):
-            return f"at least {at_least} jobs of stage {stage} ended{' well' if well else ''}"
+            return f"at least {at_least} jobs of stage {stage} {'succeeded' if well else 'ended'}"
         case QueueSize(queue, at_least, place):
             label = "running" if place == "held" else place
             return f"at least {at_least} jobs {label} in queue {queue}"
@@ -272,9 +272,9 @@ def condition_text(condition: Condition) -> str:  # noqa: C901 - one case for ea
             return f"{part}schedule {schedule} has succeeded for this run"
         case PipelineDone(pipeline, well, within_ms):
             within = f" within the last {duration_text(within_ms)}" if within_ms else ""
-            return f"pipeline {pipeline} has ended{' well' if well else ''}{within}"
+            return f"pipeline {pipeline} has {'succeeded' if well else 'ended'}{within}"
         case JobExists(job, ended):
-            return f"job {job} {'has ended' if ended else 'is there'}"
+            return f"job {job} {'has ended' if ended else 'is waiting or running'}"
         case Signal(name):
             return f"signal {name} was given"
         case Approval(name):
@@ -368,7 +368,7 @@ def check(what: str, condition: Condition, allowed: tuple[type, ...]) -> None:
     found: tuple[Leaf, ...] = leaves(condition)
     for leaf in found:
         if not isinstance(leaf, allowed):
-            raise _wrong(what, f"{condition_text(leaf)!r} has no meaning here; {_instead(leaf)}")
+            raise _wrong(what, f"{condition_text(leaf)!r} cannot be used here; {_instead(leaf)}")
         _check_leaf(what, leaf)
     for drained in (leaf for leaf in found if isinstance(leaf, Drained)):
         _check_drained(what, condition, drained)
@@ -416,7 +416,9 @@ def _check_drained(what: str, condition: Condition, drained: Drained) -> None:
     """Refuse a condition that needs a queue to be drained, and to have jobs at the same time."""
     is_needed = not holds_if(condition, lambda leaf: leaf != drained)
     if is_needed and not holds_if(condition, lambda leaf: _needs_job_in(leaf) != drained.queue):
-        raise _wrong(what, f"queue {drained.queue} cannot be drained and have jobs at once")
+        raise _wrong(
+            what, f"queue {drained.queue} cannot be drained and contain jobs at the same time"
+        )
 
 
 def _needs_job_in(leaf: Leaf) -> str:
@@ -435,11 +437,11 @@ def _needs_job_in(leaf: Leaf) -> str:
 def _check_leaf(what: str, leaf: Leaf) -> None:
     match leaf:
         case Size(at_least=at_least) | QueueSize(at_least=at_least) if at_least < 1:
-            raise _wrong(what, f"{condition_text(leaf)!r} asks for nothing; at least 1 is")
+            raise _wrong(what, f"{condition_text(leaf)!r} is always true; use a count of 1 or more")
         case Waited(for_ms=for_ms) if not 1 <= for_ms <= TIME_MS_MAX:
-            raise _wrong(what, f"for_ms {for_ms}; 1 to {TIME_MS_MAX}")
+            raise _wrong(what, f"for_ms {for_ms}; must be from 1 to {TIME_MS_MAX}")
         case PipelineDone(within_ms=within_ms) if not 0 <= within_ms <= TIME_MS_MAX:
-            raise _wrong(what, f"within_ms {within_ms}; 0 to {TIME_MS_MAX}")
+            raise _wrong(what, f"within_ms {within_ms}; must be from 0 to {TIME_MS_MAX}")
         case Arrived(function="", unique=""):
             raise _wrong(what, "Arrived needs the function or the unique key of a job")
         case RunDone(schedule):
@@ -455,7 +457,9 @@ def _check_leaf(what: str, leaf: Leaf) -> None:
         case JobExists(job=job):
             JobId.parse(job)
         case Time(at_unix_ms) if not 1 <= at_unix_ms <= UNIX_MS_MAX:
-            raise _wrong(what, f"time {at_unix_ms}; unix milliseconds, 1 to {UNIX_MS_MAX}")
+            raise _wrong(
+                what, f"time {at_unix_ms}; must be Unix milliseconds from 1 to {UNIX_MS_MAX}"
+            )
 
 
 def _wrong(what: str, detail: str) -> Exception:

@@ -161,7 +161,7 @@ async def _read_gate(
     def state(leaf: Leaf) -> LeafState:
         if isinstance(leaf, Time):
             return time_state(leaf, now_unix_ms)
-        return states.get(leaf, LeafState(0, 1, by="has no meaning here"))
+        return states.get(leaf, LeafState(0, 1, by="cannot be used here"))
 
     claimable, parked = (state(leaf).value for leaf in own)
     ready = claimable + parked
@@ -222,7 +222,7 @@ class _NextBatch:
         self, now_unix_ms: int, usual: Callable[[Leaf], LeafState]
     ) -> Callable[[Leaf], LeafState]:
         """Return the states of all leaves, by the jobs that were added so far."""
-        by = f"without {self.others} that were released before, or wait behind a dead job"
+        by = f"excluding {self.others} already released or blocked by a dead job"
 
         def state(leaf: Leaf) -> LeafState:
             if isinstance(leaf, Waited) and leaf in self.leaves:
@@ -331,8 +331,8 @@ class GateExplanation(msgspec.Struct, frozen=True):
         if self.gate.rearm == "unmet":
             return "it stays open while"
         if self.state.batch_revision:
-            return "it shuts once that batch is claimed; later jobs wait until"
-        return "it shuts once no job waits; its condition is now"
+            return "it closes once that batch is claimed; later jobs wait until"
+        return "it closes once no job is waiting; its condition is now"
 
 
 async def explain(

@@ -52,7 +52,7 @@ class Gate(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         rearm: when an open gate closes again. "never": it stays open. "empty": it admits one batch.
             It opens only if jobs wait in its queue, uses up its signals, and closes when those jobs
             have been claimed. "unmet": it closes as soon as its condition does not hold.
-        note: a text for people.
+        note: a description to display.
         hold_returned: with "empty", jobs of a batch that return to the queue after the gate has
             closed, such as retries, wait for the next batch. Otherwise they pass.
         admit_late: with "empty", jobs that arrive while the gate is open join the batch, and its
@@ -150,7 +150,7 @@ def check_gate(gate: Gate) -> None:
         detail = f"{what}: queue {gate.queue} cannot drain while this gate keeps it closed"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     if gate.rearm == "empty" and not gate.queue:
-        detail = f"{what}: rearm 'empty' needs the queue that is to be empty"
+        detail = f"{what}: rearm 'empty' needs the `queue` whose jobs it releases"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     if gate.hold_returned and gate.rearm != "empty":
         detail = f"{what}: hold_returned needs rearm 'empty'; other gates hold back every job"
@@ -169,7 +169,7 @@ def check_gate(gate: Gate) -> None:
             )
             raise error_from(ErrorCode.INVALID_OPTION, detail)
     if len(gate.note) > NOTE_CHARS_MAX:
-        detail = f"{what}: a note of {len(gate.note)} characters; {NOTE_CHARS_MAX} are allowed"
+        detail = f"{what}: the note has {len(gate.note)} characters; the limit is {NOTE_CHARS_MAX}"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 

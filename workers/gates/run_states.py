@@ -22,7 +22,7 @@ def run_state(
     if not awaited:
         if own.schedule == leaf.schedule:
             return LeafState(1, 1, by="this is its first due time"), False
-        return LeafState(0, 1, by=f"it is never due until {own}"), True
+        return LeafState(0, 1, by=f"it has no due time up to {own}"), True
     left = [each for each in awaited if not each.is_done]
     lost = [each for each in left if _is_lost(leaf, own, each)]
     named = [_text(leaf, own, each) for each in (lost or left or awaited[:1])[:NAMED_MAX]]

@@ -138,12 +138,12 @@ class GateStore:
 
     @recorded("gate", is_rare=True)
     async def signal(self, name: str, signal: str, message: str = "", by: str = "") -> None:
-        """Give a signal to a gate; it remains until the gate has used it or is redefined.
+        """Send a signal to a gate; it remains until the gate has used it or is redefined.
 
         Args:
             name: the name of the gate.
             signal: the name of the signal, as in the gate's condition.
-            message: a message for people.
+            message: a comment to display.
             by: who gives it.
 
         Raises:
@@ -272,7 +272,7 @@ class GateStore:
 
     async def _move(self, name: str, by: str, *, is_open: bool, one_batch: bool = False) -> None:
         user = await user_of(self._client)
-        why = f"by hand of {by or user}" if by or user else "by hand"
+        why = f"by hand ({by or user})" if by or user else "by hand"
         for _ in range(TRIES_MAX):
             found = await self._find_surely(name)
             openings = found.state.openings + is_open
@@ -293,13 +293,15 @@ class GateStore:
         """Return an opening as the steward would store it, which then also ends it."""
         gate, state, space = found.gate, found.state, self._places.space
         if gate.rearm != "empty":
-            raise Refused(f"gate {gate.name} has no batches, as its rearm is {gate.rearm!r}")
+            raise Refused(
+                f"gate {gate.name} does not release batches, because its rearm is {gate.rearm!r}"
+            )
         is_needed = await is_held_back(self._client, space, gate, state, found.revision)
         if state.is_open_to_all or not is_needed:
-            raise Refused(f"gate {gate.name} holds back no job; nothing was done")
+            raise Refused(f"gate {gate.name} has no waiting jobs to release; nothing was done")
         filling = await read_filling(self._client, space, gate.queue, found.revision)
         if filling.is_busy:
-            raise Refused(f"gate {gate.name} is not opened: {STILL_FILLING}")
+            raise Refused(f"gate {gate.name} was not opened: {STILL_FILLING}")
         if gate.admit_late:
             return replace(opened, by_hand=False)
         revision = found.revision

@@ -24,7 +24,7 @@ async def replacing(
     keys = (places.run(pipeline), places.soft_cancel(pipeline), places.spec(pipeline))
     live, soft, spec = map(only, (await client.txn(success=map(ops.get, keys))).replies)
     if live and soft and spec and not hard and _is_stalled(spec.value, live.value):
-        reason += ", and its clean-up still waited at the next due time"
+        reason += ", and its cleanup was still waiting at the next due time"
         unchanged = ops.modified(live.key, "==", live.mod_revision)
         return Move((unchanged,), cancel_steps(places, pipeline, reason, hard=True))
     steps = cancel_steps(places, pipeline, reason, hard=hard)

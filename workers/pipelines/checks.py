@@ -60,14 +60,14 @@ def check(pipeline: Pipeline) -> None:
     if not pipeline.stages:
         raise _wrong(f"pipeline {pipeline.name!r} has no stages")
     if len(pipeline.stages) > STAGES_MAX:
-        raise _wrong(f"{len(pipeline.stages)} stages; {STAGES_MAX} are allowed")
+        raise _wrong(f"the pipeline has {len(pipeline.stages)} stages; the limit is {STAGES_MAX}")
     if not 1 <= pipeline.keep_ms <= LEASE_TTL_MS_MAX:
-        raise _wrong(f"keep_ms {pipeline.keep_ms}; 1 to {LEASE_TTL_MS_MAX}")
+        raise _wrong(f"keep_ms {pipeline.keep_ms}; must be from 1 to {LEASE_TTL_MS_MAX}")
     check_whole("timeout, in ms", timeout_ms(pipeline.timeout), 0, TIME_MS_MAX)
     _check_names(pipeline)
     count = sum(len(stage.jobs) for stage in pipeline.stages)
     if count > JOBS_MAX:
-        raise _wrong(f"{count} jobs; {JOBS_MAX} are allowed: let jobs add to a stage instead")
+        raise _wrong(f"{count} jobs are listed; the limit is {JOBS_MAX}. Use for_each or feeds")
     fed = pipeline.fed
     for stage in pipeline.stages:
         _check_stage(stage, stage.name in fed)
@@ -95,9 +95,9 @@ def check_call(what: str, call: JobTemplate, awaited: Collection[str] = ()) -> N
         Misuse: the message says what is wrong.
     """
     if not 1 <= len(call.name) <= JOB_NAME_CHARS_MAX:
-        raise _wrong(f"{what}: a job's name has 1 to {JOB_NAME_CHARS_MAX} characters")
+        raise _wrong(f"{what}: a job's name must have 1 to {JOB_NAME_CHARS_MAX} characters")
     if call.name != call.name.strip():
-        raise _wrong(f"{what}: name {call.name!r} begins or ends with a blank")
+        raise _wrong(f"{what}: name {call.name!r} begins or ends with whitespace")
     check_name(f"{what}: queue", call.queue)
     rank(call.priority)
     check_whole(f"{what}: expires_after_ms", call.expires_after_ms, 0, TIME_MS_MAX)
@@ -115,7 +115,7 @@ def check_call(what: str, call: JobTemplate, awaited: Collection[str] = ()) -> N
     size_bytes = len(encode_job(job))
     if size_bytes > JOB_BYTES_MAX:
         raise _wrong(
-            f"{what}: job {call.name!r} takes {size_bytes} bytes; {JOB_BYTES_MAX} are allowed",
+            f"{what}: job {call.name!r} takes {size_bytes} bytes; the limit is {JOB_BYTES_MAX}",
             ErrorCode.VALUE_TOO_LARGE,
         )
 
@@ -144,23 +144,25 @@ def _check_names(pipeline: Pipeline) -> None:
     for stage in pipeline.stages:
         for other in (*stage.needs, *stage.feeds, *(stage.removes or ())):
             if other not in names:
-                raise _wrong(f"stage {stage.name!r} names stage {other!r}, which is not there")
+                raise _wrong(f"stage {stage.name!r} names stage {other!r}, which does not exist")
 
 
 def _check_stage(stage: Stage, is_fed: bool) -> None:
     what = f"stage {stage.name!r}"
     sources = (bool(stage.jobs), stage.for_each is not None, stage.collect is not None)
     if sum(sources) > 1:
-        raise _wrong(f"{what}: one of jobs, for_each and collect")
+        raise _wrong(f"{what}: set only one of jobs, for_each and collect")
     if not any(sources) and not is_fed:
         raise _wrong(f"{what} has no jobs, and no stage feeds it")
     if (stage.retries > 0) != (stage.on_failure == "retry") or stage.retries < 0:
-        raise _wrong(f"{what}: retries go with on_failure 'retry', at least 1")
+        raise _wrong(
+            f"{what}: set on_failure 'retry' and retries (at least 1) together, or neither"
+        )
     own = [name for name in stage.added_args if name not in stage.inputs]
     if len(set(own)) < len(own):
         raise _wrong(f"{what}: arg, failures_arg and id_arg need different names")
     if len({*stage.added_args}) < len(stage.added_args) or "" in stage.inputs:
-        raise _wrong(f"{what}: each of its inputs needs an argument of its own")
+        raise _wrong(f"{what}: each of its inputs needs a separate argument")
     if stage.gate is not None:
         check_condition(what, stage.gate, ALLOWED)
     for number, call in enumerate(stage.jobs):
@@ -168,18 +170,18 @@ def _check_stage(stage: Stage, is_fed: bool) -> None:
     if stage.for_each is not None:
         check_call(what, stage.for_each.call, stage.added_args)
         if not stage.for_each.arg:
-            raise _wrong(f"{what}: for_each needs the argument that takes the result")
+            raise _wrong(f"{what}: for_each needs `arg`, the argument that receives each result")
     if stage.collect is not None:
         check_call(what, stage.collect.call, stage.added_args)
         if not stage.collect.stages:
-            raise _wrong(f"{what} collects from no stage")
+            raise _wrong(f"{what}: collect must name at least one stage")
 
 
 def _check_timeout(stage: Stage) -> None:
     what = f"stage {stage.name!r}"
     check_whole(f"{what}: gate_timeout, in ms", timeout_ms(stage.gate_timeout), 0, TIME_MS_MAX)
     if stage.gate_timeout and stage.gate is None:
-        raise _wrong(f"{what}: gate_timeout needs a gate; jobs have a total_limit")
+        raise _wrong(f"{what}: gate_timeout needs a gate. To limit its jobs, use total_limit")
     if stage.on_timeout != "fail" and not stage.gate_timeout:
         raise _wrong(f"{what}: on_timeout needs gate_timeout")
 
@@ -209,7 +211,7 @@ def _check_sources(stage: Stage, pipeline: Pipeline, fed: Collection[str]) -> No
         if isinstance(name, str):
             source = pipeline.stage(name)
             if source.for_each is not None or len(source.jobs) > 1 or name in fed:
-                detail = f"stage {name!r} can have several jobs; ({name!r},) gives their results"
+                detail = f"stage {name!r} can have several jobs; write ({name!r},) to get a list"
                 raise _wrong(f"stage {stage.name!r}, input {arg!r}: {detail}")
     for name in stage.removes or ():
         if name not in _strictly_before(stage.name, pipeline):
@@ -267,10 +269,10 @@ def _check_store_leaves(pipeline: Pipeline) -> None:
     found = pipeline.store_leaves
     count = sum(not isinstance(leaf, RunDone) for leaf in found)
     if count > PARTS_MAX:  # one transaction reads them
-        detail = f"{count} conditions on queues, jobs and pipelines; {PARTS_MAX} are allowed"
+        detail = f"{count} conditions on queues, jobs and pipelines; the limit is {PARTS_MAX}"
         raise _wrong(detail)
     if any(isinstance(leaf, PipelineDone) and leaf.pipeline == pipeline.name for leaf in found):
-        raise _wrong(f"pipeline {pipeline.name!r} waits for its own end")
+        raise _wrong(f"pipeline {pipeline.name!r} cannot wait for itself")
 
 
 def _check_order(pipeline: Pipeline) -> None:
@@ -279,7 +281,7 @@ def _check_order(pipeline: Pipeline) -> None:
         TopologicalSorter({stage.name: stage.needs for stage in pipeline.stages}).prepare()
     except CycleError as error:
         circle = " -> ".join(reversed(error.args[1]))
-        raise _wrong(f"stages wait for each other in a circle: {circle}") from None
+        raise _wrong(f"the stages have a dependency cycle: {circle}") from None
     for stage in pipeline.stages:
         for other in stage.feeds:
             if stage.name not in _strictly_before(other, pipeline):

@@ -63,9 +63,9 @@ def corrected(
         Refused: the run cannot continue with it; the message says why.
     """
     if new.name != old.name:
-        raise _refused(f"it is named {new.name}, and the run {old.name}")
+        raise _refused(f"it is named {new.name}, but the run is named {old.name}")
     if any(run.stages[each.name].listed and not each.calls for each in old.stages):
-        raise _refused(f"the stored one takes more than {SPEC_BYTES_MAX} bytes")
+        raise _refused(f"the stored definition is larger than {SPEC_BYTES_MAX} bytes")
     begun = {n for n, at in run.stages.items() if at.opened_unix_ms or at.state is StageState.DONE}
     names = former_names(old, new, begun, partial(_visible_args, codecs))
     stages = {it.name: it for it in (with_names(each, names) for each in new.stages)}
@@ -146,7 +146,9 @@ def _check_fit(spec: Pipeline) -> None:
         TopologicalSorter({each.name: each.needs for each in spec.stages}).prepare()
     except CycleError as error:
         names = ", ".join(sorted(set(error.args[1])))
-        raise _refused(f"it turns the order of {names} round, and some have run") from None
+        raise _refused(
+            f"it reverses the order of {names}, and some of them have already run"
+        ) from None
 
 
 def with_new_jobs(run: Run, spec: Pipeline, *, hooked: bool) -> Run:
@@ -184,7 +186,9 @@ def only_stage(pipeline: Pipeline, name: str) -> Pipeline:
     """
     names = [each.name for each in pipeline.stages]
     if name not in names:
-        raise Refused(f"pipeline {pipeline.name} has no stage {name!r}, but {', '.join(names)}")
+        raise Refused(
+            f"pipeline {pipeline.name} has no stage {name!r}; its stages are {', '.join(names)}"
+        )
     stage = pipeline.stage(name)
     if stage.added_args or stage.for_each or stage.collect or stage.feeds or name in pipeline.fed:
         raise Refused(
@@ -201,7 +205,7 @@ def with_stage_of(old: Pipeline, new: Pipeline, name: str) -> Pipeline:
     """Return a definition in which one stage is replaced by, or added from, another definition."""
     stages = {each.name: each for each in old.stages} | {name: new.stage(name)}
     if lacking := [it for it in (*stages[name].needs, *stages[name].feeds) if it not in stages]:
-        raise _refused(f"stage {name} needs the stage {lacking[0]}, which the run has not had")
+        raise _refused(f"stage {name} needs the stage {lacking[0]}, which is not part of this run")
     _check_fit(spec := replace(old, stages=tuple(stages.values())))
     return spec
 

@@ -48,7 +48,7 @@ async def outdating(
                 later = reachable([name], lambda it: _waiting_for(waiters, it)) - {name}
                 then = f", and then those of {', '.join(sorted(later))}" if later else ""
                 text = (
-                    f"this outdates runs of {name}. Once it has succeeded, redo them with `coord "
+                    f"this outdates runs of {name}. When it has succeeded, rerun them with `coord "
                     f"schedule backfill {name} --from {first} --outdated`{then}"
                 )
                 warnings.append(DownstreamWarning(text))

@@ -79,7 +79,7 @@ class JobExplanation(msgspec.Struct, frozen=True):
             yield f"  {reason.words}"
             yield from (f"    {line}" for line in reason.details)
         if self.pipeline is not None:
-            yield f"it is of stage {self.stage} of"
+            yield f"it belongs to stage {self.stage} of"
             yield from (f"  {line}" for line in self.pipeline.lines())
 
 
@@ -109,8 +109,12 @@ async def reasons_of(store: PipelineStore, found: JobStatus) -> AsyncIterator[Re
         yield Reason("end", f"it has ended{f': {cause}' if cause else ''}")
         return
     if found.state is State.HELD:
-        asked = "" if found.cancel_reason is None else f"; asked to end: {found.cancel_reason}"
-        yield Reason("worker", f"worker {found.worker} has it{asked}", name=found.worker)
+        asked = (
+            ""
+            if found.cancel_reason is None
+            else f"; cancellation requested: {found.cancel_reason}"
+        )
+        yield Reason("worker", f"worker {found.worker} has claimed it{asked}", name=found.worker)
         return
     if found.state is State.LATER and found.job is not None:
         if await is_pending(store.site.client, store.site.places, found.id, found.job):
@@ -127,7 +131,7 @@ async def reasons_of(store: PipelineStore, found: JobStatus) -> AsyncIterator[Re
         if unrun:
             yield Reason("worker", unrun)
         elif left is not None:
-            yield Reason("worker", "it waits for room at a worker that can run it")
+            yield Reason("worker", "it waits for a free slot on a worker that can run it")
 
 
 async def _suspension(site: Site, job_id: JobId, job: Job) -> Reason | None:
@@ -135,7 +139,9 @@ async def _suspension(site: Site, job_id: JobId, job: Job) -> Reason | None:
         with if_permitted():
             if kv := only(await site.client.get(FlowKeys(site.places, job_id).suspension)):
                 line, note = suspension_in(kv.value)
-                return Reason("fix", f"it is suspended until a fix or a decision: {note or line}")
+                return Reason(
+                    "fix", f"it is suspended until you fix the code or resolve it: {note or line}"
+                )
     return None
 
 
@@ -170,7 +176,7 @@ async def _obstacles(store: PipelineStore, found: JobStatus, *, is_left: bool) -
     if unrun := await why_unrun(site.client, site.places, found.id.queue, found.job):
         reasons.append(Reason("worker", unrun))
     elif not any(each.is_full for each in standings):
-        reasons.append(Reason("worker", "it waits for its turn and for room at a worker"))
+        reasons.append(Reason("worker", "it waits for its turn and for a free worker slot"))
     return reasons
 
 
@@ -255,5 +261,7 @@ async def _gate(store: PipelineStore, queue: str, name: str) -> Reason:
                 "gate", words, verdict.value, verdict.target, name, tuple(verdict.lines())
             )
     except UnknownGate:
-        return Reason("gate", f"{words}, which is gone: remove the key by hand", name=name)
+        return Reason(
+            "gate", f"{words}, which no longer exists: delete the key manually", name=name
+        )
     return reason

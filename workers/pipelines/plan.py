@@ -294,7 +294,7 @@ def _state(leaf: Leaf, stage: Stage, run: Run, facts: Facts) -> LeafState:
         case Signal(name) | Approval(name) if name in facts.signals:
             return signal_state(facts.signals[name])
         case Time() if _turn_unix_ms(stage, facts) is None:
-            return LeafState(0, 1, by="in a backfill, the run before it comes first")
+            return LeafState(0, 1, by="in a backfill, the previous run must end first")
         case Time():
             return time_state(leaf, facts.now_unix_ms)
         case _:

@@ -298,8 +298,8 @@ def _with_remarks(plan: tuple[StageRetry, ...], fit: Correction) -> tuple[StageR
         if step.stage not in fit.outworn or step.action == "redo":
             return step
         name = new_names.get(step.stage, step.stage)
-        what = f"it is taken for the new stage {name}" if name != step.stage else "it has changed"
-        why = f"{what}, but keeps the jobs that it has; --stage {name} --again runs the new ones"
+        what = f"it was renamed to {name}" if name != step.stage else "it has changed"
+        why = f"{what}, but keeps its original jobs; --stage {name} --again runs the new ones"
         return replace(step, why=why)
 
     return tuple(map(remarked, plan))

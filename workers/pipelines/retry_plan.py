@@ -31,10 +31,10 @@ from coord.workers.pipelines.run import (
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.start import first_run
 
-ASKED = "it was asked for"
+ASKED = "you requested it"
 _ENDED_BADLY = STAGE_ENDED - STAGE_ENDED_WELL
 _EFFECTS = {
-    "keep": "stays as it is",
+    "keep": "is unchanged",
     "continue": "runs its failed and stopped jobs",
     "extend": "gets jobs for the repaired items",
     "start": "starts",
@@ -48,7 +48,7 @@ class StageRetry(msgspec.Struct, frozen=True):
 
     `action` is "keep" (its results stay), "continue" (its failed and stopped jobs run again),
     "extend" (it gets jobs for the repaired items), "start" (it has not run yet) or "redo" (its
-    results are deleted, and all its jobs run anew).
+    results are deleted, and all its jobs run again).
     """
 
     stage: str
@@ -345,8 +345,8 @@ def _kept(stage: Stage, at: StageRun, changes: _Changes, left: Leftovers) -> Sta
     name = stage.name
     if at.opened_unix_ms and (before := next((it for it in stage.awaits if it in changes), "")):
         why = (
-            f"it has run before this repair of {before}; if it has used that work, "
-            f"--stage {name} --again redoes it"
+            f"it ran before this repair of {before}; if it used that stage's output, "
+            f"--stage {name} --again reruns it"
         )
         return StageRetry(name, "keep", why)
     count = left.failures.get(name) if at.state is StageState.DONE else 0
@@ -369,13 +369,13 @@ def _repeats_steps(
     root = "" if first == name else f" ({first}: {anew[first]})"
     # The way that repeats nothing comes first.
     safe = (
-        " If the stages that are left need nothing of what was removed, give --nothing-removed "
+        " If the remaining stages do not need the deleted output, pass --nothing-removed "
         "(removed=[])."
     )
     return Refused(
         f"stage {name} would have to restart, because {anew[name]}{root}, and its durable "
         f"functions would repeat their recorded steps, {WITH_NEW_KEYS}."
-        f"{safe if is_avoidable else ''} If repeating them is safe, ask for it with "
+        f"{safe if is_avoidable else ''} If repeating them is safe, pass "
         f"--stage {first} --again (again=True)"
     )
 
@@ -399,11 +399,11 @@ def _check_request(spec: Pipeline, run: Run, request: RetryRequest) -> None:
         raise PipelineRuns("the pipeline is stopping; it can be retried once it has ended")
     names = [each.name for each in spec.stages]
     if request.again and not request.stage:
-        detail = f"--again needs --stage; there are {', '.join(names)}"
+        detail = f"--again needs --stage; the stages are {', '.join(names)}"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     for name in (*([request.stage] if request.stage else ()), *(request.removed or ())):
         if name not in names:
-            detail = f"stage {name!r}; there are {', '.join(names)}"
+            detail = f"unknown stage {name!r}; the stages are {', '.join(names)}"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
     if request.scope == "done":
         at = run.stages.get(request.stage)
@@ -412,12 +412,14 @@ def _check_request(spec: Pipeline, run: Run, request: RetryRequest) -> None:
         if at.state not in _ENDED_BADLY and (
             at.state is not StageState.WAITING or at.opened_unix_ms
         ):
-            raise Refused(f"stage {request.stage} is {at.state.value}, so it is not marked as done")
+            raise Refused(
+                f"stage {request.stage} is {at.state.value}, and cannot be marked as done"
+            )
     if request.scope == "open":
         _check_can_open(spec, run, request.stage)
     if request.stage and run.fail_fast and not _is_behind_failures(spec, run, request):
         for name in sorted((run.causes.keys() & names) - spec.later_than(request.stage)):
-            detail = f"stage {name} failed, and it does not come after {request.stage}: retry that"
+            detail = f"stage {name} failed, and does not depend on {request.stage}; retry it first"
             raise Refused(detail)
 
 
@@ -469,7 +471,7 @@ def _add_followers(
             is_stale = takes == "whole" or (takes == "items" and name in changes.anew)
             # A stage that has not opened was skipped or held back, which is decided anew.
             if is_stale or stage.when in _REACTING or not at.opened_unix_ms:
-                changes.anew.setdefault(stage.name, f"it follows from {name}")
+                changes.anew.setdefault(stage.name, f"it depends on {name}")
             elif takes == "items":
                 changes.extended.setdefault(stage.name, f"for the repaired items of {name}")
     return before != (len(changes.anew), len(changes.extended))
@@ -519,15 +521,15 @@ def _add_removed(
             if name in changes.anew or not left.done.get(name):
                 continue
             if name in (*(cleaner.removes or ()), *(request.removed or ())):
-                changes.anew[name] = f"{cleaner.name} has removed what it made"
+                changes.anew[name] = f"{cleaner.name} has deleted its output"
             elif cleaner.removes is None and request.removed is None:
                 unknown.setdefault(cleaner.name, []).append(name)
     for name, made in unknown.items() if count == len(changes.anew) else ():
         raise Refused(
-            f"stage {name} has run, and may have removed what {', '.join(made)} made. Name the "
-            f"stages to make again with --removed {made[0]} (removed=[{made[0]!r}]), or none with "
-            f"--nothing-removed (removed=[]); `removes` of stage {name} says it for all runs, and "
-            'a stage that is no clean-up should have when="ended"'
+            f"stage {name} may have deleted the output of {', '.join(made)}. Name the "
+            f"stages to rerun with --removed {made[0]} (removed=[{made[0]!r}]), or none with "
+            f"--nothing-removed (removed=[]). To declare this, set `removes` on stage {name}. "
+            'A stage that does not clean up should have when="ended"'
         )
     return count != len(changes.anew)
 

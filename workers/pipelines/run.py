@@ -26,8 +26,8 @@ from coord.workers.pipelines import cause_codes
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, StageWhen
 
 Calls = tuple[JobTemplate, ...]
-LEFT_BEHIND = "it is skipped now, but what it made before the repair may still be there"
-STALE = "it has taken results of a stage that has run again since"
+LEFT_BEHIND = "the repair skipped it, but its earlier output may still exist"
+STALE = "it used results that have since been recomputed"
 
 
 class StageState(Enum):
@@ -101,7 +101,7 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
             The results between two of them are enqueued after all earlier ones.
         changes: the options that repairs have changed, oldest first.
         given_up: the last few jobs that people have given up, with their reasons.
-        is_announced: whether an event has told of its failure.
+        is_announced: whether an event has reported its failure.
         is_outworn: whether it has kept jobs that the definition of a repair no longer had.
         has_run_before: whether a repair has deleted results of it.
         is_stale: whether a stage whose data it has taken has run again without it.
@@ -109,7 +109,7 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         gate_override: who opened its gate by hand, and why; "" if nobody has.
         needs_approval: whether a repair has changed its input since it opened with an approval.
 
-    A stage that is waiting although it has opened keeps its jobs: it goes on, without its gate,
+    A stage that is waiting although it has opened keeps its jobs: it continues, without its gate,
     once a repair before it is done.
     """
 
@@ -146,13 +146,13 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def lacks(self) -> tuple[str, ...]:
-        """In what it differs from the stage of a good run, although it has not failed."""
+        """The work that the stage has skipped or left outdated without failing."""
         is_skipped = self.state is StageState.SKIPPED
         is_forced = self.state is StageState.DONE or self.is_skipped_at_timeout
         others = (
             self.cause if is_forced else "",
             self.gate_override,
-            "it has run by an earlier definition" if self.is_outworn else "",
+            "it ran with an earlier definition" if self.is_outworn else "",
             STALE if self.is_stale else "",
             LEFT_BEHIND if is_skipped and self.has_run_before else "",
         )
@@ -221,7 +221,7 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
 
     @property
     def title(self) -> str:
-        """Its name for people, with the due time if it has one."""
+        """Its display name, with the due time if it has one."""
         return self.name if self.info is None else f"{self.name} of {self.info}"
 
     @property
@@ -235,7 +235,7 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
 
     @property
     def lacks(self) -> tuple[str, ...]:
-        """What it has done without, each with its stage."""
+        """The work that the run has skipped or left outdated, with the name of each stage."""
         return tuple(f"stage {name}: {it}" for name, at in self.stages.items() for it in at.lacks)
 
     @property
@@ -410,7 +410,7 @@ def encode(found: Pipeline | Calls) -> bytes:
         plain = msgspec.to_builtins(found, builtin_types=(bytes,))
         encoded = msgspec.json.encode(plain) if is_json(plain) else msgspec.msgpack.encode(plain)
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
-        detail = f"arguments of a pipeline cannot be kept: {error}"
+        detail = f"the arguments of the pipeline cannot be stored: {error}"
         raise error_from(ErrorCode.INVALID_OPTION, detail) from None
     return encoded
 
@@ -439,5 +439,7 @@ def decode_calls(value: bytes) -> Calls:
     try:
         found: Calls = decoder.decode(value)
     except UNREADABLE as error:
-        raise error_from(ErrorCode.INVALID_OPTION, f"no jobs of a pipeline: {error}") from None
+        raise error_from(
+            ErrorCode.INVALID_OPTION, f"invalid list of pipeline jobs: {error}"
+        ) from None
     return found

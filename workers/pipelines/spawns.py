@@ -42,12 +42,14 @@ def joined(own: Job, job: Job, stage: str = "", when_taken: WhenTaken = WhenTake
         return msgspec.structs.replace(job, group=group, feeds=own.feeds)
     family = stage_of(own.group)
     if family is None:
-        raise _wrong(f"job {own.name!r} is in no pipeline, so it cannot add to stage {stage!r}")
+        raise _wrong(f"job {own.name!r} is not in a pipeline, so it cannot add to stage {stage!r}")
     if stage not in own.feeds:
         fed = ", ".join(own.feeds) or "none"
         raise _wrong(f"stage {family[1]!r} does not feed {stage!r}; it feeds: {fed}")
     if job.due_unix_ms and when_taken is not WhenTaken.DEBOUNCE:
-        raise _wrong(f"a job added to stage {stage!r} waits for that, it cannot be delayed too")
+        raise _wrong(
+            f"a job added to stage {stage!r} starts with that stage, and cannot be delayed"
+        )
     return msgspec.structs.replace(job, group=group_of(family[0], stage))
 
 

@@ -94,7 +94,7 @@ async def _existing(site: Site, places: PipelinePlaces, answer: object) -> str:
     """
     assert isinstance(answer, RangeReply), answer
     if (found := only(answer)) is None:
-        raise Unavailable("writing it took too long; nothing was started")
+        raise Unavailable("storing the pipeline took too long; nothing was started")
     made = found.key.rpartition(b"/")[2].decode()
     with if_permitted():
         kv = only(await site.client.get(places.end(made)))
@@ -153,7 +153,7 @@ def unscheduled_run(
             due = datetime.combine(due, time(), UTC)
         given = getattr(due, "tzinfo", None)
         if not isinstance(due, datetime) or not (given is UTC or isinstance(given, ZoneInfo)):
-            detail = f"due {due!r:.100}: a date, or a datetime in UTC or with a ZoneInfo"
+            detail = f"due {due!r:.100}: must be a date, or a datetime in UTC or with a ZoneInfo"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
         due_unix_ms, zone = round(due.timestamp() * 1000), str(given)
     return RunInfo(due_unix_ms, due_unix_ms, zone, plain_params(dict(params or {})))
@@ -222,7 +222,7 @@ async def _start_large(
     paged = [(stage, list(_pages(stage.jobs))) for stage in pipeline.stages]
     count = sum(len(pages) for _, pages in paged)
     if count > PAGES_MAX:
-        detail = f"its jobs take {count} pages of {PAGE_BYTES} bytes; {PAGES_MAX} are allowed"
+        detail = f"its jobs take {count} pages of {PAGE_BYTES} bytes; the limit is {PAGES_MAX}"
         raise error_from(ErrorCode.REQUEST_TOO_LARGE, detail)
     draft = await site.client.put(places.drafts, lease=session.lease, sequence=True)
     made = draft.key.removeprefix(places.drafts).decode()
@@ -236,7 +236,7 @@ async def _start_large(
         stages.append(msgspec.structs.replace(stage, jobs=()))
     spec = encode(msgspec.structs.replace(pipeline, stages=tuple(stages)))
     if len(spec) > REQUEST_BYTES_MAX - _ROOM_BYTES:
-        detail = f"without its jobs it takes {len(spec)} bytes"
+        detail = f"the definition is too large: {len(spec)} bytes without its jobs"
         raise error_from(ErrorCode.REQUEST_TOO_LARGE, detail)
     steps: list[TxnOp] = [
         ops.delete(draft.key),
@@ -254,7 +254,9 @@ async def _start_large(
         return made
     if run.once:
         return await _existing(site, places, reply.replies[0])
-    raise Unavailable("writing it took too long; nothing was started", ErrorCode.TIMED_OUT)
+    raise Unavailable(
+        "storing the pipeline took too long; nothing was started", ErrorCode.TIMED_OUT
+    )
 
 
 def _pages(jobs: Calls) -> Iterator[bytes]:

@@ -241,7 +241,7 @@ class PipelineStore:
 
         Args:
             pipeline: the id of the pipeline.
-            reason: a text for people.
+            reason: an explanation to display.
             hard: stop the stages with when="always" too; this can follow a cancel without it.
 
         Raises:
@@ -265,14 +265,14 @@ class PipelineStore:
         if_retries: int | None = None,
         allow_outdated: bool = False,
     ) -> None:
-        """Give a signal to the gates of a pipeline; it remains until the pipeline ends.
+        """Send a signal to the gates of a pipeline; it remains until the pipeline ends.
 
         This also gives an `Approval`, which remains only until its results are recomputed.
 
         Args:
             pipeline: the id of the pipeline.
             name: the name of the signal.
-            message: a message for people.
+            message: a comment to display.
             by: who gives it.
             allow_unknown: store it even if no gate waits for it.
             if_retries: the value of `Run.retries` from before you read the results. If a repair
@@ -386,7 +386,7 @@ class PipelineStore:
         Args:
             pipeline: the id of the pipeline.
             stage: a failed, blocked or waiting stage. Its failed jobs are not retried.
-            reason: why, for people; it is stored with the stage.
+            reason: an explanation, which is stored with the stage.
             by: who decides it; by default, the user of the cluster.
             removed: as for `retry`.
 
@@ -418,7 +418,7 @@ class PipelineStore:
         Args:
             pipeline: the id of the pipeline. If it has ended, it continues.
             stage: a stage that is waiting at its gate, or whose gate has timed out.
-            reason: a text for people, which `Run.lacks` and the run's history show.
+            reason: an explanation, which `Run.lacks` and the run's history show.
             by: who decides it; by default, the user of the cluster.
             removed: as for `retry`.
 
@@ -441,7 +441,7 @@ class PipelineStore:
 
         Args:
             job: the id of the job, which may have been deleted before.
-            reason: why, for people; it is stored with the stage.
+            reason: an explanation, which is stored with the stage.
             by: who decides it; by default, the user of the cluster.
 
         Raises:

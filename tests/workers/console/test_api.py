@@ -243,7 +243,7 @@ def test_a_gate_is_not_set_over_an_edit_by_somebody_else(browser: Browser) -> No
     refused = browser.post("/api/gates/batch/set", 409, condition=condition, before=before)
     assert "meanwhile" in refused["error"]
     assert (
-        "asks for nothing"
+        "is always true"
         in browser.post("/api/gates/batch/set", 400, condition={**condition, "at_least": 0})[
             "error"
         ]

@@ -129,7 +129,7 @@ def test_the_success_of_a_job_without_a_trace_is_not_guessed(kit: Kit) -> None:
     rows.enqueue("a")
     schema.options(result_ttl=0).enqueue("users")
     kit.advance(hours=1)
-    assert (len(ran), ran[-1].endswith("its success is not known")) == (2, True)
+    assert (len(ran), ran[-1].endswith("its outcome is unknown")) == (2, True)
 
 
 @pytest.mark.parametrize(
@@ -138,7 +138,7 @@ def test_the_success_of_a_job_without_a_trace_is_not_guessed(kit: Kit) -> None:
         (Gate("g", Arrived("load"), "load"), "needs the function or the unique key"),
         (Gate("g", Arrived("load", "f"), "other"), "needs a gate of queue load"),
         (Gate("g", Signal("go"), "load", "empty", timeout=5), "timeout needs rearm 'never'"),
-        (Gate("g", RunDone("etl")), "no meaning here"),
+        (Gate("g", RunDone("etl")), "cannot be used here"),
     ],
 )
 def test_what_cannot_work_is_refused(kit: Kit, gate: Gate, said: str) -> None:
@@ -164,8 +164,8 @@ def test_a_gate_fails_at_its_timeout_until_somebody_decides(kit: Kit) -> None:
     kit.advance(minutes=61)
     app.gates.signal("g", "go")
     kit.run()
-    assert ran == ["g: it has waited 3600 s in vain until signal go was given"]
-    with pytest.raises(GateFailed, match="in vain"):
+    assert ran == ["g: it timed out after 3600 s, waiting until signal go was given"]
+    with pytest.raises(GateFailed, match="timed out"):
         app.gates.wait("g")
     app.gates.shut("g")
     kit.run()

@@ -217,7 +217,7 @@ async def test_opened_by_hand_it_stays_open_until_it_is_shut_by_hand() -> None:
         await world.gates.shut("g")
         assert not await world.is_open("g")
         assert await world.count_shut() == 1
-        assert (await world.gates.history("g"))[1].by == ("by hand of ann",)
+        assert (await world.gates.history("g"))[1].by == ("by hand (ann)",)
 
 
 @in_loop
@@ -308,7 +308,7 @@ async def test_explained_it_tells_value_and_target_of_each_part_and_who_made_it_
         ("never", False, "it stays open; its condition is now"),
         ("unmet", False, "it stays open while"),
         ("unmet", True, "it stays open; its condition is now"),
-        ("empty", False, "it shuts once no job waits; its condition is now"),
+        ("empty", False, "it closes once no job is waiting; its condition is now"),
         ("empty", True, "it stays open; its condition is now"),
     ],
 )
@@ -334,13 +334,13 @@ async def test_explained_when_open_it_tells_what_would_shut_it(
     ("gate", "said"),
     [
         (Gate("a/b", Signal("go")), "gate 'a/b'"),
-        (Gate("g", QueueSize("q", 0)), "asks for nothing"),
+        (Gate("g", QueueSize("q", 0)), "is always true"),
         (Gate("g", AllOf(())), "must not be empty"),
         (Gate("g", Signal("")), "signal ''"),
         (Gate("g", JobExists("nothing")), "job id 'nothing'"),
         (Gate("g", Time(0)), "time 0"),
         (Gate("g", Time(1_800_000_000)), "milliseconds, not seconds"),
-        (Gate("g", Signal("go"), rearm="empty"), "needs the queue"),
+        (Gate("g", Signal("go"), rearm="empty"), "needs the `queue`"),
         (Gate("g", AnyOf(tuple(Signal(f"s{n}") for n in range(101)))), "101 conditions"),
     ],
 )

@@ -52,7 +52,7 @@ def test_a_later_job_needs_its_own_approval(shop, options, hold_returned):
     shop.send.options(**options).enqueue(9)
     assert shop.run() == [2]
     assert list(shop.app.gates.explain("g").lines())[2:] == [
-        "it shuts once that batch is claimed; later jobs wait until",
+        "it closes once that batch is claimed; later jobs wait until",
         "  no  signal go was given",
     ]
     shop.app.jobs.resume("other")

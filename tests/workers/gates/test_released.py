@@ -215,7 +215,7 @@ def test_jobs_behind_a_dead_one_count_for_neither_size_nor_wait():
         parse.enqueue(7)
         kit.advance(seconds=59)
         assert ran == []
-        assert "1 of 3 (without 2 that" in "".join(app.gates.explain("batch").lines())
+        assert "1 of 3 (excluding 2 already" in "".join(app.gates.explain("batch").lines())
         kit.advance(seconds=1)
         assert ran == [7]
 
@@ -229,7 +229,7 @@ def test_an_explanation_counts_the_next_batch_also_while_it_is_far_from_full():
         kit.run()
         found = app.gates.explain("batch")
         assert (found.verdict.value, found.parked) == (0, 4)
-        assert found.state.by == ("no job of its queue waits for it",)
+        assert found.state.by == ("no job in its queue is waiting for it",)
 
 
 @pytest.mark.parametrize("rearm", ["never", "empty"])
@@ -261,7 +261,7 @@ def test_one_batch_by_hand_releases_the_waiting_jobs_and_uses_up_their_approvals
     with Kit(app) as kit:
         both = AllOf((Signal("tested"), Signal("approved")))
         app.gates.set(Gate("batch", both, queue="parse", rearm="empty", admit_late=admit_late))
-        with pytest.raises(Refused, match="holds back no job"):
+        with pytest.raises(Refused, match="has no waiting jobs"):
             app.gates.open("batch", one_batch=True)
         app.enqueue_many(map(parse.call, (1, 2)))
         app.gates.signal("batch", "tested")
@@ -281,6 +281,6 @@ def test_a_gate_without_batches_refuses_to_open_for_one():
     with Kit(app):
         app.gates.set(Gate("batch", Signal("go"), queue="parse"))
         parse.enqueue(1)
-        with pytest.raises(Refused, match="has no batches"):
+        with pytest.raises(Refused, match="does not release batches"):
             app.gates.open("batch", one_batch=True)
         assert not _is_open(app)

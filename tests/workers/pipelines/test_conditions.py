@@ -165,11 +165,11 @@ def _waiting(gate: Condition) -> Pipeline:
 @pytest.mark.parametrize(
     ("gate", "said"),
     [
-        (PipelineDone("p"), "waits for its own end"),
+        (PipelineDone("p"), "cannot wait for itself"),
         (PipelineDone("etl", within_ms=-1), "within_ms -1"),
         (Waited("q", 0), "for_ms 0"),
         (Drained("a/b"), "queue 'a/b'"),
-        (AllOf((Drained("q"), AnyOf((QueueSize("q", 1), Waited("q", 1))))), "and have jobs"),
+        (AllOf((Drained("q"), AnyOf((QueueSize("q", 1), Waited("q", 1))))), "and contain jobs"),
     ],
 )
 @in_loop

@@ -83,7 +83,7 @@ async def test_a_job_tells_its_queue_its_gate_and_its_stage() -> None:
         "  queue default is closed by gate quiet",
         "    no  signal go was given",
         "  no live worker runs queue default",
-        "it is of stage load of",
+        "it belongs to stage load of",
         f"  pipeline {made} (nightly) is running: 0 of 2 stages have succeeded",
     ]
 
@@ -126,7 +126,7 @@ async def test_a_job_that_waits_tells_for_what() -> None:
     worker = await world.worker()
     (held, _) = await worker.take("q")
     assert [reason.words for reason in (await explain_job(world.store, first)).reasons] == [
-        "worker w has it"
+        "worker w has claimed it"
     ]
     await worker.bury(held, "no disk")
     assert list((await explain_job(world.store, first)).lines())[1] == "  it has ended: no disk"

@@ -279,7 +279,7 @@ def test_what_was_made_from_an_ignored_failure_is_made_again(kit: Kit) -> None:
     load = making("load", "a", "bb", on_failure="continue")
     made = night(kit, load, REPORT, making("other", "c"), fails="bb")
     plan = [str(each) for each in kit.pipelines.plan_retry(made, "load")]
-    assert plan == ["continue load", "redo     report: it follows from load", "keep     other"]
+    assert plan == ["continue load", "redo     report: it depends on load", "keep     other"]
     assert results(kit, made, "report") == [1]
     retry(kit, made, "load")
     assert results(kit, made, "report") == [3]
@@ -320,7 +320,7 @@ def test_a_charge_is_not_repeated_for_what_a_clean_up_has_removed(kit: Kit) -> N
     billing = Stage("bill", (template(bill, who="ann"),), inputs={"minutes": "load"})
     stages = making("load", "a"), billing, making("publish", "p", after=("bill",))
     made = night(kit, *stages, replace(TIDY, removes=("load",)), fails="p", fail_fast=False)
-    with pytest.raises(Refused, match=r"tidy has removed .* --nothing-removed.* load --again"):
+    with pytest.raises(Refused, match=r"tidy has deleted .* --nothing-removed.* load --again"):
         kit.pipelines.retry(made)
     retry(kit, made, removed=[])
     assert [effects.count(each) for each in ("a", "charge ann", "p")] == [1, 1, 1]
@@ -342,7 +342,7 @@ def test_removed_adds_to_what_a_clean_up_declares(kit: Kit) -> None:
 
 def test_a_retry_does_not_guess_what_a_clean_up_has_removed(kit: Kit) -> None:
     made = night(kit, making("load", "a", "b"), PUBLISH, TIDY, fails="b", fail_fast=False)
-    with pytest.raises(Refused, match="tidy has run, and may have removed what load made"):
+    with pytest.raises(Refused, match="tidy may have deleted the output of load"):
         kit.pipelines.retry(made)
     assert kit.pipelines.plan_retry(made, removed=[])[0].action == "continue"
     retry(kit, made, removed=["load"])

@@ -62,8 +62,8 @@ async def test_jobs_added_to_a_later_stage_wait_until_it_opens() -> None:
 @pytest.mark.parametrize(
     ("own", "job", "said"),
     [
-        (Job("a"), Job("b"), "is in no pipeline"),
-        (Job("a", group="mine"), Job("b"), "is in no pipeline"),
+        (Job("a"), Job("b"), "is not in a pipeline"),
+        (Job("a", group="mine"), Job("b"), "is not in a pipeline"),
         (Job("a", group="pipeline.1.s"), Job("b"), "does not feed 'late'; it feeds: none"),
         (
             Job("a", group="pipeline.1.s", feeds=("late",)),

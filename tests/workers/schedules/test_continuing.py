@@ -136,7 +136,7 @@ def test_changed_jobs_repeat_nothing_and_the_run_says_so(kit: Kit, stages: Any) 
     kit.run()
     assert ran == ["bob 1"]
     assert "--again runs the new ones" in warnings[0]
-    assert "by an earlier definition" in app.schedules.runs("s")[-1].error
+    assert "with an earlier definition" in app.schedules.runs("s")[-1].error
 
 
 def test_a_stage_with_other_arguments_is_not_taken_for_a_removed_one(kit: Kit) -> None:

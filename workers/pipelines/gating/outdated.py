@@ -104,7 +104,7 @@ class _CheckedRun:
             used = upstream.pipeline.earlier_than(dependency.leaf.stage)
         name = f"{upstream.info.schedule} of {due_of(self.info, upstream.info.due_unix_ms)}"
         if upstream.info.schedule == self.info.schedule:
-            name = "the run before it"
+            name = "the previous run"
         for stage, staleness in upstream.stale.items():
             if stage in used or stage == WHOLE_RUN:
                 self.note(dependency.stage, f"{name} is outdated", staleness.origin)
@@ -113,7 +113,7 @@ class _CheckedRun:
             for stage, opening in upstream.openings.items()
         )
         if has_reopened and not dependency.awaited.is_done:
-            self.note(dependency.stage, f"{name} has taken newer input")
+            self.note(dependency.stage, f"{name} is being recomputed with newer input")
 
 
 async def why_outdated(site: Site, pipeline: str) -> str:

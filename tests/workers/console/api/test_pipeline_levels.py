@@ -3,12 +3,24 @@
 import pytest
 
 from coord.workers.jobs.fleet.format_level import FormatLevel
+from tests.workers.console.conftest import browse, reaching
+from tests.workers.pipelines.sales import Sales
 
 pytestmark = pytest.mark.integration
 
 
+@pytest.fixture
+def browser(endpoints):
+    with browse(reaching(endpoints, "levels/"), "levels/", Sales().app) as opened:
+        yield opened
+
+
 def pipeline(gate, **options):
-    stage = {"name": "s", "jobs": [{"name": "f", **options}], "gate": {"type": gate, "name": "go"}}
+    stage = {
+        "name": "s",
+        "jobs": [{"name": "scan", **options}],
+        "gate": {"type": gate, "name": "go"},
+    }
     return {"name": "p", "stages": [stage]}
 
 
@@ -23,6 +35,6 @@ def test_the_new_features_are_rejected_at_level_3(browser, monkeypatch):
         ("pipelines", {"pipeline": pipeline("signal", partition="2026-03-01")}),
         (f"pipelines/{made}/stages/s/open-gate", {"reason": "closed"}),
         (f"pipelines/{made}/stages/s/open-gate", {"reason": "closed", "dry_run": True}),
-        ("jobs", {"name": "f", "options": {"partition": "2026-03-01"}}),
+        ("jobs", {"name": "upload", "args": {"day": "2026-03-01", "shop": "north", "sold": 1}}),
     ):
         assert "needs format level 4" in browser.post(f"/api/v1/{path}", 409, **body)["error"]

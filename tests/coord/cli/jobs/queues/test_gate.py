@@ -97,7 +97,7 @@ def test_all_tell_times_by_one_clock_wherever_they_run(coord_command: JobCommand
 def test_by_hand_it_is_opened_and_shut(coord_command: JobCommands) -> None:
     coord_command("gate", "set", "g", "--queue", "q", "--signal", "go")
     assert coord_command("gate", "open", "g", "--by", "ann").output == "gate g is open\n"
-    assert "by hand of ann" in coord_command("gate", "list").output
+    assert "by hand (ann)" in coord_command("gate", "list").output
     assert coord_command("gate", "shut", "g").output == "gate g is shut\n"
     assert coord_command("gate", "signal", "g", "go", "--withdraw").output == "it was not given\n"
     waited = coord_command("gate", "wait", "g", "--wait", "0.01")
@@ -163,11 +163,11 @@ def test_a_time_without_an_offset_is_local_as_for_jobs(
         (("set", "g"), "a condition is missing", 2),
         (("set", "g", "--size", "q"), "is not QUEUE=N", 2),
         (("set", "g", "--size", "q/nowhere=3"), "places are ready", 2),
-        (("set", "g", "--size", "q=0"), "asks for nothing", 2),
+        (("set", "g", "--size", "q=0"), "is always true", 2),
         (("set", "g", "--at", "noon"), "--at 'noon': expected a time such as 2026-12-31T23:00", 2),
         (("set", "g", "--at", "0001-01-01"), "too far in the past", 2),
         (("set", "g", "--when", "{"), "no condition", 2),
-        (("set", "g", "--signal", "a", "--rearm", "empty"), "needs the queue", 2),
+        (("set", "g", "--signal", "a", "--rearm", "empty"), "needs the `queue`", 2),
         (("set", "a/b", "--signal", "a"), "gate 'a/b'", 2),
         (("show", "g"), "no gate 'g'", 1),
         (("open", "g"), "no gate 'g'", 1),
