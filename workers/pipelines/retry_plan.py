@@ -6,7 +6,7 @@ stays, also what has only run after a repaired job. Where that cannot be told, o
 recorded steps of a durable function, the repair is refused.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Literal
 
 import msgspec
@@ -15,8 +15,9 @@ from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Refused, error_from
 from coord.workers.errors import NothingToRetry, PipelineRuns
-from coord.workers.gates.conditions import Approval, Ended, Size, leaves
+from coord.workers.gates.conditions import Approval, Size, leaves
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
+from coord.workers.pipelines.data_flow import REACTING, sources_of, takers
 from coord.workers.pipelines.gating.approvals import approved_stages
 from coord.workers.pipelines.run import (
     RUN_ENDED,
@@ -40,7 +41,6 @@ _EFFECTS = {
     "start": "starts",
     "redo": "restarts, with all its jobs",
 }
-_REACTING = ("failure", "always")  # stages that are there for how others end
 
 
 class StageRetry(msgspec.Struct, frozen=True):
@@ -176,7 +176,7 @@ def plan_retry(
     for name in sorted(
         opened.intersection(anew, left.durable) - (asked if request.again else set())
     ):
-        if spec.stage(name).when not in _REACTING:
+        if spec.stage(name).when not in REACTING:
             is_avoidable = name not in with_outdated(evolve(request, removed=())).anew
             raise _repeats_steps(spec, name, anew, is_avoidable=is_avoidable)
     _check_journals(() if may_restart else going_on.difference(anew), left)
@@ -321,15 +321,6 @@ def left_stale(spec: Pipeline, run: Run, plan: Collection[StageRetry]) -> list[s
     ]
 
 
-def takers(spec: Pipeline, sources: Collection[str]) -> list[str]:
-    """Return the stages that take data directly from one of some others."""
-    return [
-        stage.name
-        for stage in spec.stages
-        if any(takes and name in sources for name, takes in _sources(spec, stage))
-    ]
-
-
 def taken_up(spec: Pipeline, run: Run, stage: str, now_unix_ms: int, *, again: bool = False) -> Run:
     """Return the new run for an ended pipeline, if the named stage has failed jobs."""
     plan = plan_retry(spec, run, RetryRequest(stage, again), Leftovers(failures={stage: 1}))
@@ -464,34 +455,17 @@ def _add_followers(
         if at.state is StageState.WAITING and not at.opened_unix_ms:
             continue
         is_marked = at.state is StageState.DONE and not at.opened_unix_ms
-        for name, takes in _sources(spec, stage):
+        for name, takes in sources_of(spec, stage):
             is_same = is_marked and name in without_news and name not in changes.anew
             if name not in changes or is_same:
                 continue
             is_stale = takes == "whole" or (takes == "items" and name in changes.anew)
             # A stage that has not opened was skipped or held back, which is decided anew.
-            if is_stale or stage.when in _REACTING or not at.opened_unix_ms:
+            if is_stale or stage.when in REACTING or not at.opened_unix_ms:
                 changes.anew.setdefault(stage.name, f"it depends on {name}")
             elif takes == "items":
                 changes.extended.setdefault(stage.name, f"for the repaired items of {name}")
     return before != (len(changes.anew), len(changes.extended))
-
-
-def _sources(spec: Pipeline, stage: Stage) -> Iterator[tuple[str, Literal["whole", "items", ""]]]:
-    """Yield the stages whose end a stage has waited for, and how it takes their data, if at all."""
-    whole = {*stage.input_stages, *(stage.collect.stages if stage.collect else ())}
-    each = stage.for_each.stage if stage.for_each else ""
-    if stage.name in spec.fed:
-        yield from ((it.name, "items") for it in spec.stages if stage.name in it.feeds)
-        whole.add(each)  # further items would come before the added jobs, which are enqueued
-    for name in stage.awaits:
-        # With the id of the pipeline, a job reads results itself.
-        is_whole = name in whole or (bool(stage.id_arg) and name != each)
-        yield name, "whole" if is_whole else "items" if name == each else ""
-    # A stage that opens by a `Size` runs beside the other one, and has not used its results.
-    yield from ((it.stage, "") for it in leaves(stage.gate) if isinstance(it, Ended))
-    if stage.when in _REACTING:
-        yield from ((name, "") for name in stage.removes or ())
 
 
 def _add_removed(
@@ -539,7 +513,7 @@ def _needed_before(spec: Pipeline, cleaner: Stage, changes: _Changes) -> list[st
     # What follows the clean-up does without that output on a good night too.
     later = spec.later_than(cleaner.name)
     users = (it for it in spec.stages if it.name in changes and it.name not in later)
-    needed = spec.earlier_than(*(it.name for it in users if it.when not in _REACTING))
+    needed = spec.earlier_than(*(it.name for it in users if it.when not in REACTING))
     needed &= spec.earlier_than(cleaner.name)
     return [stage.name for stage in spec.stages if stage.name in needed]
 

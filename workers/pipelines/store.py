@@ -100,9 +100,9 @@ class PipelineStore:
             pipeline: the pipeline.
             once: a key with which only one pipeline can be started until that one is deleted. A
                 second call returns the id of the first pipeline and starts nothing.
-            due: the due time that its jobs find in `ctx.run`, in UTC or with a ZoneInfo; a date
-                means its beginning in UTC.
-            params: the parameters that they find there; without `due`, the due time is now.
+            due: the scheduled time that its jobs find in `ctx.run`, in UTC or with a ZoneInfo; a
+                date means its beginning in UTC.
+            params: the parameters that they find there; without `due`, that time is now.
 
         Returns:
             The id of the pipeline.
@@ -412,8 +412,8 @@ class PipelineStore:
     ) -> None:
         """Run a stage on the input that has arrived, without waiting for the rest of its gate.
 
-        The stage still waits for earlier stages and for its approvals. If the same due time runs
-        again, it does not wait for the missing partitions or signals.
+        The stage still waits for earlier stages and for its approvals. If the same scheduled time
+        runs again, it does not wait for the missing partitions or signals.
 
         Args:
             pipeline: the id of the pipeline. If it has ended, it continues.

@@ -30,10 +30,10 @@ from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
 from coord.workers.jobs.site import Site
+from coord.workers.pipelines.data_flow import takers
 from coord.workers.pipelines.gating.legacy_counts import has_further_success
 from coord.workers.pipelines.gating.run_gates import signal_prefixes
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.retry_plan import takers
 from coord.workers.pipelines.run import STAGE_ENDED_WELL, STALE, Run, decode_run
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.timetable.intervals import NO_PIPELINE, Fired, last_runs, read_fired
