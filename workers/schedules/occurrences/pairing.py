@@ -153,7 +153,7 @@ class _Matcher:
         """Return how well a slot fits an occurrence, lowest first; () if it is too far away."""
         rule = self._series.schedule.rule
         was = found.slot_unix_ms
-        is_moved = was in self._series.moves
+        is_moved = was in self._series.moves or Gap.skip(was) in self._series.spent_gaps
         is_leftover = was not in self._old_slots  # an earlier edit gave it no slot
         if is_moved and slot == found.due_unix_ms and slot not in self._old_slots:
             return (0,)

@@ -6,9 +6,10 @@ import pytest
 
 from coord.errors import Misuse, Refused
 from coord.simulation.jobs.harness.schedule_world import PLACES, in_world
-from coord.workers import App, Context, Cron, Job, Kit, Pipeline, Schedule, Stage, listed
+from coord.workers import App, Context, Cron, Job, Kit, Pipeline, Recurring, Schedule, Stage, listed
 from coord.workers.errors import Repetition
 from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.schedules.pauses.gaps import gaps_of
 from coord.workers.schedules.schedule import Overlap
 
@@ -124,6 +125,10 @@ async def test_an_edit_sends_once_while_an_older_worker_runs(world):
     assert (await store.act_on_occurrences("send", "s/2026-11-22T14:00Z")).rejected
     await world.advance_to("2026-11-23T14:01")
     assert await world.dues() == ["2026-11-22T12:00:00Z", "2026-11-23T14:00:00Z"]
+    await store.set(daily("0 15 * * *"))
+    await store.set(daily("0 14,15 * * *"))  # now 15:00 is a second occurrence
+    await world.advance_to("2026-11-23T15:01")
+    assert (await world.dues())[2:] == ["2026-11-23T15:00:00Z"]
 
 
 @pytest.mark.parametrize("work", [push.call(), PIPELINE], ids=["job", "pipeline"])
@@ -201,3 +206,25 @@ def test_an_interval_that_may_mean_months_is_rejected(kit):
     app.schedule("s", "0 9 * * *", push.call())
     with pytest.raises(Misuse, match="minutes or months"):
         kit.schedules.edit("s", every="1M")
+
+
+def test_each_entrance_rejects_what_older_workers_cannot_read(kit, monkeypatch):
+    async def is_reached(self, level):
+        return level < 4
+
+    store = kit.schedules
+    rule = Recurring(2, "weeks", "2031-03-04T18:00")
+    fortnightly = Schedule("s", Job("push"), rule)
+    app.schedule("s", "0 9 * * *", push.call())
+    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
+    for request in (
+        lambda: app.schedule("s", rule, push.call()),
+        lambda: store.set(fortnightly),
+        lambda: store.update("s", lambda _: fortnightly),  # as the command and the console do
+        lambda: store.update_many({"s": lambda _: fortnightly}),
+    ):
+        with pytest.raises(Refused, match="format level 4"):
+            request()
+    (early,) = store.act_on_occurrences("send", "s/2031-03-03T09:00Z").rejected
+    assert "format level 4" in early.reason
+    assert len(store.history("s")) == 1
