@@ -81,7 +81,8 @@ def check_schedule(schedule: Schedule) -> None:
     times = (getattr(schedule.rule, each, 0) for each in ("at_unix_ms", "anchor_unix_ms"))
     if any(isinstance(each, datetime) for each in times):
         detail = (
-            "a rule has Unix milliseconds; give app.schedule the datetime, as `when` or `anchor`"
+            "a rule takes Unix milliseconds. To use a datetime, pass it to app.schedule "
+            "as `when` or `anchor`"
         )
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     check_types("schedule", schedule)
@@ -102,7 +103,7 @@ def _check_values(schedule: Schedule) -> None:
     _within("characters of description", len(schedule.description), 0, DESCRIPTION_CHARS_MAX)
     if "\n" in schedule.title:
         raise error_from(
-            ErrorCode.INVALID_OPTION, "a title is one line; give the rest as description"
+            ErrorCode.INVALID_OPTION, "the title must be one line; put the rest in description"
         )
     if schedule.params:
         plain_params(schedule.params)
@@ -174,16 +175,18 @@ def _check_job(schedule: Schedule) -> None:
     check_name("job", job.name)
     check_job(job)
     for field, why in (
-        ("unique", "the overlap policy keeps its jobs apart"),
-        ("unique_until_unix_ms", "the overlap policy keeps its jobs apart"),
-        ("due_unix_ms", "the rule says when it is due"),
-        ("expires_unix_ms", "give expires_ms of the schedule"),
-        ("tries", "it was not tried yet"),
-        ("snoozes", "it was not tried yet"),
-        ("history", "it was not tried yet"),
+        ("unique", "use the schedule's overlap policy instead"),
+        ("unique_until_unix_ms", "use the schedule's overlap policy instead"),
+        ("due_unix_ms", "the schedule's rule sets the due time"),
+        ("expires_unix_ms", "set the schedule's expires_ms instead"),
+        ("tries", "pass a job that has not run"),
+        ("snoozes", "pass a job that has not run"),
+        ("history", "pass a job that has not run"),
     ):
         if getattr(job, field):
-            raise error_from(ErrorCode.INVALID_OPTION, f"job.{field} of a schedule: {why}")
+            raise error_from(
+                ErrorCode.INVALID_OPTION, f"job.{field} of a schedule cannot be set; {why}"
+            )
     size_bytes = len(encode_job(job))
     if size_bytes > JOB_BYTES_MAX:
         detail = f"job.args of a schedule: {size_bytes} bytes; {JOB_BYTES_MAX} are allowed"
@@ -195,13 +198,13 @@ def _check_pipeline(schedule: Schedule, pipeline: Pipeline) -> None:
     bare = Schedule.of_pipeline(schedule.name, pipeline, schedule.rule)
     for field in ("job", "queue", "priority", "expires_ms"):
         if getattr(schedule, field) != getattr(bare, field):
-            detail = f"{field} of a schedule for a pipeline: give it to the pipeline's jobs"
+            detail = f"{field} of a schedule for a pipeline cannot be set; set it on the jobs"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
     size_bytes = len(encode_pipeline(pipeline))
     if size_bytes > PIPELINE_BYTES_MAX:
         detail = (
             f"pipeline of a schedule: {size_bytes} bytes; {PIPELINE_BYTES_MAX} are allowed: "
-            "let a first job return the list, for a for_each stage"
+            "return the list from a job, and process it in a for_each stage"
         )
         raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
 

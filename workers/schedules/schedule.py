@@ -75,7 +75,7 @@ def rule_of(when: object, zone: str = "UTC") -> Rule:
             if when.zone == "UTC":
                 return msgspec.structs.replace(when, zone=zone)
             raise Misuse(f"zone {zone}: the rule has {when.zone}", ErrorCode.INVALID_OPTION)
-    detail = f"when {when!r:.100}: a cron line, a timedelta, a datetime or a rule"
+    detail = f"when {when!r:.100}: expected a cron line, a timedelta, a datetime or a rule"
     raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
@@ -113,9 +113,9 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
         catch_up: see CatchUp.
         catch_up_ms: the catch-up period: a due time that could only fire later than this counts as
             missed.
-        jitter_ms: a due time fires up to so much later: always the same for one due time, and
+        jitter_ms: a due time fires up to this much later: always the same for one due time, and
             always before the next one.
-        expires_ms: a job expires if it has not started so long after its due time and jitter, or
+        expires_ms: a job expires if it has not started this long after its due time and jitter, or
             after the request for its run; 0 for never.
         paused: whether it is paused and thus never due.
         note: the reason for the last edit.
@@ -131,7 +131,7 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
         keep_runs: how many runs its history has, in addition to those of backfills.
         title: what people call it, in any script; one line.
         description: a longer text for people.
-        forget_after_ms: so long after its last due time has run with success, the schedule is
+        forget_after_ms: this long after its last run has succeeded, the schedule is
             deleted with its history; 0 for never.
     """
 
@@ -255,7 +255,7 @@ def _as_fields(name: str, given: dict[str, Any]) -> dict[str, Any]:
     for each in settings:
         if each not in Schedule.__struct_fields__:
             known = ", ".join(Schedule.__struct_fields__)
-            detail = f"schedule {name}: no field {each!r}; there are {known}"
+            detail = f"schedule {name}: no field {each!r}; the fields are {known}"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return settings
 
@@ -275,7 +275,7 @@ class ScheduleState(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """The state of a schedule's due times. It remains when the schedule is removed.
 
     Attributes:
-        settled_unix_ms: all due times up to this one are decided for good.
+        settled_unix_ms: all due times up to this one are permanently decided.
         buffered_unix_ms: the first due time that waits for the previous job to end; 0 for none.
         asked_to_end: the job that was cancelled in its favour; "" for none.
         firings: number of jobs enqueued, including those from `run` and `backfill`.
@@ -466,7 +466,7 @@ def encode(kept: Kept) -> bytes:
     try:
         value = _json.encode(kept) if not args or is_json(args) else _msgpack.encode(kept)
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
-        detail = f"arguments of a schedule's job cannot be kept: {error}"
+        detail = f"arguments of a schedule's job cannot be stored: {error}"
         raise error_from(ErrorCode.INVALID_OPTION, detail) from None
     if len(value) > VALUE_BYTES_MAX:
         detail = f"a schedule takes {len(value)} bytes; {VALUE_BYTES_MAX} are allowed"

@@ -158,9 +158,7 @@ def with_settings(
         return with_job(replace(made, pipeline=None), of_job, catalog) if of_job else made
     blank = settings_of(_BLANK)
     if given := [alias_of(each) or each for each in of_job if of_job[each] != blank[each]]:
-        raise _invalid(
-            f"{given[0]} of a schedule for a pipeline: its jobs have theirs in its source"
-        )
+        raise _invalid(f"{given[0]} of a schedule for a pipeline: set it on the pipeline's jobs")
     if not isinstance(pipeline, Pipeline):
         try:
             pipeline = pipeline_from(pipeline, catalog)

@@ -229,7 +229,7 @@ def test_first_guesses_work_or_are_explained(shop):
     shop.app.schedule("morning", "@daily", tick, zone=ZoneInfo("Asia/Tokyo"), finish_by=3600)
     assert shop.stored("job", "zone", "finish_by") == ("tick", "Asia/Tokyo", "1h")
     at: Any = datetime(2099, 1, 1, tzinfo=UTC)
-    with pytest.raises(Misuse, match="the datetime, as `when`"):
+    with pytest.raises(Misuse, match="as `when`"):
         shop.app.schedule("once", Once(at), tick)
 
 

@@ -191,7 +191,7 @@ def test_a_run_waits_for_more_runs_than_a_history_usually_has(kit) -> None:
     kit.run()
     assert of("report") == ["02 00"]
     assert app.schedules.intervals("etl")[0].error == "marked as done by ann: no orders"
-    with pytest.raises(Refused, match="it is done"):
+    with pytest.raises(Refused, match="found: done"):
         app.schedules.mark_done("etl", "2026-01-01T02:00", reason="twice")
 
 

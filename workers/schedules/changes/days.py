@@ -116,7 +116,7 @@ async def mark_done(
         holes = [each for each in records if each.is_hole or each.state == "unknown"]
         if not holes and not marked:
             states = ", ".join(sorted({each.state for each in records})) or "not due"
-            raise Refused(f"nothing of {name} has failed or is missing then; it is {states}")
+            raise Refused(f"{name} has no failed or missing run in that period; found: {states}")
         if not holes:
             return marked
         some = holes[:MARKED_AT_ONCE]

@@ -60,11 +60,11 @@ Change = Callable[[Schedule | None], Schedule | None]
 """Returns the new schedule for the current one; None stands for no schedule."""
 
 _COUNTED_LATE = (
-    "no worker is running, and this role may not begin to count the jobs that a stage waits for; "
-    "those that end while the first worker starts count only if their results are kept"
+    "no worker is running, and this role may not start counting the jobs that a stage waits for; "
+    "jobs that finish while the first worker starts count only if their results are kept"
 )
 _LEFT_RUN = (
-    "a run has not ended, and continues although its due time is gone; "
+    "a run has not ended, and continues although this edit removes its due time; "
     "end it with `coord schedule stop-runs`, or cancel it in the console"
 )
 
@@ -391,7 +391,7 @@ class EditContext:
         steps = noting_edit(self.places, old, new, before, now_unix_ms)
         if not steps or await self._is_permitted(old.name, steps):
             return steps
-        text = "the doctor cannot count its missed due times; as root, run coord role renew"
+        text = "its missed runs could not be recorded; run `coord role renew` as root"
         log.warning("schedule %s: %s", old.name, text)
         return []
 
@@ -477,7 +477,7 @@ def _check_in_time(old: Schedule, new: Schedule, state: ScheduleState) -> None:
     for gap in {*gaps_of(new.rule)} - {*gaps_of(old.rule)}:
         due = next_due(old.rule, gap.first_unix_ms - 1)
         if due and gap.covers(due) and due <= state.settled_unix_ms:
-            raise Refused(f"schedule {old.name} has just been due; nothing was skipped")
+            raise Refused(f"schedule {old.name} has just become due; nothing was skipped")
 
 
 def there(schedule: Schedule | None, name: str) -> Schedule:

@@ -167,7 +167,7 @@ async def intervals(
         after = min([complete_since(firings) or created, *kept])
     starts = timeline_of(schedule, history, firings).interval_starts(after, until, BACKFILL_MAX + 1)
     if len(starts) > BACKFILL_MAX:
-        raise _invalid(f"more than {BACKFILL_MAX} intervals; ask for a shorter period")
+        raise _invalid(f"more than {BACKFILL_MAX} intervals; choose a shorter period")
     return await read_intervals(site_of(context), known, firings, starts)
 
 
@@ -252,7 +252,7 @@ async def run(
 
 async def _decide(context: EditContext, name: str, options: RunOptions) -> _Decided:
     if options.stage and options.due is None:
-        raise _invalid("a run of one stage needs the due time that it is for")
+        raise _invalid("a run of one stage needs the due time; pass --due (due=)")
     known, site = await known_schedule(context, name, options.revision), site_of(context)
     schedule, now, overlap = known.schedule, context.timer.now_unix_ms(), options.overlap
     given = _overrides(schedule, options.params or {}, context.codecs)
@@ -325,7 +325,7 @@ async def _decide_for_now(
     if status.state != "failed" and not is_missed:
         return additional
     when = iso(due, schedule.rule.zone)
-    hint = f"to repair that one, give --due {when} (due=)"
+    hint = f"to repair the failed run, pass --due {when} (due=)"
     if schedule.pipeline is not None or fire.params:  # such a run does different work
         warning = f"this run is for the time since the last due time, whose run failed; {hint}"
         return additional if is_missed else evolve(additional, warnings=[warning])
@@ -555,7 +555,7 @@ async def select_dues(
             chosen, warnings = await covered.for_backfill(chosen, repeats=True)
         if busy := [each for each in chosen if each.state in UNDER_WAY]:
             count = "1 due time is" if len(busy) == 1 else f"{len(busy)} due times are"
-            warnings.append(f"{count} left out: {under_way_text(busy[0])}")
+            warnings.append(f"{count} skipped: {under_way_text(busy[0])}")
         free = (each for each in chosen if each.state not in UNDER_WAY)
         records = await repairs.next_runs(free, Cause.BACKFILL)
     warnings += await repairs.warnings(records)
@@ -577,8 +577,8 @@ async def _holes(
     records = await read_intervals(site_of(context), known, firings, times)
     if unknown := [each for each in records if each.state == "unknown"]:
         raise Refused(
-            f"the history of schedule {known.schedule.name!r} does not tell what came of "
-            f"{iso(unknown[-1].due_unix_ms, unknown[-1].zone)}; begin after that, or run all due "
+            f"the history of schedule {known.schedule.name!r} no longer shows the result of "
+            f"{iso(unknown[-1].due_unix_ms, unknown[-1].zone)}; start after that, or run all due "
             "times"
         )
     if request.outdated:
@@ -609,10 +609,10 @@ async def start_backfill(
     for due, pipeline in sorted(live.items()):
         if due in times:  # it has ended meanwhile
             continue
-        problem = "has failed in part" if due in failing else "is outdated"
+        problem = "has partly failed" if due in failing else "is outdated"
         about = f"the run of {iso(due, schedule.rule.zone)} {problem}, and has not ended"
         if not request.only_repairs:
-            warn(f"{about}, so it is left out; `coord pipeline retry {pipeline}` repairs it")
+            warn(f"{about}, so it is skipped; `coord pipeline retry {pipeline}` repairs it")
             continue
         try:
             asked = RetryRequest(
@@ -621,7 +621,7 @@ async def start_backfill(
             await repair(pipelines, pipeline, asked)
             times.add(due)
         except Refused as error:
-            warn(f"{about}; {pipeline} is left out, because its repair is refused: {error}")
+            warn(f"{about}; {pipeline} is skipped, because its repair is refused: {error}")
     return sorted(times)
 
 
@@ -653,7 +653,7 @@ async def _store_backfill(
         if len(msgspec.json.encode(new.intervals)) > _RECORDS_BYTES_MAX:
             raise _invalid(
                 f"{len(new.intervals)} due times have parameters or a run to continue, which is "
-                "too much for one backfill; ask for less at a time"
+                "too much for one backfill; choose a shorter period"
             )
         await site_of(context).levels.check(new)
         # A removed schedule must not get a backfill.
@@ -738,7 +738,7 @@ def _new_backfill(
     if _waits_for_itself(schedule):
         if max_running:
             raise _invalid(
-                f"each run of {schedule.name} waits for the one before: omit max_running"
+                f"each run of {schedule.name} waits for the previous run; omit max_running"
             )
         max_running = 0
     if max_running is None:
@@ -837,7 +837,7 @@ def _all_dues(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> list[int]:
 
 def _check_count(times: Sized) -> None:
     if len(times) > BACKFILL_MAX:
-        raise _invalid(f"a backfill of more than {BACKFILL_MAX} due times; ask for less at a time")
+        raise _invalid(f"a backfill of more than {BACKFILL_MAX} due times; choose a shorter period")
 
 
 def _invalid(detail: str) -> Misuse:

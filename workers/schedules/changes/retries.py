@@ -106,7 +106,7 @@ async def replay_unseen(
         if dead and (origin := await undone_origin(store.site, dead)):
             raise NotReplayable(
                 f"job {found.id} is not retried, unless you force it or use `coord job retry`: it "
-                f"stems from job {origin}, which is undone, and gets new children in a retry"
+                f"was created by job {origin}, which is undone, and gets new children in a retry"
             )
         if dead and dead.is_staged:
             why, _ = await objection(store.site, found)

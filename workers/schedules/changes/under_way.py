@@ -126,9 +126,7 @@ async def _still_under_way(context: EditContext, name: str, jobs: Sequence[str])
         some = "1 run has" if len(runs) == 1 else f"{len(runs)} runs have"
         found.append(f"{some} not ended, and will continue unless you stop its runs: {ids}")
     if others := len({*jobs} - {each.id for each in runs}):
-        found.append(
-            f"further jobs of its runs continue unless you stop its runs: at least {others}"
-        )
+        found.append(f"other jobs of its runs continue unless you stop its runs: at least {others}")
     if await _is_backfilling(context, name):
         found.append("its backfill continues unless you stop its runs")
     return found

@@ -317,7 +317,7 @@ def _deciding_edit(entry: Entry, past: Past, identity: int, former: set[int]) ->
 def _checked(outcomes: Collection[str]) -> set[str]:
     wanted = {outcomes} if isinstance(outcomes, str) else set(outcomes)
     if unknown := wanted - {*OUTCOMES}:
-        detail = f"outcome {min(unknown)!r:.100}: there are {', '.join(OUTCOMES)}"
+        detail = f"outcome {min(unknown)!r:.100}: choose from {', '.join(OUTCOMES)}"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return wanted
 

@@ -53,7 +53,7 @@ class Matches:
 async def find_matches(site: Site, search: Search, sort: SortBy, after: str, limit: int) -> Matches:
     """Return a page of the schedules that match; raise Misuse for an unknown order."""
     if sort not in get_args(SortBy):
-        detail = f"sort {sort!r:.100}: there are {', '.join(get_args(SortBy))}"
+        detail = f"sort {sort!r:.100}: choose from {', '.join(get_args(SortBy))}"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     client, at = site.client, SchedulePlaces(site.places)
     if search == Search() and sort == "name":

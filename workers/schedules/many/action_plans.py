@@ -193,7 +193,7 @@ class Planner:
             count = count_owed(state)
             if old.overlap is Overlap.QUEUE_ALL:
                 count += count_dues(old.rule, state.settled_unix_ms, now)
-            warnings += [f"the due times that have waited run now: {count}"] if count else []
+            warnings += [f"pending runs that start now: {count}"] if count else []
         return evolve(plan, warnings=tuple(warnings))
 
     async def pause_of(self, names: Sequence[str], before_revision: int) -> set[str]:
@@ -378,7 +378,7 @@ def _due_to_skip(schedule: Schedule, due: Day | None, now_unix_ms: int) -> int:
     """Return the next due time, or the one given as a time or as the day that has only it."""
     if due is None:
         if (wanted := next_due(schedule.rule, now_unix_ms)) is None:
-            raise Refused(f"schedule {schedule.name} is never due again")
+            raise Refused(f"schedule {schedule.name} has no upcoming runs")
         return wanted
     first, last = span(due, schedule.rule.zone)
     found = list(islice(dues(gaps.without_stops(schedule.rule), first - 1, last), 2))

@@ -102,7 +102,7 @@ class Actions:
     ) -> Decision:
         """Return the decision of `act_on_many`, which a repetition with a `key` must share."""
         if action not in get_args(ManyAction):
-            detail = f"action {action!r:.100}: one of {', '.join(get_args(ManyAction))}"
+            detail = f"action {action!r:.100}: choose from {', '.join(get_args(ManyAction))}"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         if until is not None and action != "pause":
             raise Misuse("until needs the action pause", ErrorCode.INVALID_OPTION)

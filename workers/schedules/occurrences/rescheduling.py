@@ -35,7 +35,7 @@ _TEXTS: dict[Effect, str] = {
     "skipped": "{after} stays skipped",
     "paused": "{after} falls into a pause",
     "passed": (
-        "the new time {after} has passed, so the run of {before} is left out "
+        "the new time {after} has passed, so the run of {before} is missed "
         "unless you send it from the list of that day"
     ),
     "dropped": "{before} is dropped",

@@ -19,7 +19,7 @@ log = logging.getLogger("coord.workers")
 
 
 class Backfills(ScheduleReads):
-    """The part of `ScheduleStore` that starts and steers backfills."""
+    """The part of `ScheduleStore` that starts and controls backfills."""
 
     async def plan_backfill(
         self,
@@ -82,7 +82,8 @@ class Backfills(ScheduleReads):
 
         The steward starts each exactly once, also if processes crash. A failed run does not stop
         the others. Each due time is treated as by `run`, but without `again`, one whose run has
-        not ended or has yet to start is left out, with a warning.
+        not ended or has yet to start is skipped, with a warning. A hole whose occurrence runs at
+        another time also needs `again`; without it, the hole is skipped or the call is refused.
 
         Args:
             name: the name of the schedule.

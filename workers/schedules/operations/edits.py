@@ -235,7 +235,7 @@ class ScheduleEdits(ScheduleReads):
         """End all pauses of a schedule. Their due times are skipped, except with queue_all.
 
         With `at`, a time or the beginning of a day, they end then instead of now. It warns of due
-        times that run at once, and if it ends more than one pause; `warn` is as for `pause`.
+        times that run now, and if it ends more than one pause; `warn` is as for `pause`.
 
         Returns:
             The current revision of the schedule.

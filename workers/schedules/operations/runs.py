@@ -62,7 +62,7 @@ class ScheduleRuns(ScheduleReads):
 
         Without `due` and `params`, a job takes the place of the last occurrence if that failed or
         was missed. The dead job of that occurrence is then only retried with `force`, and
-        running its due time needs `again`, except with queue_all.
+        running its due time needs `again`.
 
         Args:
             name: the name of the schedule.
@@ -91,7 +91,7 @@ class ScheduleRuns(ScheduleReads):
                 the key was used with other arguments.
             NothingToRetry: a repair of `due` has succeeded already.
             Refused: the run cannot continue, recorded steps might be repeated, or the schedule has
-                yet to start `due` itself; the message names the way out.
+                yet to start `due` itself; the message says what to do.
         """
         given = {
             "overlap": overlap,
@@ -151,7 +151,7 @@ class ScheduleRuns(ScheduleReads):
         if_retries: int | None = None,
         allow_outdated: bool = False,
     ) -> None:
-        """Give a signal to the runs of one day, whether they have started or not.
+        """Send a signal to the runs of one day, whether they have started or not.
 
         It stays for 400 days, so it also counts for a retry or a new run of that day. Repeating the
         call does no harm.
@@ -248,8 +248,8 @@ class ScheduleRuns(ScheduleReads):
             first: the first day or due time; None for the beginning of its history.
             last: the last one, which is included; None for now.
             holes: only those that have no successful last run, and will not get one by themselves.
-            outdated: only those that went on before a signal, job or run that they wait for came
-                or was redone; with `holes`, both kinds.
+            outdated: only runs whose input (a signal, job or run) arrived or changed after they
+                had stopped waiting; with `holes`, both kinds.
 
         Raises:
             UnknownSchedule: there is no schedule of this name.

@@ -90,7 +90,7 @@ def skipping(schedule: Schedule, due: int, now_unix_ms: int) -> Schedule:
     if due in skipped_dues(rule, now_unix_ms):
         return schedule
     if due <= now_unix_ms or next_due(rule, due - 1) != due:
-        why = "has passed" if due <= now_unix_ms else f"is no due time of {schedule.name}"
+        why = "has passed" if due <= now_unix_ms else f"is not a due time of {schedule.name}"
         raise Refused(f"{iso(due, rule.zone)} {why}; nothing was skipped")
     return adding(schedule, Gap.skip(due), now_unix_ms)
 

@@ -250,7 +250,9 @@ class _Scheduler:
         try:
             move, state = take(self._places, known, made, now, retries)
         except Misuse as error:
-            log.error("cannot be enqueued", schedule=known.schedule.name, error=str(error))
+            log.error(
+                "a scheduled run cannot be enqueued", schedule=known.schedule.name, error=str(error)
+            )
             # Settled as missed, or the schedule would fail at the same due time for ever.
             missed = made.state.missed + len(made.fires)
             made = Plan(msgspec.structs.replace(made.state, missed=missed), backfill=made.backfill)
@@ -319,7 +321,7 @@ class _Scheduler:
             except (PipelineRuns, NothingToRetry):
                 log.info("repaired meanwhile", schedule=schedule.name, pipeline=failed)
             except (Refused, Misuse) as error:
-                log.warning("cannot be continued", pipeline=failed, error=str(error))
+                log.warning("a run cannot be continued", pipeline=failed, error=str(error))
                 event = refusal_event(schedule, fire, str(error), now_unix_ms)
                 events.append(emit(self._tenure.places, event))
         return evolve(made, fires=tuple(fires)), retries, events

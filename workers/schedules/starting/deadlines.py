@@ -29,7 +29,7 @@ PAGE_DEADLINES = 64
 _REASONS = {
     "waiting": "no job of it had begun",
     "running": "it was still running",
-    "done": "it had ended before any job of it began",
+    "done": "it had ended before any of its jobs started",
     "failed": "it had failed",
     "cancelled": "it was cancelled",
     "expired": "it had expired",
@@ -83,7 +83,7 @@ async def _why_missed(site: Site, deadline: Deadline, runs: Sequence[RunRecord])
         if at_unix_ms <= deadline.at_unix_ms:
             return ""
     if reached:
-        return "it did so only later"
+        return "it was late"
     if runs:
         return _REASONS[runs[-1].state]
     return "its due time was skipped or missed, or waited for the previous run"

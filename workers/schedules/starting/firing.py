@@ -291,7 +291,7 @@ def refusal_event(schedule: Schedule, fire: Interval, why: str, now_unix_ms: int
         schedule.name,
         subject=fire.continues or fire.replaces,
         unix_ms=now_unix_ms,
-        cause=f"due times: 1 left out by a backfill, as its run cannot be continued: {why}",
+        cause=f"due times: 1 skipped by a backfill, as its run cannot be continued: {why}",
         schedule=schedule.name,
         due=local_time(fire.due_unix_ms, schedule.rule.zone),
     )

@@ -34,7 +34,7 @@ class IntervalRecord:
         params: the parameters that were given for that run, in place of the schedule's. None if
             there may have been some, and version 0.4.0 has started it.
         id: the job or pipeline of that run; None if there is none.
-        error: why that run did not succeed, or what it has done without.
+        error: why that run did not succeed, or what it skipped.
         outdated_by: what has come or changed after this run had waited for it; "" if nothing has,
             or if that was not asked for.
     """

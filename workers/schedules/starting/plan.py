@@ -175,7 +175,7 @@ def after_edit(
         if new.overlap is not Overlap.CANCEL_OLD:
             state = _owe_until(state, old.rule, now_unix_ms)
         if len(state.owed) >= SPANS_MAX:
-            raise Refused(f"due times of {SPANS_MAX} earlier rules still wait; let them run first")
+            raise Refused(f"runs of {SPANS_MAX} earlier rules are pending; let them run first")
     if old is not None and new is not None and old.rule == new.rule and was == will_be:
         return state
     if old is not None and (was or old.overlap is Overlap.QUEUE_ALL):

@@ -1,8 +1,8 @@
 """Decides how an interval runs again, for `run --due` and every kind of backfill.
 
-A pipeline that did not succeed is continued, or the request is refused; only `again` starts it
-anew. A due time never gets a second run beside one that has not ended or is yet to start. One that
-has succeeded is repeated with a warning, unless durable functions have recorded steps for it.
+A pipeline that did not succeed is continued, or the request is refused; only `again` restarts
+it. A due time never gets a second run while one is pending or unfinished. A successful one is
+repeated with a warning, unless durable functions have recorded steps for it.
 """
 
 from bisect import bisect_right
@@ -135,7 +135,7 @@ class Repairs:
             text = (
                 f"this repeats all jobs of {_due(repeated[0])}{more}, which "
                 f"{'may have' if repeated[0].state == 'unknown' else 'have'} succeeded before; "
-                "only a request with --again (again=True) should do that"
+                "pass --again (again=True) to confirm that this is intended"
             )
             found.append(Repetition(text))
         dues, stage = [it.due_unix_ms for it in records], self._request.stage
@@ -147,7 +147,7 @@ class Repairs:
         """Return the record for another run of an interval, without the request's parameters.
 
         Raises:
-            Refused: the result could be wrong; the message names the due time and the way out.
+            Refused: the result could be wrong; the message names the due time and what to do.
         """
         request, record = self._request, Interval(last.due_unix_ms, cause, 0, last.start_unix_ms)
         if last.outdated_by:
@@ -166,7 +166,7 @@ class Repairs:
         await self._check_overlapping(last, own)
         if own is None:
             if last.state == "unknown" and await self._may_be_durable():
-                raise _might_repeat(last, "The history no longer tells whether it has had a run")
+                raise _might_repeat(last, "The history no longer shows whether it has run")
         elif await self._has_steps(last, own, last.state):
             return await self._continued(last, record, has_steps=True)
         else:
@@ -177,7 +177,7 @@ class Repairs:
             if own and cause is Cause.RUN and not request.params and await self._was_repaired(own):
                 raise NothingToRetry(
                     f"nothing to repair: the repair of {_due(last)} has succeeded. To repeat all "
-                    "its jobs, give this request --again (again=True)"
+                    "its jobs, pass --again (again=True)"
                 )
             self._repeated.append(last)
         return record
@@ -226,7 +226,7 @@ class Repairs:
             (run,) = await read_runs(self._site, self._schedule, [other])
             if await self._has_steps(last, other, run.state):
                 due = iso(run.due_unix_ms, run.zone)
-                raise _repeats(last, f"They are those of {run.id}, for the overlapping {due}")
+                raise _repeats(last, f"The steps belong to {run.id}, for the overlapping {due}")
 
     async def next_runs(self, lasts: Iterable[IntervalRecord], cause: Cause) -> list[Interval]:
         """Return the records for several intervals.
@@ -327,8 +327,8 @@ class Repairs:
             if error.code is ErrorCode.PERMISSION_DENIED and not has_steps:
                 return going_on  # the steward continues it, or refuses
             way_out = (
-                f"Its run cannot continue as it is ({error}). This request takes --removed and "
-                f"--nothing-removed; the other options are those of {retry}"
+                f"Its run cannot continue as it is ({error}). You can pass --removed or "
+                f"--nothing-removed here. For other options, use {retry}"
             )
             raise refusal(way_out) from None
         wanted = {**self._schedule.params, **(record.params or {}), **self._request.params}
@@ -353,7 +353,7 @@ class Repairs:
             if fired.job_id == last.id and fired.number not in notes:
                 continue  # the last run has continued it
             if await self._has_steps(last, fired, run.state):
-                raise _repeats(last, f"They are those of its earlier run {run.id}")
+                raise _repeats(last, f"The steps belong to its earlier run {run.id}")
 
     async def _has_steps(self, wanted: IntervalRecord, run: Fired, state: str) -> bool:
         """Tell whether durable functions have recorded steps in a run; refuse if in doubt."""
@@ -524,7 +524,7 @@ async def blocking_backfill(site: Site, schedule: str, fires: Sequence[Interval]
 
 
 async def left_children(site: Site, schedule: str, fire: Interval) -> list[JobId]:
-    """Return the children of failed or stopped functions that a new run will enqueue anew.
+    """Return the children of failed or stopped functions that a new run will enqueue again.
 
     Read them before it starts, which deletes a dead job, and cancel them only if it does start.
     """
@@ -552,7 +552,7 @@ async def _failed(site: Site, pipeline: str) -> list[JobId]:
 
 
 async def cancel_left(site: Site, children: Sequence[JobId]) -> None:
-    """Cancel what `left_children` has found; a failure is logged, as the new run stands."""
+    """Cancel what `left_children` has found; a failure is logged, as the new run has started."""
     try:
         await cancel_replaced(site, children)
     except CoordError as error:
@@ -562,9 +562,9 @@ async def cancel_left(site: Site, children: Sequence[JobId]) -> None:
 def under_way_text(last: IntervalRecord) -> str:
     """Return why a due time gets no further run."""
     if last.state in ("waiting", "running"):
-        return f"{_due(last)} has the run {last.id}, which has not ended; wait for it, or cancel it"
+        return f"{_due(last)} already has run {last.id}, which has not ended; wait or cancel it"
     who = "the schedule" if last.state == "owed" else "the backfill of the schedule"
-    return f"{who} has yet to start its own run for {_due(last)}; wait for it, or end its pause"
+    return f"{who} has yet to start its own run for {_due(last)}; wait, or resume it if paused"
 
 
 def _due(last: IntervalRecord) -> str:
@@ -586,7 +586,7 @@ def _failed_params(
     if last.params is None and not given:
         raise Refused(
             f"the run of {iso(last.due_unix_ms, last.zone)} was requested under an older "
-            f"version, which kept no parameters: give those it had, of {', '.join(schedule.params)}"
+            f"version, which kept no parameters. Pass its values for: {', '.join(schedule.params)}"
         )
     return _own_params(schedule, last)
 
@@ -599,13 +599,13 @@ def _repeats(last: IntervalRecord, way_out: str, *, has_steps: bool = True) -> R
     steps = f"steps that durable functions have recorded, {WITH_NEW_KEYS}"
     return Refused(
         f"a new run for {_due(last)} would repeat {steps if has_steps else 'its finished jobs'}. "
-        f"{way_out}. To repeat the whole run instead, give this request --again (again=True)"
+        f"{way_out}. To repeat the whole run instead, pass --again (again=True)"
     )
 
 
 def _might_repeat(last: IntervalRecord, why: str) -> Refused:
     return Refused(
         f"a new run for {iso(last.due_unix_ms, last.zone)} might repeat steps of durable "
-        f"functions, {WITH_NEW_KEYS}. {why}. If that is safe, give this request --again "
+        f"functions, {WITH_NEW_KEYS}. {why}. If that is safe, pass --again "
         "(again=True)"
     )

@@ -118,7 +118,7 @@ async def request_run(
         )
         receipt = only(await client.get(receipts.at(0), prefix=True, limit=1))
     except NotDone as error:
-        raise MaybeDone(f"the run was requested, and then: {error}") from error
+        raise MaybeDone(f"the run was requested, and may still start: {error}") from error
     if receipt is None and not is_answered:
         raise Unavailable("no worker has started the run for this role; nothing was done")
     return None if receipt is None else started_id(created_id(receipt))

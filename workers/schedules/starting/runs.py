@@ -51,7 +51,7 @@ class RunRecord:
         state: "waiting" until a worker has taken a job of it, "running", "done", "failed",
             "cancelled" or "expired"; "unknown" if an older version has ended it and kept no record.
         ended_unix_ms: 0 if it has not ended.
-        error: why it did not succeed, or what it has done without, in one line.
+        error: why it did not succeed, or what it skipped, in one line.
     """
 
     number: int

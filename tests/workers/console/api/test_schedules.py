@@ -41,7 +41,7 @@ def test_a_backfill_says_what_it_leaves_out(browser, how):
     path = f"{'/api/schedules' if how == 'old route' else AT}/n/backfill"
     post = partial(keyed, browser, path, "k") if how == "keyed" else partial(browser.post, path)
     (warning,) = post(first="2025-12-20", last="2025-12-21")["warnings"]
-    assert warning.startswith("1 due time is left out")
+    assert warning.startswith("1 due time is skipped")
 
 
 def test_a_repeated_backfill_gets_the_answer_that_was_lost(browser):

@@ -96,7 +96,7 @@ def test_it_can_be_limited_to_failed_and_missing_days(kit: Kit, nightly: Nightly
 def test_a_forgotten_day_is_not_taken_for_missing(kit: Kit, nightly: Nightly) -> None:
     nightly.app.schedule("nightly", timedelta(hours=1), nightly.step.call("r"), keep_runs=10)
     kit.advance(hours=12)
-    with pytest.raises(Refused, match="does not tell what came of 2026-01-08T02:00"):
+    with pytest.raises(Refused, match="no longer shows the result of 2026-01-08T02:00"):
         kit.schedules.start_backfill("nightly", "2026-01-08", missing=True)
     assert kit.schedules.start_backfill("nightly", "2026-01-08T03:00", missing=True) == ()
 

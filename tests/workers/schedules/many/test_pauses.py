@@ -65,7 +65,7 @@ async def test_one_schedule_gets_the_warnings_of_many(world: ScheduleWorld) -> N
         == [
             "ann has paused it; that pause ends too",
             "bob has paused it; that pause ends too",
-            "the due times that have waited run now: 10",
+            "pending runs that start now: 10",
         ]
     )
 

@@ -90,7 +90,7 @@ async def test_a_skip_that_comes_too_late_is_refused(world: ScheduleWorld) -> No
     with pytest.raises(Refused, match="has passed"):
         await world.schedules.skip("s", due="2026-11-22")
     behind = ScheduleStore(world.client, PLACES, HandTimer(parse_time("2026-11-22T11:59:59")))
-    with pytest.raises(Refused, match="has just been due"):
+    with pytest.raises(Refused, match="has just become due"):
         await behind.skip("s")
 
 
@@ -287,7 +287,7 @@ def test_a_skip_takes_the_nearer_due_time_if_zone_and_hour_change(kit, hour, zon
 def test_a_move_to_a_time_that_has_passed_warns_of_the_lost_run(kit):
     kit.advance(days=1, hours=13)
     (warning,) = warnings_of(kit, time="16:00")
-    assert "the run of 2027-03-02T19:00:00Z is left out" in warning
+    assert "the run of 2027-03-02T19:00:00Z is missed" in warning
     assert warnings_of(kit, time="18:00") == warnings_of(kit, days="Mon Wed") == ()
     assert warnings_of(kit, time="16:00", paused="yes") == ()
     kit.advance(hours=3)

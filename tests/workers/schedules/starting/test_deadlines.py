@@ -91,7 +91,7 @@ def test_a_run_that_has_done_without_all_its_jobs_has_not_begun(
     nightly.app.jobs.pause("default")
     kit.advance(hours=4)
     (alert,) = alerts
-    assert alert.cause.endswith("it had ended before any job of it began")
+    assert alert.cause.endswith("it had ended before any of its jobs started")
 
 
 def test_a_failed_night_is_late_unless_it_is_fixed(

@@ -182,7 +182,7 @@ def test_what_is_owed_stays_small() -> None:
             )
             old, state = new, after_edit(old, state, new, 10**9 + number * 5_000)
 
-    with pytest.raises(Refused, match="earlier rules still wait"):
+    with pytest.raises(Refused, match="earlier rules are pending"):
         edit_often(schedule, step.state)
 
 
@@ -232,7 +232,7 @@ def test_parameters_that_an_older_version_has_not_kept_are_not_guessed(kit: Kit)
     _fail_for_other_regions(kit)
     kv = kit.client.get("coord/schedule/fired/s/", prefix=True).kvs[0]
     kit.client.txn(success=[ops.put(kv.key, kv.value.partition(b',"params"')[0] + b"}")])
-    with pytest.raises(Refused, match="give those it had, of region"):
+    with pytest.raises(Refused, match="its values for: region"):
         app.schedules.start_backfill("s", date(2025, 12, 1), failed=True)
     app.schedules.run("s", due=date(2025, 12, 1), params={"region": "us"})
     kit.run()

@@ -333,7 +333,7 @@ def test_a_day_beyond_the_history_is_refused_only_for_durable_work(
     kit.advance(days=11, hours=2)
     if is_durable:
         with pytest.raises(
-            Refused, match=r"history no longer tells.*, and 1 more, up to 2026-01-12"
+            Refused, match=r"history no longer shows.*, and 1 more, up to 2026-01-12"
         ):
             plain_backfill()
     else:
@@ -381,7 +381,7 @@ def test_a_day_that_has_yet_to_charge_gets_no_second_run(kit: Kit) -> None:
         run_due()
     warnings: list[str] = []
     assert app.schedules.start_backfill("s", "2026-01-01", warn=warnings.append) == ()
-    assert warnings[0].startswith("2 due times are left out")
+    assert warnings[0].startswith("2 due times are skipped")
     with pytest.raises(Refused, match="has yet to start its own run"):
         app.schedules.run("s", due="2026-01-02", overlap=True)
     app.schedules.start_backfill("s", "2025-12-30", "2025-12-31")

@@ -141,7 +141,7 @@ def test_an_edit_warns_if_nobody_can_begin_its_count(
             await store.set(night)
 
     asyncio.run(work())
-    assert caplog.text.count("may not begin to count") == is_warned
+    assert caplog.text.count("may not start counting") == is_warned
 
 
 def test_a_request_counts_only_from_an_editor_of_the_schedule(endpoints: str) -> None:
