@@ -17,6 +17,7 @@ from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.workers.flows.records import Kind, decode_record
+from coord.workers.jobs.calls.order import DEBOUNCE_LINE_LEVEL, holding_debounce
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS
 from coord.workers.jobs.job import DAY_MS, Job, JobId, JobOutcome
@@ -30,6 +31,8 @@ from coord.workers.jobs.lifecycle.uncancel import (
     saved_job,
 )
 from coord.workers.jobs.operations.cancellation import take
+from coord.workers.jobs.operations.debounce import is_debounced, release_key
+from coord.workers.jobs.operations.purge import newest_first
 from coord.workers.jobs.operations.wakeup import act
 from coord.workers.jobs.queries.business_keys import has_key
 from coord.workers.jobs.queries.lookup import JobStatus, find, find_moved
@@ -58,6 +61,7 @@ async def uncancel(site: Site, job_id: JobId, *, force: bool = False) -> None:
     Raises:
         UnknownJob: it has no record.
         NotReplayable: it cannot be brought back, or only with `force`. Nothing was changed.
+        Refused: the job needs a format level that a running worker lacks. Nothing was changed.
     """
     for _ in range(TRIES_MAX):
         found = await find_moved(site, job_id)
@@ -134,6 +138,7 @@ async def plan_restore(
     if job.is_durable:
         raise _refusal(saved.id, "it is a durable function whose journal was deleted")
     if saved.dead_ending:
+        await site.levels.check(job)
         move = put_back_dead(site.places, saved.id, job, saved.dead_ending)
     else:
         status = JobStatus(saved.id, State.CANCELLED, saved.kv)
@@ -142,6 +147,7 @@ async def plan_restore(
 
 
 async def _plan_waiting(site: Site, found: JobStatus, job: Job, *, force: bool) -> Move:
+    await site.levels.check(job)
     now_unix_ms = site.timer.now_unix_ms()
     guards: list[Compare] = []
     if 0 < job.expires_unix_ms <= now_unix_ms:
@@ -152,15 +158,30 @@ async def _plan_waiting(site: Site, found: JobStatus, job: Job, *, force: bool) 
         why, guards = await objection(site, evolve(found, job=job))
         if why:
             raise _refusal(found.id, f"{why}; --force overrides this")
+    key = NO_MOVE
     if needs_unique_key(job, now_unix_ms):
-        unique = site.places.unique(job.unique)
-        taken = only(await site.client.get(unique, prefix=True, limit=1))
-        if taken and has_key(unique, taken) != found.id:
-            raise _refusal(found.id, f"job {has_key(unique, taken)} now has its unique key")
-        guards.append(ops.exists(taken.key) if taken else ops.missing(unique, prefix=True))
+        key = await _free_unique_key(site, found.id, job)
     limit = await site.client.get(site.places.queue(found.id.queue).limit)
     move = put_back(site.places, found.id, job, now_unix_ms, queue_limited=bool(limit.kvs))
-    return Move((*guards, *move.compare), move.ops)
+    steps = [*key.ops, *move.ops]
+    if job.is_durable and is_debounced(job) and await site.levels.is_reached(DEBOUNCE_LINE_LEVEL):
+        steps.append(holding_debounce(site.places, found.id, job))
+    return Move((*guards, *key.compare, *move.compare), tuple(steps))
+
+
+async def _free_unique_key(site: Site, job_id: JobId, job: Job) -> Move:
+    """Return the step that ensures that no other job has the unique key of this one."""
+    unique = site.places.unique(job.unique)
+    taken = only(await site.client.get(unique, prefix=True, limit=1))
+    if taken is None:
+        return Move((ops.missing(unique, prefix=True),), ())
+    holder = has_key(unique, taken)
+    if holder == job_id:
+        return Move((ops.exists(taken.key),), ())
+    # A started debounced job and its successor exist together, and the successor has the key.
+    if is_debounced(job) and newest_first([holder, job_id])[0] == job_id:
+        return release_key(site.places, holder, job)
+    raise _refusal(job_id, f"job {holder} now has its unique key")
 
 
 async def _reopen_journal(site: Site, job_id: JobId, job: Job, ending: JobOutcome) -> Move:

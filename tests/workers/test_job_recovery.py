@@ -1,17 +1,19 @@
 """A purge is undone exactly, from the records of the jobs or from a backup."""
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from coord.backup.queue_jobs import QueueJobs
+from coord.errors import Refused
 from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import LocalCluster, in_loop
-from coord.workers import App, AsyncKit, Flow, Job, State, job_recovery
+from coord.workers import App, AsyncKit, Flow, Job, Snooze, State, Unique, job_recovery
 from coord.workers.jobs.errors import NotReplayable
-from coord.workers.jobs.job import decode_ending
+from coord.workers.jobs.job import JobId, decode_ending
 from coord.workers.jobs.lifecycle.uncancel import saved_job
 from coord.workers.jobs.store import JobStore
 
@@ -180,3 +182,113 @@ async def test_the_stored_form_of_a_receipt_stays_readable():
     await job_recovery.check_first_recovery(store.site, job_id, 2001)
     with pytest.raises(NotReplayable):
         await job_recovery.check_first_recovery(store.site, job_id, 2000)
+
+
+@pytest.mark.parametrize("state", [State.READY, State.DEAD])
+@in_loop
+async def test_a_partitioned_job_is_not_brought_back_while_an_older_worker_runs(state):
+    store, job_id, backup = await enqueued(JOBS["partitioned"])
+    if state is State.DEAD:
+        worker, held = await claim(store)
+        await worker.bury(held, "ValueError: bad")
+    saved = backup.get(job_id)
+    await store.purge("mail", state)
+    await store.client.put(store.places.workers + b"older", b"{}")
+    site = JobStore(store.client).site  # has not cached the level
+    with pytest.raises(Refused, match="format level 4"):
+        await job_recovery.restore(site, saved, force=True)
+    if state is State.READY:
+        with pytest.raises(Refused, match="format level 4"):
+            await job_recovery.uncancel(site, job_id, force=True)
+
+
+@in_loop
+async def test_undoing_a_purge_neither_repeats_nor_loses_a_job_of_another_queue():
+    app = App()
+    effects = []
+
+    @app.job(queue="pay")
+    def do(what: str) -> None:
+        effects.append(what)
+
+    async with AsyncKit(app) as kit:
+        await do.enqueue_async("earlier payment")
+        letter = await do.options(queue="mail", delay=60).enqueue_async("letter")
+        assert await kit.store.purge_waiting("mail") == 1
+        await kit.run()
+        await do.options(delay=30).enqueue_async("later payment")
+        await job_recovery.uncancel(kit.store.site, JobId.parse(letter.id))
+        await kit.advance(minutes=2)
+    assert effects == ["earlier payment", "later payment", "letter"]
+
+
+@in_loop
+async def test_jobs_that_return_to_paused_queues_in_any_order_run_in_their_old_order():
+    app = App()
+    effects = []
+
+    @app.job(order="account")
+    def book(number: int) -> None:
+        effects.append(number)
+
+    async with AsyncKit(app) as kit:
+        handles = [
+            await book.options(queue=queue, delay=1).enqueue_async(number)
+            for number, queue in enumerate("abab")
+        ]
+        for queue in "ab":
+            assert await kit.store.purge_waiting(queue) == 2
+            await kit.store.pause(queue, "held")
+        for handle in reversed(handles):
+            await job_recovery.uncancel(kit.store.site, JobId.parse(handle.id))
+            await kit.advance(seconds=5)
+        for queue in "ba":
+            await kit.store.resume(queue)
+            await kit.advance(seconds=5)
+    assert effects == [0, 1, 2, 3]
+
+
+async def effects_of_unique_jobs(policy, kind, purge_after):
+    """Make three calls with one key, and undo a purge after one of them."""
+    app = App()
+    effects = []
+    options = {"unique": Unique(key="key", policy=policy), "delay": 100 if kind == "delayed" else 1}
+
+    def note(what: str) -> None:
+        effects.append(what)
+
+    @app.job(**options)
+    def plain(number: int) -> None:
+        note(f"run {number}")
+        if kind == "snoozing" and len(effects) <= 2:
+            raise Snooze(after=100)
+
+    @app.job(**options)
+    def durable(flow: Flow, number: int) -> None:
+        flow.step(note, f"begin {number}")
+        flow.sleep(seconds=100)
+        flow.step(note, f"end {number}")
+
+    async with AsyncKit(app) as kit:
+        for number in range(3):
+            with suppress(Refused):
+                await (durable if kind == "durable" else plain).enqueue_async(number)
+            await kit.advance(seconds=10)
+            if number == purge_after:
+                assert await kit.store.purge_waiting("default")
+                cancelled = [found async for found in kit.store.every("default", State.CANCELLED)]
+                for found in sorted(cancelled, key=lambda found: found.id):
+                    if found.ending.saved_job:
+                        await job_recovery.uncancel(kit.store.site, found.id)
+        await kit.advance(minutes=6)
+    return effects
+
+
+@pytest.mark.parametrize("kind", ["delayed", "snoozing", "durable"])
+@pytest.mark.parametrize("policy", ["reject", "replace", "debounce"])
+@in_loop
+async def test_unique_jobs_behave_as_if_there_had_been_no_purge(policy, kind):
+    expected = await effects_of_unique_jobs(policy, kind, purge_after=None)
+    assert expected
+    for purge_after in (0, 1):
+        assert await effects_of_unique_jobs(policy, kind, purge_after) == expected

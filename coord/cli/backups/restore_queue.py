@@ -9,7 +9,7 @@ import click
 from coord.backup.queue_jobs import QueueJobs
 from coord.cli.backups.backup_source import open_archive, point_options, point_text, restore_point
 from coord.cli.jobs.parts.job_store import with_job_store
-from coord.cli.jobs.parts.recovery import Recovery, recovery_options
+from coord.cli.jobs.parts.recovery import Preview, Recovery, recovery_options
 from coord.workers import job_recovery
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
@@ -66,20 +66,22 @@ async def restore_queue(
     job_ids = list(jobs.ids())
     click.echo(f"{point_text(point)}: {len(job_ids)} waiting or dead in {queue}", err=True)
 
-    async def describe(job_id: JobId) -> str:
+    async def describe(job_id: JobId) -> Preview | None:
         saved = jobs.get(job_id)
         if saved is None:
-            return ""
+            return None
         found = await find(store.site, job_id)
         if found and found.ending and reason not in (None, found.ending.cause):
-            return ""
+            return None
         if not await job_recovery.plan_restore(store.site, saved, found, force=recovery.force):
-            return ""
+            return None
         if found and found.ending:
-            return f"{found.name}, cancelled ({found.ending.cause}): will run"
-        if saved.dead_ending:
-            return f"{saved.job.name}, no record: will be dead again"
-        return f"{saved.job.name}, no record: will run, even if it has finished since that point"
+            effect = f"cancelled ({found.ending.cause}): will run"
+        elif saved.dead_ending:
+            effect = "no record: will be dead again"
+        else:
+            effect = "no record: will run, even if it has finished since that point"
+        return Preview(f"{saved.job.name}, {effect}", saved.job.limits)
 
     async def bring_back(job_id: JobId) -> bool:
         saved = jobs.get(job_id)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 import click
 
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
-from coord.cli.jobs.parts.recovery import Recovery, recovery_options
+from coord.cli.jobs.parts.recovery import Preview, Recovery, recovery_options
 from coord.cli.moments import past_moment
 from coord.workers import job_recovery
 from coord.workers.jobs.job import JobId
@@ -57,13 +57,14 @@ async def uncancel(
         since_unix_ms = round(1000 * past_moment(since, "--since").timestamp())
         job_ids = await _cancelled_since(store, name, since_unix_ms, reason)
 
-    async def describe(job_id: JobId) -> str:
+    async def describe(job_id: JobId) -> Preview:
         found = await find_moved(store.site, job_id)
         if since is not None and not recovery.force:
             await job_recovery.check_first_recovery(store.site, job_id, since_unix_ms)
         await job_recovery.plan_uncancel(store.site, found, force=recovery.force)
         assert found.ending is not None
-        return f"{found.name}, cancelled ({found.ending.cause}): will run"
+        text = f"{found.name}, cancelled ({found.ending.cause}): will run"
+        return Preview(text, found.ending.limits)
 
     async def bring_back(job_id: JobId) -> bool:
         await job_recovery.uncancel(store.site, job_id, force=recovery.force)

@@ -182,3 +182,21 @@ def test_a_purge_is_undone_after_a_preview(coord_command: Any) -> None:
     assert "cancelled again" in coord_command(*undo, "--yes").stderr
     assert counts(coord_command)[State.READY] == 0
     assert "1 job" in coord_command(*undo, "--yes", "--force").stdout
+
+
+@pytest.mark.parametrize("older", [{"result_ttl_ms": 0}, {"args": {"text": "x" * 20_000}}])
+def test_an_ordered_job_is_brought_back_only_into_a_paused_queue(coord_command, older):
+    store = coord_command.store
+    for fields in (older, {}):
+        asyncio.run(store.enqueue("mail", Job("book", limits=("@order.account",), **fields)))
+    enqueued(coord_command)
+    coord_command("queue", "purge", "mail", "--yes")
+    before = counts(coord_command)
+    undo = ("queue", "uncancel", "mail", "--since", "1970-01-02", "--yes")
+    assert "need --hold" in coord_command(*undo, "--dry-run").stderr
+    refused = coord_command(*undo, "--force")
+    assert refused.exit_code != 0
+    assert "need --hold" in refused.stderr
+    assert counts(coord_command) == before
+    assert "brought back 2 jobs" in coord_command(*undo, "--hold").stdout
+    assert "pause" in asyncio.run(store.view("mail")).shut
