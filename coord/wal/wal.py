@@ -35,7 +35,10 @@ from coord.wal.segment import segment_name, segment_number, segment_numbers
 from coord.wal.snapshot_files import SnapshotFiles, is_snapshot_name
 from coord.wal.watermark import WATERMARK_NAME
 
+RESERVE_MARKER_NAME = "reserve-created"
+"""An empty file that tells a borrowed reserve from one for which the disk was always too small."""
 _SMALL_SNAPSHOT_SHARE = 8  # of the reserve
+_LOG_SHARE = 4  # of the free space, while the reserve is borrowed
 _TEMPORARY_SUFFIX = ".tmp"
 _TORN_SUFFIX = ".torn"
 
@@ -104,20 +107,22 @@ class Wal:
         )
 
     def free_bytes(self) -> int:
-        """Free space for this process. While the log's reserve is missing, half is kept for that.
+        """Free space for this process. While the reserve is borrowed, the log keeps a quarter.
 
         If the reserve does not fit although the system reports enough, a quota hides the space.
         """
         free_bytes = self.disk.free_bytes()
         if not self.log.is_out_of_space:
             return free_bytes
-        return free_bytes // 2 if free_bytes < 2 * self.settings.reserve_bytes else 0
+        if free_bytes >= 2 * self.settings.reserve_bytes:
+            return 0
+        return free_bytes - free_bytes // _LOG_SHARE
 
     def make_room_for_snapshot(self, *, follows_deletes: bool = False) -> None:
         """After one has failed: give up the log's reserve, if not even a small one would fit.
 
         Only a snapshot frees the space of deleted keys. One that follows deletes therefore gets the
-        reserve whenever that raises `free_bytes`.
+        reserve unless there is so much space that it would be recreated immediately.
         """
         share = 1 if follows_deletes else _SMALL_SNAPSHOT_SHARE
         if self.disk.free_bytes() < self.settings.reserve_bytes // share:
@@ -171,7 +176,9 @@ def _open(disk: Disk, identity: Identity, settings: LogSettings) -> Wal:
         sizes=sizes,
     )
     log.lacks_reserve = not is_reserved
-    log.is_out_of_space = not is_reserved and disk.free_bytes() >= 2 * settings.reserve_bytes
+    if not is_reserved:
+        has_hidden_quota = disk.free_bytes() >= 2 * settings.reserve_bytes
+        log.is_out_of_space = has_hidden_quota or RESERVE_MARKER_NAME in disk.list()
     return Wal(disk, settings, log, snapshot_files, _describe(image, found.note))
 
 
@@ -248,6 +255,7 @@ def _ensure_reserve(disk: Disk, settings: LogSettings) -> bool:
     if RESERVE_NAME in disk.list():
         with closing(disk.open(RESERVE_NAME)) as file:
             if file.size_bytes >= settings.reserve_bytes:
+                _mark_reserve(disk)  # earlier releases did not
                 return True
         disk.remove(RESERVE_NAME)  # a crash has left its name without its space
     if disk.free_bytes() < 2 * settings.reserve_bytes:
@@ -257,6 +265,7 @@ def _ensure_reserve(disk: Disk, settings: LogSettings) -> bool:
         # If a power loss took the file, a nearly full disk would have no room to create it again.
         with closing(disk.open(RESERVE_NAME)) as file:
             file.sync()
+        _mark_reserve(disk)
         disk.sync_directory()
     except OSError as error:
         if not is_full(error) and error.errno != errno.EOPNOTSUPP:
@@ -265,6 +274,17 @@ def _ensure_reserve(disk: Disk, settings: LogSettings) -> bool:
             disk.remove(RESERVE_NAME)
         return not is_full(error)
     return True
+
+
+def _mark_reserve(disk: Disk) -> None:
+    """Record that the folder has a reserve. Borrowing it syncs the directory, and so the marker."""
+    if RESERVE_MARKER_NAME in disk.list():
+        return
+    try:
+        disk.create(RESERVE_MARKER_NAME).close()
+    except OSError as error:
+        if not is_full(error):  # a member must start on a full disk; the next start tries again
+            raise
 
 
 def _describe(image: LogImage, note: str) -> Recovered:

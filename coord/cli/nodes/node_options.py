@@ -53,7 +53,8 @@ _NUMBERS: tuple[tuple[str, int, str], ...] = (
         "disk-reserve-bytes",
         limits.DISK_RESERVE_BYTES,
         "Bytes of disk space to keep free, in addition to the space for the next snapshot. "
-        "Values below 16 MiB are raised to 16 MiB, except 0, which keeps no space free.",
+        "A member keeps at least 16 MiB, and at least half the size of its store up to 64 MiB. "
+        "With 0, it keeps no space free.",
     ),
 )
 

@@ -3,6 +3,7 @@
 from msgspec.structs import replace
 
 from coord.node.log.consensus import Consensus
+from coord.node.membership.degradation import needed_reserve_bytes
 from coord.node.membership.directory import Directory
 from coord.node.membership.host_stats import HostStats
 from coord.node.settings import NodeSettings
@@ -29,6 +30,7 @@ def describe(
     soft_state = consensus.soft_state
     others = [node for node in directory.members if node != settings.node]
     short = directory.short_of_space
+    reserve_bytes = needed_reserve_bytes(settings.disk_reserve_bytes, store.footprint.disk_bytes)
     return StatusReply(
         cluster=settings.cluster,
         node=settings.node,
@@ -52,7 +54,7 @@ def describe(
         applied_time_ms=store.time_ms,
         installs_snapshot=applying.is_loading,
         disk_free_bytes=vitals.free_bytes,
-        disk_reserve_bytes=settings.disk_reserve_bytes + vitals.next_snapshot_bytes,
+        disk_reserve_bytes=reserve_bytes + vitals.next_snapshot_bytes,
         disk_shrinks_bytes_s=round(vitals.shrinks_bytes_s(now_ms), 3),
         sync_ms=vitals.sync_ms(),
         short_of_space=short,

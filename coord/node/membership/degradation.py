@@ -8,6 +8,7 @@ from collections.abc import Set
 
 from coord.node.peers import Degradation
 from coord.node.settings import NodeSettings
+from coord.protocol import limits
 from coord.protocol.member_warnings import MEMORY_SHARE
 from coord.raft.membership import all_voters
 from coord.raft.messages import Membership
@@ -17,6 +18,19 @@ _LATE_STEP_MS = 100.0  # counted at most for one look: the process itself may ha
 _LATE_TIMEOUTS = 1.5  # so much delay makes a disk slow...
 _CALM_TIMEOUTS = 50  # ...until there is none for this time: half a minute
 _CROWDED_MS = 10_000.0
+_STORE_SHARE = 2  # a lowered disk reserve grows to this share of the store
+
+
+def needed_reserve_bytes(configured_bytes: int, store_bytes: int) -> int:
+    """Return the disk reserve for a store of this size; 0 if the reserve is turned off.
+
+    To free the space of scattered deletes, snapshots must first copy the remaining keys of whole
+    part files. The room for that depends on the data, so only a small store can have a reserve
+    below the default.
+    """
+    if configured_bytes == 0:
+        return 0
+    return max(configured_bytes, min(store_bytes // _STORE_SHARE, limits.DISK_RESERVE_BYTES))
 
 
 class DegradationDetector:
@@ -38,7 +52,9 @@ class DegradationDetector:
         self._crowded_at_ms = -_CROWDED_MS
         self._lossy_at_ms: float = -self._calm_ms
 
-    def check_space(self, free_bytes: int, *, has_used_log_reserve: bool = False) -> None:
+    def check_space(
+        self, free_bytes: int, *, store_bytes: int = 0, has_used_log_reserve: bool = False
+    ) -> None:
         """Compare the disk space that is free beside the next snapshot with the reserve.
 
         It is low below twice the reserve, and the disk is full below the reserve. Either ends when
@@ -47,12 +63,14 @@ class DegradationDetector:
         The disk is also full until the log has its reserve file back. Otherwise new data would take
         the space of that file, which the snapshot after the next deletes needs.
         """
-        reserve = self._reserve_bytes
+        reserve = needed_reserve_bytes(self._reserve_bytes, store_bytes)
         is_low, is_full = Degradation.LOW_SPACE in self.now, Degradation.NO_SPACE in self.now
         usable_bytes = 0 if has_used_log_reserve else free_bytes
         self._set(Degradation.LOW_SPACE, usable_bytes < (3 if is_low else 2) * reserve)
         self._set(Degradation.NO_SPACE, usable_bytes < (2 if is_full else 1) * reserve)
-        self.has_disk_reserve = 8 * free_bytes >= (4 if self.has_disk_reserve else 5) * reserve
+        # Borrowed space is meant for the snapshot, so workers get less of it.
+        worker_bytes = free_bytes * 2 // 3 if has_used_log_reserve else free_bytes
+        self.has_disk_reserve = 8 * worker_bytes >= (4 if self.has_disk_reserve else 5) * reserve
 
     def check_writes(self, requested: int, durable: int, now_ms: float) -> None:
         """Note the progress of the log; called every few ticks.

@@ -153,7 +153,11 @@ class Group:
         self._checked_log_bytes, free_bytes = self._storage.log_bytes, self._storage.free_bytes()
         self.vitals.next_snapshot_bytes = saving.next_bytes(self._replica.applying.store)
         spare_bytes = max(free_bytes - self.vitals.next_snapshot_bytes, 0)
-        troubles.check_space(spare_bytes, has_used_log_reserve=self._storage.has_used_reserve)
+        troubles.check_space(
+            spare_bytes,
+            store_bytes=self._replica.applying.store.footprint.disk_bytes,
+            has_used_log_reserve=self._storage.has_used_reserve,
+        )
         self.directory.has_disk_reserve[self._settings.node] = troubles.has_disk_reserve
         saving.free_bytes = free_bytes
         saving.is_short_of_space = Degradation.LOW_SPACE in troubles.now

@@ -230,6 +230,7 @@ def test_a_reserve_that_did_not_fit_at_the_start_is_created_when_there_is_space(
     reserve_bytes = len(disk.peek("reserve"))
     disk.capacity_bytes = sum(len(disk.peek(name)) for name in disk.list())
     disk.remove("reserve")
+    disk.remove("reserve-created")
     storage = SimulatedStorage(disk, OWNER, lambda: None)
     assert storage.free_bytes() == disk.free_bytes()
     storage.complete()
@@ -238,6 +239,37 @@ def test_a_reserve_that_did_not_fit_at_the_start_is_created_when_there_is_space(
     storage.free_bytes()
     storage.complete()
     assert len(disk.peek("reserve")) == reserve_bytes
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_a_restart_remembers_that_the_reserve_is_borrowed(is_upgraded):
+    disk = SimulatedDisk()
+    storage = SimulatedStorage(disk, OWNER, lambda: None)
+    if is_upgraded:
+        disk.remove("reserve-created")
+        storage = SimulatedStorage(disk, OWNER, lambda: None)
+    reserve_bytes = len(disk.peek("reserve"))
+    disk.capacity_bytes -= disk.free_bytes()
+    storage.make_room()
+    storage.complete()
+    disk.kill()
+    storage = SimulatedStorage(disk, OWNER, lambda: None)
+    assert storage.has_used_reserve
+    disk.capacity_bytes += 2 * reserve_bytes
+    storage.free_bytes()
+    storage.complete()
+    assert not storage.has_used_reserve
+
+
+def test_borrowing_the_reserve_always_gives_a_snapshot_more_room():
+    disk = SimulatedDisk()
+    storage = SimulatedStorage(disk, OWNER, lambda: None)
+    reserve_bytes = len(disk.peek("reserve"))
+    disk.capacity_bytes -= disk.free_bytes() - (reserve_bytes - 1)
+    before = storage.free_bytes()
+    storage.make_room()
+    storage.complete()
+    assert before + reserve_bytes // 2 <= storage.free_bytes() < disk.free_bytes()
 
 
 def test_a_reserve_that_a_crash_has_left_empty_is_made_again() -> None:

@@ -37,6 +37,7 @@ _THINK_MS = 50.0
 _SCALED = {
     **{name: value for name, value in THRESHOLDS.items() if "snapshots." in name},
     "node.state.snapshotter._WORTHWHILE_BYTES": _RESERVE_BYTES // 8,
+    "protocol.limits.DISK_RESERVE_BYTES": _RESERVE_BYTES,
     "protocol.limits.HISTORY_BYTES": 4 * _RESERVE_BYTES,
     "store.footprint._STEP_BYTES": KIB,
     "store.mvcc.archive.CHUNK_BYTES": KIB,
@@ -55,6 +56,8 @@ _VARIANTS = (
     (False, _RESERVE_BYTES_MIN, _SCALED_FILES),
     (True, _RESERVE_BYTES_MIN, _SCALED_FILES),
 )
+# A lowered reserve stays below the default only while the store is small, and so on a small disk.
+_LOWERED_DISK_SHARES = (1.0, 0.55)
 _FAULTS = ("crashes", "power_losses", "partitions", "leaves", "pauses")
 _DELETE_BY_MS = 20_000.0
 _RETURN_MS = 10_000.0  # after the last delete
@@ -137,6 +140,9 @@ class FillingWorld(World):
         variant = self.schedule.stream("way out").choice(_VARIANTS)
         self._purges, self._reserve_bytes, files = variant
         size_bytes += files.reserve_bytes - SMALL_FILES.reserve_bytes
+        if self._reserve_bytes < _RESERVE_BYTES:
+            share = self.schedule.stream("small disk").choice(_LOWERED_DISK_SHARES)
+            size_bytes = round(size_bytes * share)
         for host in self.hosts:
             host.machine.files = files
             host.machine.disk.capacity_bytes = size_bytes + luck.choice((0, 0, 4, 16)) * KIB

@@ -42,9 +42,19 @@ def test_the_disk_is_full_until_the_log_has_its_reserve_file_back() -> None:
     assert troubles.now == _NONE
 
 
+def test_a_lowered_reserve_grows_with_the_store_up_to_the_default():
+    mib = 2**20
+    for configured, store, needed in ((16, 20, 16), (16, 80, 40), (16, 900, 64), (99, 900, 99)):
+        troubles = _degradation(configured * mib)
+        troubles.check_space(needed * mib, store_bytes=store * mib)
+        assert troubles.now == _LOW
+        troubles.check_space(needed * mib - 1, store_bytes=store * mib)
+        assert troubles.now == _FULL
+
+
 def test_without_a_reserve_no_space_is_too_little() -> None:
     troubles = _degradation(0)
-    troubles.check_space(0)
+    troubles.check_space(0, store_bytes=1000)
     assert troubles.now == _NONE
 
 

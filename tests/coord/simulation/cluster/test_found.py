@@ -124,14 +124,31 @@ def test_a_full_disk_has_a_way_out(seed: int, monkeypatch: pytest.MonkeyPatch) -
     assert run_seed(seed, kind="filling").failure == ""
 
 
-@pytest.mark.parametrize(("seed", "purges"), [(11, False), (100, False), (151, True)])
+def _fill_disks(monkeypatch, seed, purges, reserve_bytes=filling._RESERVE_BYTES_MIN):
+    monkeypatch.setattr(filling, "_VARIANTS", [(purges, reserve_bytes, filling._SCALED_FILES)])
+    monkeypatch.setattr(filling, "_LOWERED_DISK_SHARES", [1.0])
+    return run_seed(seed, kind="filling").failure
+
+
+@pytest.fixture
+def fixed_reserve(monkeypatch):
+    """Keep a small reserve from growing, so that the run depends on the log's reserve file."""
+    monkeypatch.setitem(filling._SCALED, "protocol.limits.DISK_RESERVE_BYTES", 0)
+
+
+@pytest.mark.usefixtures("fixed_reserve")
+@pytest.mark.parametrize(
+    ("seed", "purges"),
+    [(11, False), (100, False), (151, True), (1014, True), (1121, True), (1151, False)],
+)
 def test_the_snapshot_that_would_free_a_disk_gets_the_reserve_of_the_log(seed, purges, monkeypatch):
-    small_reserve = (purges, filling._RESERVE_BYTES_MIN, filling._SCALED_FILES)
-    monkeypatch.setattr(filling, "_VARIANTS", [small_reserve])
-    assert run_seed(seed, kind="filling").failure == ""
+    assert _fill_disks(monkeypatch, seed, purges) == ""
 
 
+@pytest.mark.usefixtures("fixed_reserve")
 def test_the_reserve_file_survives_a_power_loss(monkeypatch):
-    variant = (True, filling._RESERVE_BYTES // 2, filling._SCALED_FILES)
-    monkeypatch.setattr(filling, "_VARIANTS", [variant])
-    assert run_seed(23, kind="filling").failure == ""
+    assert _fill_disks(monkeypatch, 23, True, filling._RESERVE_BYTES // 2) == ""
+
+
+def test_a_purge_frees_a_large_store_with_the_smallest_reserve(monkeypatch):
+    assert _fill_disks(monkeypatch, 1058, True) == ""
