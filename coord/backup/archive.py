@@ -63,7 +63,9 @@ class Archive:
         try:
             self._cipher = None if key is None else Encryption({1: key})
         except Misuse:
-            raise _misuse("the key must be 32 bytes, as from `openssl rand -base64 32`") from None
+            raise _misuse(
+                "the key must be 32 bytes in base64; create one with `openssl rand -base64 32`"
+            ) from None
 
     def set_up(self) -> None:
         """Create the folder if it is missing, but not its parents, and mark it for writing."""
@@ -211,10 +213,12 @@ class Archive:
             raise Corruption(f"{where} is damaged")
         version, is_encrypted, body = data[8], data[9], data[10:]
         if version != _VERSION:
-            raise _misuse(f"{where} has format {version}; this version reads {_VERSION}")
+            raise _misuse(
+                f"{where} has format {version}; this version of coord reads only format {_VERSION}"
+            )
         if self._cipher is None:
             if is_encrypted:
-                raise _misuse(f"{where} is encrypted; give --encryption-key-file")
+                raise _misuse(f"{where} is encrypted; pass its key with --encryption-key-file")
             return zlib.decompress(body)
         if not is_encrypted:
             raise _misuse(f"{where} is not encrypted; omit the key, or use a new folder")

@@ -38,7 +38,7 @@ def check_with_cluster(archive: Archive, client: Client) -> tuple[Listing, list[
     if position is None:
         raise NotDone(
             f"no follower has saved this cluster in {archive.place}; check the endpoints, and "
-            "write PLACE as the follower does"
+            "pass the same PLACE as to `coord backup follow`"
         )
     try:
         listing, faults = check(archive)

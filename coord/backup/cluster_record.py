@@ -64,7 +64,7 @@ def wait_until_saved(client: Client, place: str, *, member: str = "", timeout_ms
             # An earlier failure may have been fixed just now.
             if left_ms <= 0 or (declared.failure and kvs[0].mod_revision > found.revision):
                 why = declared.failure or f"no progress within {timeout_ms / 1000:.0f} s"
-                raise NotDone(f"the backup in {place} saves nothing: {why}")
+                raise NotDone(f"the backup in {place} is not saving any data: {why}")
             changes.take(timeout_ms=left_ms)
             kvs = client.get(key).kvs
 

@@ -130,8 +130,8 @@ class Listing:
             return ""
         return (
             f"clusters {writer.cluster:016x} and {rivals[0]:016x} have both written since "
-            f"{time_text(writer.sole_unix_ms)}; stop the follower of the wrong one, and run "
-            f"`{TAKE_OVER}` against the right one"
+            f"{time_text(writer.sole_unix_ms)}; stop the backup of the wrong cluster, and run "
+            f"`{TAKE_OVER}` against the correct cluster"
         )
 
     @property
@@ -172,7 +172,10 @@ class Listing:
 
 def missing_end(cluster: int, unix_ms: int) -> str:
     """Describe the loss of the last objects of a cluster."""
-    return f"cluster {cluster:016x} was saved up to {time_text(unix_ms)}, but its end is missing"
+    return (
+        f"cluster {cluster:016x} was saved up to {time_text(unix_ms)}, but its newest "
+        "objects are missing"
+    )
 
 
 def _time(name: ObjectName) -> int:

@@ -51,7 +51,7 @@ class Chain:
             own[entries.link.index] = entries.link.digest
         for index, digest in own.items():
             if self._hashes.setdefault(index, digest) != digest:
-                raise Corruption(f"{log} is of another history: its entry {index} differs")
+                raise Corruption(f"{log} belongs to a different history: its entry {index} differs")
         oldest = min(own, default=0)
         self._hashes = {index: each for index, each in self._hashes.items() if index >= oldest}
 
@@ -69,6 +69,6 @@ def merged(run: Mapping[ObjectName, Entries]) -> tuple[ObjectName, Entries]:
         at = log.first - start.first
         payloads += entries.payloads[len(payloads) - at :]
         if tuple(payloads[at : at + log.last + 1 - log.first]) != entries.payloads:
-            raise Corruption(f"{log} is of another history than the logs before it")
+            raise Corruption(f"{log} belongs to a different history than the logs before it")
     name = attrs.evolve(end, first=start.first, size_bytes=sum(map(len, payloads)))
     return name, Entries(run[end].last_term, tuple(payloads), run[start].link)

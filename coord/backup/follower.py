@@ -232,8 +232,8 @@ class Follower:
         lineage = listing.names[0].lineage if listing.names else listing.writer.lineage
         if lineage not in (0, head.lineage):
             raise Misuse(
-                f"{self._archive.place} is the backup of cluster {lineage:016x}, but "
-                f"{head.lineage:016x} answers; check the endpoints, or use a new folder",
+                f"{self._archive.place} is the backup of cluster {lineage:016x}, but the endpoints "
+                f"belong to cluster {head.lineage:016x}; check the endpoints, or use a new folder",
                 ErrorCode.WRONG_CLUSTER,
             )
         own = (name for name in listing.names if name.cluster == head.cluster)
@@ -378,8 +378,8 @@ class Follower:
 
     def _set_back(self, end: ObjectName) -> Misuse:
         return Misuse(
-            f"the cluster's log does not continue {self._archive.place}/{end}, as if its "
-            "disks had been set back; restore this backup, or use a new folder",
+            f"the cluster's log does not continue {self._archive.place}/{end}. Its disks may "
+            "have been rolled back. Restore this backup, or use a new folder",
             ErrorCode.WRONG_CLUSTER,
         )
 

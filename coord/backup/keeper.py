@@ -57,7 +57,7 @@ class Keeper:
         if retention_ms < before_ms:
             self._report("retention shortened", {"from_ms": before_ms, "to_ms": retention_ms})
         if not retention_ms:
-            hint = "nothing is deleted until a follower is given --retention"
+            hint = "nothing is deleted until you pass --retention to `coord backup follow`"
             self._report("retention is not recorded", {"hint": hint})
         self.wishes = Wishes(accepts_loss=wishes.accepts_loss)
         return listing
@@ -67,9 +67,9 @@ class Keeper:
         if (others := listing.writers_after(born_ms, head.cluster)) and not self.wishes.takes_over:
             raise Misuse(
                 f"{self._archive.place} is the backup of cluster {others[0]:016x}, which has "
-                f"written to it since {head.cluster:016x} was restored. Give a copy a folder of "
-                "its own. If it has replaced that cluster, stop the old follower and use "
-                "--take-over",
+                f"written to it since {head.cluster:016x} was restored. If this cluster is a copy, "
+                "back it up to another folder. If it has replaced that cluster, stop the old "
+                "`coord backup follow` and use --take-over",
                 ErrorCode.WRONG_CLUSTER,
             )
         if writer.cluster:
@@ -91,7 +91,7 @@ class Keeper:
         settings, own = listing.settings, listing.records.get(cluster)
         starts = [span.start.unix_ms for span in listing.spans if span.end.cluster == cluster]
         if own is None or not starts:
-            raise Unavailable(f"objects have just vanished from {self._archive.place}")
+            raise Unavailable(f"objects were just deleted from {self._archive.place}")
         if self.wishes.accepts_loss:
             settings = attrs.evolve(settings, accepted_unix_ms=snapshot_unix_ms)
         own = attrs.evolve(own, first_unix_ms=own.first_unix_ms or min(starts))

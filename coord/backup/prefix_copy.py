@@ -146,7 +146,7 @@ def _told_if_interrupted(copied: Copied, held: list[Places]) -> Iterator[None]:
     try:
         yield
     except CoordError as error:
-        text = f"{error}. The copy is incomplete after {copied.written} keys; repeat it"
+        text = f"{error}. The copy is incomplete after {copied.written} keys; run it again"
         if held:
             spaces = ", ".join(_text(places.space) for places in held)
             text += f". Until then, no worker runs jobs of {spaces}"
@@ -164,7 +164,7 @@ def _hold(client: Client, spaces: list[Places], prefix: bytes, rewind: bool) -> 
     other = "" if rewind else " If no job depends on these keys, use --no-hold."
     raise NotDone(
         f"nothing was copied: stop all workers first; {_text(next(workers, b'one'))} is running. "
-        f"Workers that start during the copy wait for its end.{other}"
+        f"Workers that start during the copy wait until it finishes.{other}"
     )
 
 
@@ -235,7 +235,7 @@ def _moved_jobs(client: Client, prefix: bytes, saved: _Saved) -> list[bytes]:
             if not prefix.startswith(queue):  # its indexes and its journal would come back
                 raise NotDone(
                     f"nothing was copied, because jobs would be in two states: {_text(key)} is now "
-                    f"{_text(job.string)}. To set all jobs back to that point and delete newer "
+                    f"{_text(job.string)}. To revert all jobs to that point and delete newer "
                     f"ones, stop the workers and use --prefix {_text(job['space'])} --rewind"
                 )
             moved.add(key)
@@ -246,7 +246,9 @@ def _check_whole_spaces(prefix: bytes, keys: Iterable[bytes]) -> None:
     """Refuse to rewind a part of a job space."""
     for space in {job["space"] for job in _jobs(keys)}:
         if not space.startswith(prefix):
-            raise NotDone(f"jobs have keys outside their queue; rewind --prefix {_text(space)}")
+            raise NotDone(
+                f"jobs have keys outside their queue; to rewind them, use --prefix {_text(space)}"
+            )
 
 
 def _text(key: bytes) -> str:

@@ -53,7 +53,7 @@ def list_spans(archive: Archive, listing: Listing | None = None) -> list[Span]:
     """
     if spans := (listing or archive.listing()).spans:
         return spans
-    raise NotDone(f"{archive.place} has no complete snapshot of `coord backup follow`")
+    raise NotDone(f"{archive.place} has no complete snapshot from `coord backup follow`")
 
 
 def restore(
@@ -81,7 +81,9 @@ def restore(
         own = spans_of([name for name in listing.names if name.cluster == cluster])
         spans = own or [_only([], spans, f"cluster {cluster:016x}")]
     elif listing.fork and not revision and (until_unix_ms or inf) >= listing.writer.sole_unix_ms:
-        text = f"several clusters have written side by side; {_CHOOSE}:{_lines(spans)}"
+        text = (
+            f"several clusters have written to this backup concurrently; {_CHOOSE}:{_lines(spans)}"
+        )
         raise Misuse(text, ErrorCode.INVALID_OPTION)
     if revision is not None:
         found = [each for each in spans if each.start.revision <= revision <= each.last_revision]
@@ -105,7 +107,7 @@ def restore(
         if str(error) not in _damage(archive, logs):  # the entries themselves are in doubt
             raise
         reached = replay.store.revision
-        raise Corruption(f"{error}; --revision {reached} restores up to there") from error
+        raise Corruption(f"{error}; --revision {reached} restores the data before it") from error
     if revision not in (None, store.revision):
         raise Corruption(f"the entries after {snapshot} end at revision {store.revision}")
     highest = max(store.revision, *(name.revision for name in listing.names))
@@ -157,12 +159,12 @@ def _lines(spans: list[Span]) -> str:
 
 def _only(found: list[Span], spans: list[Span], point: str) -> Span:
     if not found:
-        raise NotDone(f"the backup does not contain {point}. It has:{_lines(spans)}")
+        raise NotDone(f"the backup does not contain {point}. It covers:{_lines(spans)}")
     if len({span.end.cluster for span in found}) > 1:
         text = f"{point} is in several clusters; {_CHOOSE}:{_lines(found)}"
         raise Misuse(text, ErrorCode.INVALID_OPTION)
     if len(found) > 1:
-        text = f"{point} is on both sides of a gap; choose a point of only one:{_lines(found)}"
+        text = f"{point} is on both sides of a gap; choose another point:{_lines(found)}"
         raise Misuse(text, ErrorCode.INVALID_OPTION)
     return found[0]
 
@@ -175,7 +177,9 @@ def _newest(spans: list[Span], cluster: int) -> Span:
             f"earlier cluster, {_CHOOSE}:{_lines(spans)}"
         )
     if own[-1].gap:
-        raise Corruption(f"{own[-1].gap}; --revision {own[-1].last_revision} restores up to there")
+        raise Corruption(
+            f"{own[-1].gap}; --revision {own[-1].last_revision} restores the data before it"
+        )
     return own[-1]
 
 
@@ -260,4 +264,6 @@ def _is_later(batch: Batch, log: ObjectName, unix_ms: int) -> bool:
         return batch.unix_ms > unix_ms
     if log.revision and log.unix_ms <= unix_ms:
         return False
-    raise NotDone(f"{log} has entries without a time, from a leader before 0.4.0; use --revision")
+    raise NotDone(
+        f"{log} has entries without timestamps, written before coord 0.4.0; use --revision"
+    )

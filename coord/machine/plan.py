@@ -127,7 +127,7 @@ def plan(machine: Machine, server: Server) -> list[Entry]:
     """
     if not re.fullmatch(r"(?!worker-)\w[\w.-]*", server.name, re.ASCII):
         raise _misuse(
-            f"name {server.name!r}: it names files and a unit, so it takes only letters, digits "
+            f"name {server.name!r}: it is used in file names, so it allows only letters, digits "
             "and . _ -, and must not begin with worker-"
         )
     return [
@@ -205,7 +205,7 @@ def _settings(machine: Machine, server: Server) -> Iterator[Entry]:
     yield Entry(machine.settings(server.name), "settings of the member", _toml("serve", member))
     backup = _variables(COORD_ENDPOINTS=machine.connection("backup"))
     unit = machine.units / f"{BACKUP_UNIT}.service"
-    yield Entry(machine.etc / "backup.env", "variables of the backup", backup, 0o600, "root", unit)
+    yield Entry(machine.etc / "backup.env", "backup environment", backup, 0o600, "root", unit)
     if "://" not in server.backup:
         folder = Path(_backup_place(machine, server))
         yield Entry(folder, "continuous backup", None, 0o700, MEMBER_ACCOUNT)
@@ -216,15 +216,13 @@ def _settings(machine: Machine, server: Server) -> Iterator[Entry]:
             LISTEN=_at(server.listen_host, server.port + _CONSOLE_OFFSET),
             NAME=server.host,
         )
-        yield Entry(machine.etc / "console.env", "variables of the console", console, 0o600)
+        yield Entry(machine.etc / "console.env", "console environment", console, 0o600)
     if server.app:
         settings = {"app": server.app, "queues": "*", "grace": _GRACE_S, "preload": True}
         worker = _toml("worker", settings)
         yield Entry(file := machine.etc / "worker-app.toml", "settings of the worker", worker)
         variables = _variables(COORD_ENDPOINTS=machine.connection("worker"))
-        yield Entry(
-            file.with_suffix(".env"), "variables of its jobs", variables, 0o600, "root", file
-        )
+        yield Entry(file.with_suffix(".env"), "job environment", variables, 0o600, "root", file)
 
 
 def _units(machine: Machine, server: Server) -> Iterator[Entry]:
@@ -290,7 +288,7 @@ def _plain(value: object) -> str:
     """Return a value for a unit or a file of variables, where it stands without quotes."""
     if not re.fullmatch(r"[^\s%$'\"\\;#]*", text := str(value)):
         raise _misuse(
-            f"{text!r} is invalid in a unit: it has a space, a quote or one of % $ \\ ; #"
+            f"{text!r} is invalid in a systemd unit: it has a space, a quote or one of % $ \\ ; #"
         )
     return text
 

@@ -111,7 +111,7 @@ def _adopt(entry: Entry) -> None:
         return
     if not is_empty(entry.path):
         raise NotDone(
-            f"{entry.path} has files, and is not the user {entry.owner}'s. Name an empty folder "
+            f"{entry.path} is not empty, and {entry.owner} does not own it. Choose an empty folder "
             f"for the {entry.purpose}, or run: chown -R {entry.owner}: {entry.path}"
         )
     _give(entry.path, entry.owner)

@@ -107,7 +107,7 @@ class Spool:
         was_full, self._is_full = self._is_full, len(data) > self._left_bytes()
         if self._is_full:
             if not was_full:
-                self._on_error(f"{self._folder} is full, so the backup may get a gap")
+                self._on_error(f"{self._folder} is full, so the backup may have a gap")
             return
         self._folder.mkdir(mode=0o700, exist_ok=True)
         span = (entries[0].index, entries[-1].index)

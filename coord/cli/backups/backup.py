@@ -113,7 +113,7 @@ def follow(
     """
     # "30" was hardly meant as seconds.
     if retention_ms is not None and retention_ms < _RETENTION_MS_MIN:
-        raise click.UsageError("--retention: at least 10m; write days as in 30d")
+        raise click.UsageError("--retention must be at least 10m; for 30 days, write 30d")
     report = report_to(make_log("backup", "info", "console"), SystemClock())
     click.get_current_context().call_on_close(echo.finish)
     member = _own_member()
@@ -212,8 +212,8 @@ def status(place: str, form: Format) -> None:
 @point_options
 @click.option(
     "--publish", is_flag=True,
-    help="Also check that the backup reaches as far as the cluster was told, and store the result "
-    "there, for the doctor and the metrics.",
+    help="Also check that the backup contains all that it reported as saved. Store the result "
+    "in the cluster, for `coord doctor` and the metrics.",
 )  # fmt: skip
 @write_out()
 @cluster_options
@@ -242,7 +242,7 @@ def verify(
     archive = open_archive(place, encryption_key_file)
     if (until, revision, cluster) != (None, None, None):
         if publish:
-            raise click.UsageError("--publish is for the whole backup; give no point")
+            raise click.UsageError("--publish checks the whole backup; omit --until and --revision")
         point = restore_point(archive, until, revision, cluster)
         store, digest = point.store, replay.keys_hash(point.store).hex()
         fields = {"revision": store.revision, "totalKey": store.key_count, "hash": digest}
@@ -264,7 +264,7 @@ def verify(
     _print_spans(listing, faults, form)
     if faults:
         raise Corruption(
-            f"{archive.place} cannot be restored to every point. Put lost objects back, "
+            f"{archive.place} cannot be restored to every point. Recover the lost objects, "
             "or accept the loss: `coord backup follow PLACE --once --accept-loss`"
             if faults != [listing.fork]
             else f"{archive.place} has a second writer"
@@ -296,7 +296,7 @@ def verify(
     help="Copy into a job space while its workers run. They may see an incomplete copy.",
 )
 @click.option(
-    "--hold", is_flag=True, help="Afterwards, let no job start until `coord backup release`."
+    "--hold", is_flag=True, help="Afterwards, hold all jobs until `coord backup release`."
 )
 @click.option("--dry-run", is_flag=True, help="Only count the keys.")
 @write_out()
@@ -342,7 +342,7 @@ def copy(
     if not (is_known or other_cluster):
         raise click.UsageError(
             f"{archive.place} is not a backup of this cluster; check the endpoints. If it has "
-            "replaced the saved one, as after a salvage, let the follower save it first. For "
+            "replaced the saved cluster, as after a salvage, run `coord backup follow` first. For "
             "a drill or any other cluster, confirm with --other-cluster"
         )
     point = restore_point(archive, until, revision, cluster, listing)
@@ -373,20 +373,20 @@ def copy(
         )
     text = (
         f"{point_text(point)}: {copied.written} keys {'to copy' if dry_run else 'copied'}, "
-        f"{copied.existing} exist already, {copied.expired} left out because their lease has ended"
+        f"{copied.existing} exist already, {copied.expired} skipped because their lease has expired"
     )
     if copied.moved:
-        text += f", {copied.moved} jobs left out because they have another state now (see --rewind)"
+        text += f", {copied.moved} jobs skipped because their state has changed (see --rewind)"
     if rewind:
         text += f", {copied.deleted} newer keys {'to delete' if dry_run else 'deleted'}"
     if not copied.written and until is None and revision is None:
         text += "; this is the end of the backup, so choose a point before the loss with --until"
     _print({"revision": point.store.revision, **attrs.asdict(copied)}, text, form)
     if copied.jobs:
-        effect = "they run, also those that have ended since that point and left no result"
+        effect = "they will run, even if they have finished since then without storing a result"
         click.echo(f"note: {copied.jobs} of these keys are unfinished jobs; {effect}", err=True)
     if copied.leased:
-        effect = "a lock among them that was released since is held again until its session ends"
+        effect = "any lock that was released since then is held again until its session ends"
         click.echo(f"note: {copied.leased} of these keys have a lease; {effect}", err=True)
 
 
@@ -395,7 +395,9 @@ def copy(
     "--space", type=BYTES, default=SPACE_DEFAULT.decode(), envvar="COORD_SPACE", show_default=True,
     help="The prefix of the job space.",
 )  # fmt: skip
-@click.option("--force", is_flag=True, help="Also end the hold of a copy that has not finished.")
+@click.option(
+    "--force", is_flag=True, help="Also release the hold of a copy that has not finished."
+)
 @with_client
 def release(client: coord.Client, space: bytes, force: bool) -> None:
     """Let workers run in a restored job space.
@@ -411,7 +413,7 @@ def release(client: coord.Client, space: bytes, force: bool) -> None:
     deleted = client.delete(key, prefix=force).deleted
     if left := client.get(places.holds, prefix=True, limit=1).kvs:
         why = hold_text(places, left[0].key)
-        raise coord.NotDone(f"the space is still held: {why}, or give it up with --force")
+        raise coord.NotDone(f"the space is still held: {why}, or release it anyway with --force")
     name = space.decode(errors="replace")
     click.echo(f"released {name}" if deleted else f"{name} is not held")
 

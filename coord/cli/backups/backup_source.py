@@ -27,7 +27,7 @@ key_option = click.option(
     "--encryption-key-file",
     envvar="COORD_BACKUP_KEY_FILE",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
-    help="The key of an encrypted backup, as from `openssl rand -base64 32`. Default: "
+    help="The key of an encrypted backup, created with `openssl rand -base64 32`. Default: "
     "COORD_BACKUP_KEY_FILE.",
 )
 
@@ -65,7 +65,7 @@ def point_options(command: Callable[..., R]) -> Callable[..., R]:
 
 def _cluster_id(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
     if text is not None and not re.fullmatch("[0-9a-fA-F]{1,16}", text.strip()):
-        raise click.BadParameter("16 hexadecimal digits, as `coord backup status` prints them")
+        raise click.BadParameter("expected 16 hexadecimal digits; see `coord backup status`")
     return None if text is None else int(text, 16)
 
 

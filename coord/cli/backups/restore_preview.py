@@ -48,11 +48,13 @@ def print_preview(snapshot: Iterable[bytes], *, is_held: bool, prefix: bytes = b
             f"schedules at that point: {schedules}; they can repeat the runs since then, and "
             "later pauses and edits are undone"
         )
-    when = "after `coord backup release`" if is_held else "at once, unless you restore with --hold"
+    when = (
+        "after `coord backup release`" if is_held else "immediately, unless you restore with --hold"
+    )
     lines.append(f"jobs and steps that have run since this backup run again {when}")
     lines.append(
-        "jobs that were created since, as by a schedule or a pipeline, get another id and "
-        "`flow.key`, so a service that knows them by these will repeat their work"
+        "jobs that are created again, for example by a schedule or a pipeline, get a new ID and "
+        "`flow.key`, so a service that uses these as idempotency keys will repeat their work"
     )
     for line in lines:
         click.echo(f"note: {line}", err=True)

@@ -49,7 +49,7 @@ def add_users(
     `changes` take the place of the files, and their passwords are published for all servers.
 
     Raises:
-        NotDone: no member starts on the folder. The call can be repeated after any error.
+        NotDone: the member failed to start in the folder. The call can be repeated after any error.
     """
     passwords = changes.passwords if changes else machine.passwords()
     with _private_member(machine, name, peer, folder) as address:
@@ -88,7 +88,7 @@ def _private_member(machine: Machine, name: str, peer: str, folder: Path) -> Ite
         try:
             if not _comes_up(member, address):
                 last = log.read_text(errors="replace").strip().rpartition("\n")[2]
-                raise NotDone(f"no member starts on {folder}: {last}")
+                raise NotDone(f"the member failed to start in {folder}: {last}")
             yield address
         finally:
             member.terminate()

@@ -62,6 +62,6 @@ def _has_console() -> bool:
     try:
         check_installed()
     except Misuse as error:
-        click.echo(f"coord: left out, since {error}", err=True)
+        click.echo(f"coord: skipping the console: {error}", err=True)
         return False
     return True

@@ -60,7 +60,7 @@ def wait_until_working(machine: Machine, wanted: Server, started: list[str]) -> 
     for unit in started:
         with _work_of(machine, unit):
             if (state := state_of(machine, unit)) != "active":
-                raise NotDone(f"systemd calls it {state}")
+                raise NotDone(f"its systemd state is {state}")
 
 
 @contextmanager
@@ -110,6 +110,6 @@ async def _wait_for_worker(root: str, space: str) -> None:
                 await anext(watch)
     except TimeoutError:
         raise NotDone(
-            f"no worker has entered the job space {space} within {_WORKER_S:.0f} s; is that the "
+            f"no worker has joined the job space {space} within {_WORKER_S:.0f} s; is that the "
             "space of your App?"
         ) from None

@@ -68,7 +68,7 @@ server.add_command(connection)
 @point_options
 @click.option(
     "--hold", is_flag=True,
-    help="With --from, let no worker start a job until `coord backup release`.",
+    help="With --from, hold all jobs until `coord backup release`.",
 )  # fmt: skip
 @click.option("--dry-run", is_flag=True, help="Only show what would be written.")
 @root_option
@@ -112,10 +112,10 @@ def set_up(
     is_new = _needs_data(machine, wanted, unfinished)
     if source is not None and not is_new:
         raise Misuse(
-            f"{data} has data already. Omit --from, or replace the data: coord member restore"
+            f"{data} already contains data. Omit --from, or replace the data: coord member restore"
         )
     if is_new:
-        hint = "--host must be a name or an address of this machine, and --port chooses others"
+        hint = "--host must be this machine's name or address. For other ports, use --port"
         refuse_unusable_ports(wanted, hint)
     entries = beside_kept_files(machine, wanted, plan(machine, wanted))
     refuse_unusable_backup(wanted)
@@ -157,7 +157,7 @@ def _refuse_foreign_address(machine: Machine, wanted: Server, before: str) -> No
     """Refuse an address at which the member would have to listen, and cannot."""
     settings = read_settings(str(machine.settings(wanted.name)), "serve")
     if f"{bracketed(before)}:" in str(settings.get("listen-peer")):
-        hint = "The first --host is the address of this machine, and any further one only a name"
+        hint = "The first --host is the address of this machine; others are only certificate names"
         refuse_unusable_ports(wanted, hint, ports=(0,))  # its own services hold the real ones
 
 
@@ -180,7 +180,9 @@ def _wanted(
     known, plain = _known(machine), tuple(map(plain_host, hosts))
     for option, value in (("name", name), ("port", port)):
         if value is not None and known.get(option, value) != value:
-            raise Misuse(f"this machine is prepared with --{option} {known[option]}, which stays")
+            raise Misuse(
+                f"this machine was set up with --{option} {known[option]}, which cannot be changed"
+            )
     typed = {"name": name, "host": plain and plain[0], "names": plain[1:], "port": port}
     given = {"name": "n1", **known, **{key: value for key, value in typed.items() if value}}
     if "host" not in given:
@@ -204,9 +206,9 @@ def _known(machine: Machine) -> dict[str, Any]:
         return {}
     if not machine.connection("root").exists():
         raise Misuse(
-            f"{machine.settings(name)} is of a member that this command has not prepared. To keep "
-            "its data, save them with `coord snapshot save`, stop it, move its settings and data "
-            "folder away, and give the file to --from"
+            f"{machine.settings(name)} belongs to a member that was set up manually. To keep "
+            "its data, save it with `coord snapshot save`, stop the member, move its settings "
+            "and data folder away, and pass the file to --from"
         )
     settings = read_settings(str(machine.settings(name)), "serve")
     peer = str(settings.get("advertise-peer") or settings.get("listen-peer"))
@@ -218,11 +220,11 @@ def _needs_data(machine: Machine, wanted: Server, unfinished: Path) -> bool:
     data, is_prepared = machine.data(wanted.name), machine.settings(wanted.name).exists()
     if not writer.is_empty(data):
         if not is_prepared:
-            raise Misuse(f"{data} has data without settings; move it away, and give it to --from")
+            raise Misuse(f"{data} has data without settings; move it away, and pass it to --from")
         return False
     if is_prepared and not unfinished.exists():
         raise Misuse(
-            f"the data in {data} are gone. Get them from the other members with `coord member "
+            f"the data in {data} is missing. Recover it from the other members with `coord member "
             "rejoin`, or from a backup with `coord member restore`"
         )
     if data.is_mount():
@@ -259,7 +261,7 @@ def beside_kept_files(machine: Machine, wanted: Server, entries: list[Entry]) ->
         if value and source_of(field) is not ParameterSource.DEFAULT:
             raise Misuse(
                 f"--{field.replace('_', '-')} {value} would have no effect, because another value "
-                f"stays in {' and '.join(others)}. Change it there, repeat this command, and "
+                f"is set in {' and '.join(others)}. Change it there, repeat this command, and "
                 "restart the service"
             )
         entries = [each for each in entries if str(each.path) != value]
@@ -310,7 +312,7 @@ def _create_data(
 def next_steps(machine: Machine, wanted: Server) -> str:
     """Return how people and programs reach a server."""
     lines = [
-        f"\n{wanted.name} is prepared at {wanted.client}, with TLS and login",
+        f"\n{wanted.name} is set up at {wanted.client}, with TLS and login",
         f"commands here:  export COORD_ENDPOINTS={machine.connection('root')}",
         "programs:       coord server connection app --out app.conn",
     ]

@@ -45,7 +45,9 @@ def connection(
     """
     file = machine.connection(user)
     if not file.exists():
-        raise Misuse(f"{file} is missing; run this on a machine of `coord server set-up`")
+        raise Misuse(
+            f"{file} is missing; run this on a machine where you ran `coord server set-up`"
+        )
     if out is not None and only_password:
         raise click.UsageError("--out and --only-password are mutually exclusive")
     addresses = _client_addresses(machine, user)
@@ -104,7 +106,7 @@ def _client_addresses(machine: Machine, user: str) -> tuple[str, ...]:
         return known
     if addresses is None:
         raise Refused(
-            f"the password in {file} no longer logs in. Set a new one with `coord user passwd "
+            f"the password in {file} is no longer valid. Set a new one with `coord user passwd "
             f"{user}`, or if the user was removed, with `coord user add {user}`",
             ErrorCode.LOG_IN_FAILED,
         )

@@ -62,7 +62,7 @@ class NodeHttp:
 
     def _starting_pages(self) -> dict[str, Page]:
         def find_fault(_query: Query = MappingProxyType({})) -> str:
-            return f"starting: waits for {self.waits_for}"
+            return f"starting: waiting for {self.waits_for}"
 
         return {
             "/health": health_page(find_fault),

@@ -178,7 +178,7 @@ def test_verify_compares_the_entries_with_the_next_snapshot(cluster, archive):
     name = objects(archive, Kind.LOG)[1]
     (payload,) = archive.read_entries(name).payloads
     archive.write(name, Entries(1, (payload.replace(b"secret", b"public"),)))
-    with pytest.raises(Corruption, match="is of another history"):
+    with pytest.raises(Corruption, match="belongs to a different history"):
         replay.restore(archive, revision=objects(archive, Kind.LOG)[2].revision)
     for name in objects(archive, Kind.LOG):  # as 0.4.0 wrote them, without links
         archive.write(name, Entries(1, archive.read_entries(name).payloads))
@@ -199,7 +199,7 @@ def test_the_time_of_an_entry_is_never_guessed(cluster, archive):
     cluster.lone.write(op.DeleteRange(b"key/0"))
     cluster.unix_ms = now_ms + 2000
     cluster.follower(archive).step()
-    with pytest.raises(NotDone, match="without a time"):
+    with pytest.raises(NotDone, match="without timestamps"):
         replay.restore(archive, until_unix_ms=now_ms + 1000)
 
 
@@ -221,7 +221,7 @@ def test_another_cluster_or_one_that_was_set_back_is_refused(cluster, archive):
     before = set(archive.names())
     with pytest.raises(Misuse, match="is the backup of cluster"):
         Cluster(lineage=99).follower(archive).step()
-    with pytest.raises(Misuse, match="set back"):
+    with pytest.raises(Misuse, match="rolled back"):
         Cluster().follower(archive).step()
     assert set(archive.names()) == before
 
@@ -269,7 +269,7 @@ def test_a_folder_that_was_set_back_is_refused_although_its_log_is_longer(cluste
     other = Cluster()
     for _ in range(20):
         other.put(b"other")
-    with pytest.raises(Misuse, match="set back"):
+    with pytest.raises(Misuse, match="rolled back"):
         other.follower(archive).step()
 
 
@@ -432,7 +432,7 @@ def test_a_copy_into_another_cluster_is_confirmed_and_uses_no_lease(cluster, arc
     ("line", "cause"),
     [
         ("follow . --once", "data folder of a member"),
-        ("follow backup --once --retention=30", "as in 30d"),
+        ("follow backup --once --retention=30", "write 30d"),
         ("verify backup --until=9999-12-31T23:59-05:00", "too far"),
         ("verify backup --until=2026-01-01 --revision=2", "not both"),
         (f"verify backup --encryption-key-file={IDENTITY_NAME}", "must be 32 bytes"),

@@ -157,7 +157,7 @@ def test_a_backup_without_an_id_is_checked_by_its_shared_record(cluster, hosts):
     next(hosts[0].disk.glob("*.id")).unlink()
     late = msgspec.json.encode({"cluster": 77, "index": 99, "unix_ms": cluster.unix_ms + 1000})
     cluster.put(b"coord-backup/" + os.fsencode(hosts[0].place), late)
-    assert "its end is missing" in hosts[0].checks()[0]
+    assert "its newest objects are missing" in hosts[0].checks()[0]
 
 
 @pytest.mark.parametrize(("is_moved", "expected"), [(True, ["two"]), (False, ["one", "two"])])

@@ -114,7 +114,7 @@ def test_nothing_is_deleted_for_a_merged_log_that_cannot_be_read_back(cluster, a
     assert faults(archive) == []
 
 
-@pytest.mark.parametrize("fault", ["is damaged", "is of another history"])
+@pytest.mark.parametrize("fault", ["is damaged", "belongs to a different history"])
 def test_a_merge_does_not_hide_a_fault(cluster, archive, fault):
     log = next(log for log in objects(archive, Kind.LOG) if log.first < log.last)
     found = archive.read_entries(log)

@@ -156,7 +156,7 @@ def test_an_interrupted_run_leaves_no_data_and_is_completed(machine, first, monk
 def test_lost_data_never_become_an_empty_store(machine, first):
     set_up(machine, *first)
     shutil.rmtree(machine.data("n1"))
-    assert "are gone" in set_up(machine, code=2)
+    assert "is missing. Recover" in set_up(machine, code=2)
     assert "initial-cluster" not in read_settings(str(machine.settings("n1")), "serve")
 
 
@@ -164,12 +164,12 @@ def test_lost_data_never_become_an_empty_store(machine, first):
     ("words", "cause"),
     [
         (("--host", "192.0.2.1"), "cannot listen on 192.0.2.1"),
-        (("--name", "n2"), "prepared with --name n1"),
-        (("--from", __file__), "has data already"),
+        (("--name", "n2"), "set up with --name n1"),
+        (("--from", __file__), "already contains data"),
         (("--revision", "3"), "need --from"),
         (("--hold",), "needs --from"),
         (("-A", "shop", "--app-dir", "/no/such"), "is not a folder"),
-        (("--backup", "/my backups"), "is invalid in a unit"),
+        (("--backup", "/my backups"), "is invalid in a systemd unit"),
     ],
 )
 def test_what_does_not_fit_is_refused_and_changes_nothing(machine, first, words, cause):
@@ -214,7 +214,7 @@ def test_a_real_machine_gets_its_accounts_and_owners(machine, first, monkeypatch
     monkeypatch.setattr(os, "chown", lambda path, user, _: owners.update({path.name: user}))
     (mounted := machine.root / "mounted").mkdir()
     (mounted / "photos").touch()
-    assert "Name an empty folder" in set_up(machine, *first, "--backup", str(mounted), code=1)
+    assert "Choose an empty folder" in set_up(machine, *first, "--backup", str(mounted), code=1)
     (mounted / "photos").unlink()
     set_up(machine, *first, "--backup", str(mounted))
     names = {number: name for name, number in accounts.items()}

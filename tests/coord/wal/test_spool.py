@@ -49,7 +49,7 @@ def test_a_full_spool_is_reported_once_until_entries_fit_again(tmp_path: Path) -
     with closing(Spool(tmp_path, CLUSTER, errors.append, bytes_max=1000)) as spool:
         for index, size_bytes in enumerate([2000, 2000, 2000, 1, 2000, 2000], 1):
             spool.add([Entry(index, 2, EntryKind.NORMAL, bytes(size_bytes))])
-    assert errors == [f"{tmp_path} is full, so the backup may get a gap"] * 2
+    assert errors == [f"{tmp_path} is full, so the backup may have a gap"] * 2
 
 
 def test_older_members_ignore_the_wall_clock(stored: list[Entry]) -> None:

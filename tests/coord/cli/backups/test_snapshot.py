@@ -338,7 +338,7 @@ def test_a_snapshot_of_etcd_is_recognized(coord_command: Any, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize(
-    ("options", "when"), [((), "at once"), (("--hold",), "after `coord backup release`")]
+    ("options", "when"), [((), "immediately"), (("--hold",), "after `coord backup release`")]
 )
 def test_a_restore_says_what_runs_again_and_what_is_valid_again(
     coord_command: Any, tmp_path: Path, options: tuple[str, ...], when: str
@@ -346,5 +346,5 @@ def test_a_restore_says_what_runs_again_and_what_is_valid_again(
     (file := tmp_path / "backup.snap").write_bytes(b"".join(parts()))
     told = restore(coord_command, file, tmp_path / "n1", *options).stderr
     assert f"since this backup run again {when}" in told
-    assert "get another id and `flow.key`" in told
+    assert "get a new ID and `flow.key`" in told
     assert "revoked or changed after the backup are valid again" in told
