@@ -167,7 +167,7 @@ def test_a_large_list_is_refused_outside_a_pipeline_and_as_one_argument() -> Non
     files = _Files(LONG)
     with Kit(files.app) as kit:
         assert files.scan.enqueue().wait().state is State.DEAD
-        assert "are allowed" in kit.pipelines.wait(files.run(kit, whole=True)).cause
+        assert "the maximum is" in kit.pipelines.wait(files.run(kit, whole=True)).cause
     assert files.parsed == []
 
 
