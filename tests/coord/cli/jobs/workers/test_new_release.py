@@ -165,6 +165,8 @@ async def test_a_reload_with_a_hook_does_not_hang_behind_a_long_job(
 @pytest.mark.integration
 @in_loop
 async def test_repeated_reloads_of_a_broken_hook_cost_only_one_child(tmp_path, monkeypatch):
+    # Without this check, the second reload begins in the pause between two failing starts.
+    monkeypatch.setattr(child_pool.Launcher, "check_import", AsyncMock())
     link = tmp_path / "app"
     deploy(link, "one", "pass", "def")
     monkeypatch.chdir(link)
@@ -179,6 +181,7 @@ async def test_repeated_reloads_of_a_broken_hook_cost_only_one_child(tmp_path, m
             with pytest.raises(click.UsageError, match=r"keeps its release.*model"):
                 await reload()
             await until_async(lambda: worker._pool._failed_starts)
+            assert worker._pool.is_ready
         assert result(await ended(store, Job("release"))) == "one"
 
 
