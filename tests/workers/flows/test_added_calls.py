@@ -114,3 +114,23 @@ def test_a_step_does_not_run_again_because_removed_has_taken_its_record(releases
     releases.deploy("flow.removed('did'); flow.step(did, 'bill')")
     assert "may have run already" in releases.suspension
     assert releases.effects == ["bill"]
+
+
+def test_a_marked_wait_does_not_shift_the_signals_of_identical_waits(releases):
+    old = "first = flow.wait('approved'); flow.wait('approved')"
+    releases.deploy(old)
+    approve(releases)
+    releases.deploy(f"with flow.added(): bonus = flow.wait('approved')\n{old}; return bonus, first")
+    assert "may or may not be" in releases.suspension
+    releases.resolve("new")
+    for _ in range(2):
+        releases.handle.signal("approved", False)
+    assert releases.handle.result() == [False, True]
+
+
+def test_a_marked_wait_before_an_identical_unfinished_one_continues(releases):
+    releases.deploy("flow.wait('go')")
+    releases.deploy("with flow.added(): flow.wait('go')\nflow.wait('go')")
+    releases.go()
+    releases.go()
+    assert releases.state is State.DONE

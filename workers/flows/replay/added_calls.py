@@ -5,7 +5,8 @@ journal, where the usual check for divergence does not protect it. Two cases are
 
 - The call has no record, but a similar one may be its own. Nothing may run.
 - The call has taken the result of a record that may belong to an identical call after it. No marked
-  call may run until an unmarked call has found its own record, which confirms the match.
+  call may run until an unmarked call has found its own record, which confirms the match. If an
+  identical unmarked call comes first, and the record is known to be unmarked, nothing may run.
 """
 
 from typing import NamedTuple
@@ -50,6 +51,13 @@ class AddedCalls:
             if is_similar and has_effect and record.was_added is not False:
                 return UncertainMatch(call, entry, is_taken=False)
         return None
+
+    def contest(self, strand: Strand, call: Call) -> None:
+        """Withdraw the unconfirmed matches whose records may belong to this unmarked call."""
+        for index, match in enumerate(self.uncertain):
+            is_twin = match.entry.prefix == strand.prefix and match.call.identity == call.identity
+            if is_twin and match.entry.record.was_added is False and call.kind is not Kind.TIMEOUT:
+                self.uncertain[index] = match._replace(is_taken=False)
 
     def confirm(self, strand: Strand, entry: Entry) -> None:
         """Note that an unmarked call has found its record, so the matches before it were right."""

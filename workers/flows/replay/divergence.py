@@ -136,8 +136,10 @@ class Rule:
             entry = self._within_timeout(strand, call, entry)
         if call.is_added and call.kind is not Kind.NOW:
             entry = self._match_added(strand, call, entry)
-        elif entry is not None:
-            self._added.confirm(strand, entry)
+        else:
+            self._added.contest(strand, call)
+            if entry is not None:
+                self._added.confirm(strand, entry)
         strand.is_in_timeout = entry is not None and call.kind is Kind.TIMEOUT
         if entry is None and (matcher.due or self._passed):
             entry = self._decided(strand, call)
@@ -153,6 +155,8 @@ class Rule:
         """Return the record of a call within `flow.added`; a person may decide an uncertain one."""
         match = self._added.review(strand, call, found)
         if not isinstance(match, UncertainMatch):
+            if match is not None and match.record.is_added is False:  # it has no result yet
+                self._journal.amend(match.name, replace(match.record, is_added=True))
             return match
         entry = match.entry
         if decision := self._use(resolution_name(call.label, call.line, entry.label)):

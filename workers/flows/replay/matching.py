@@ -155,7 +155,11 @@ class Matcher:
         """Give a call a record."""
         record = entry.record
         if record.status is Status.WAITING and call.kind is not Kind.TIMEOUT:
-            call.former_timeouts = self._timeouts_before(strand, entry)
+            call.former_timeouts = tuple(
+                timeout.name
+                for timeout in self._timeouts_before(strand, entry)
+                if timeout.record.status is Status.WAITING
+            )
         self._count(strand, call)
         call.name, call.position, entry.owner = entry.name, record.position, call
         self.reach(entry.name)
@@ -164,12 +168,11 @@ class Matcher:
         if record.position > 0 and entry.prefix == strand.prefix:
             strand.position = record.position
 
-    def _timeouts_before(self, strand: Strand, entry: Entry) -> tuple[str, ...]:
-        """Return the running timeouts that a strand would pass over on its way to a record."""
+    def _timeouts_before(self, strand: Strand, entry: Entry) -> list[Entry]:
+        """Return the timeouts that a strand would pass over on its way to a record."""
         ahead = list(self.ahead(strand))
         passed = ahead[: ahead.index(entry)] if entry in ahead else []
-        timeouts = (each for each in passed if each.record.kind is Kind.TIMEOUT)
-        return tuple(each.name for each in timeouts if each.record.status is Status.WAITING)
+        return [other for other in passed if other.record.kind is Kind.TIMEOUT]
 
     def inherit_end(self, call: Call) -> int:
         """Return the first end of the former timeouts of a call, which no call may claim now."""

@@ -176,3 +176,10 @@ def test_a_marked_wait_before_a_finished_round_ends_before_the_cancellation() ->
     old = [Statement(1, "loop", items="ab"), Statement(2, "wait", "x", 9)]
     added = Statement(3, "sleep", "x", 10, mark="added")
     assert play(Case("marked add", False, old, [added, *old], 1, {}, 16)) == Verdict("right")
+
+
+@pytest.mark.parametrize("kind", ["sleep", "timeout"])
+def test_a_marked_wait_does_not_take_the_signal_of_one_in_a_finished_timeout(kind: str) -> None:
+    old = [TIMEOUT, Statement(2, kind, "x", 7)]
+    added = Statement(3, "timeout", "x", 9, mark="added")
+    assert play(Case("marked add", True, old, [added, *old], 2, {2: "x"}, None)) == Verdict("right")
