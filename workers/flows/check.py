@@ -61,6 +61,11 @@ class Forecast:
     suspension: Record | None = None
     retroactive: tuple[str, ...] = ()
 
+    @property
+    def choices(self) -> list[str]:
+        """The decisions with which the suspension can be resolved in advance."""
+        return self.suspension.hint.decode().split() if self.suspension else []
+
 
 class DryRun:
     """Stands in for the worker of one job: it serves the journal, and drops all writes."""

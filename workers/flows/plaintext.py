@@ -34,7 +34,7 @@ async def refuse_plaintext(
         published = (each for release in catalog.published for each in release.functions.values())
         declared = [each for each in published if each.version]
     if any(each.requires_seal for each in declared):  # it would drop even a signal without a value
-        raise misuse(f"job {job} requires encryption; name its application with -A")
+        raise misuse(f"job {job} requires encryption; specify its application with -A")
     args = found.job.args if found and found.job else ()
     names = [each.removeprefix(MARK) for each in args if each.startswith(MARK)]
     names += [name for each in declared for name in each.codecs]
@@ -43,12 +43,12 @@ async def refuse_plaintext(
         raise error_from(
             ErrorCode.PERMISSION_DENIED,
             f"this user cannot tell whether job {job} is encrypted, and this value would not be: "
-            f"that takes the role signaller, and a worker that has declared the function; or allow "
+            f"the check needs the signaller role and a worker that has the function. You can skip "
             f"it with {override}",
         )
     if value is not None and _encrypts(names):
         raise misuse(
-            f"job {job} is encrypted, and this value would not be: name its application "
+            f"job {job} is encrypted, and this value would not be: specify its application "
             f"with -A, or allow that with {override}"
         )
 

@@ -99,7 +99,7 @@ def step_options(given: StepChanges) -> StepOptions:
     """
     for name in given.keys() - StepChanges.__optional_keys__:
         known = ", ".join(alias_of(each) or each for each in attrs.fields_dict(StepOptions))
-        raise misuse(f"a step has no option {name!r}; the options are {known}")
+        raise misuse(f"a step has no option {name!r}; valid options: {known}")
     return StepOptions(**_ALIASES.resolve(given))
 
 
@@ -367,7 +367,7 @@ def check_size(size_bytes: int) -> None:
     """Raise BadValue if a record has no room for a value."""
     if size_bytes > RESULT_BYTES_MAX:
         raise BadValue(
-            f"it takes {size_bytes} bytes; {RESULT_BYTES_MAX} are allowed: "
+            f"it is {size_bytes} bytes, and the maximum is {RESULT_BYTES_MAX}; "
             "store it elsewhere, and return its location"
         )
 

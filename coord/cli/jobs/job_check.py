@@ -26,7 +26,7 @@ SAMPLES = 3
 class Group(msgspec.Struct):
     """The jobs of one function with the same forecast; `note` is that of the first sample.
 
-    With `are_dead`, the forecast is for their retry.
+    With `are_dead`, the forecast is for their retry. `coord job resolve` accepts the `choices`.
     """
 
     outcome: str
@@ -36,6 +36,7 @@ class Group(msgspec.Struct):
     are_dead: bool = False
     count: int = 0
     samples: list[str] = []
+    choices: list[str] = []
 
 
 class RetroactiveCall(msgspec.Struct):
@@ -108,6 +109,7 @@ async def check(
                 key = outcome, found.name, forecast.cause
                 group = groups.setdefault((*key, is_dead), Group(*key, forecast.note, is_dead))
                 group.count += 1
+                group.choices = forecast.choices
                 group.samples += [str(found.id)] if group.count <= SAMPLES else []
                 if ids:
                     click.echo(str(found.id), out)
@@ -144,7 +146,7 @@ def _print(
             click.echo(f"  for example: {', '.join(each.samples)}")
             if advice := each.note.removeprefix(each.cause).lstrip(":. "):
                 click.echo(f"  {advice}")
-    if any("coord job resolve" in each.note for each in groups):
+    if any(group.choices for group in groups):
         click.echo(
             "to resolve jobs that are not suspended yet, pass the same -A to `coord job resolve`"
         )

@@ -40,7 +40,7 @@ def play(case: Case) -> Verdict:
             reason = reason or f"needlessly suspended: {worker.fault}"
         # No check sees a mistake in code that the job has yet to come to.
         is_unseen = worker.has_begun and case.edit in _FAULTS
-        is_foreseen = forecast.cause.startswith("the signal") and case.edit == "signal class"
+        is_foreseen = "drop" in forecast.choices and case.edit == "signal class"
         is_predicted = forecast.outcome == "suspended"
         if is_predicted != (state == "suspended" and not is_unseen) and not is_foreseen:
             reason = reason or f"{state} {worker.fault}, but the check says {forecast}"

@@ -144,7 +144,7 @@ def test_wrong_calls_say_what_is_right(shop: Shop, kit: Kit) -> None:
     async def wrong(flow: Any) -> None:
         calls: dict[str, Any] = {
             "inside a step": lambda: flow.emit(1),
-            "the limit is 262144": lambda: flow.set_state("big", "x" * 300_000),
+            "the maximum is 262144": lambda: flow.set_state("big", "x" * 300_000),
             "letters, digits": lambda: flow.set_state("a/b", 1),
             "1 to 100 choices": flow.first,
             "a timedelta or a datetime": lambda: flow.first(late=5),

@@ -79,7 +79,7 @@ def test_fresh_and_recorded_results_are_the_same(shop: Shop, kit: Kit) -> None:
     ("value", "said"),
     [
         (bytes(RESULT_BYTES_MAX - 5), ""),
-        (bytes(RESULT_BYTES_MAX), f"it takes {RESULT_BYTES_MAX + 5} bytes"),
+        (bytes(RESULT_BYTES_MAX), f"it is {RESULT_BYTES_MAX + 5} bytes"),
         (object(), "objects of type object"),
         ("text", ""),
     ],

@@ -277,7 +277,7 @@ class Loops:
                     f"{call} at {line} follows flow.save within its loop, but a replay continues "
                     f"from flow.saved at {early[entry.prefix].call.line}. Make flow.save the last "
                     f"call of the loop, or use flow.repeat; `coord job redo {run.link.id} --from "
-                    f"'{call}'` then forgets the calls after it"
+                    f"'{call}'` then discards the calls after it"
                 )
                 if run.has_work_to_lose:
                     run.suspend_for_fix(line, note)

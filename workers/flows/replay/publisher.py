@@ -94,5 +94,5 @@ def _packed(what: str, value: object) -> bytes:
     except BadValue as error:
         raise Unkeepable(f"{what} cannot be stored: {error}") from None
     if len(packed) > VALUE_BYTES_MAX:
-        raise Unkeepable(f"{what} is {len(packed)} bytes; the limit is {VALUE_BYTES_MAX}")
+        raise Unkeepable(f"{what} is {len(packed)} bytes; the maximum is {VALUE_BYTES_MAX}")
     return packed
