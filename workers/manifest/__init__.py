@@ -1,5 +1,5 @@
 """Reads and applies the schedules, gates and limits of one source, for `coord apply`.
 
-store compares a manifest (all declarations of one source) with the cluster, and applies it document
-converts between a manifest and the data in a file (no I/O)
+store     compares a manifest (all declarations of one source) with the cluster, and applies it
+document  converts between a manifest and the data in a file (no I/O)
 """

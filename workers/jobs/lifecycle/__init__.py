@@ -1,9 +1,10 @@
 """Builds the transaction for each change of a job's state. Start with `transitions`.
 
-transitions, bulk_transitions the transitions of one job, and bulk versions of the common ones
-attempts, retry_time count the attempts of a job; turn `retry_for` into attempts error_kinds, events
-the index of errors, and the events that a transition also writes partition_records the state of
-each job with a partition, for queue conditions uncancel saves a cancelled job in its outcome, and
-restores it expiries records that jobs have expired durable the parts of each transition that
-concern durable functions
+transitions, bulk_transitions  the transitions of one job, and bulk versions of the common ones
+attempts, retry_time           count the attempts of a job; turn `retry_for` into attempts
+error_kinds, events            the index of errors, and the events that a transition also writes
+partition_records              the state of each job with a partition, for queue conditions
+uncancel                       saves a cancelled job in its outcome, and restores it
+expiries                       records that jobs have expired
+durable                        the parts of each transition that concern durable functions
 """

@@ -1,8 +1,10 @@
 """Finds, lists and awaits jobs.
 
-lookup, business_keys one job, by its id or by its unique key listing, search, newest the jobs of
-one queue or of several, in bounded pages waits waits for jobs to finish, using watches queues,
-queue_patterns queues as a whole, and those that match a pattern error_groups dead and retrying jobs
-by their kind of error restarts child jobs that were replaced when their parent or stage restarted
-undos the undos that removing durable functions would skip
+lookup, business_keys    one job, by its id or by its unique key
+listing, search, newest  the jobs of one queue or of several, in bounded pages
+waits                    waits for jobs to finish, using watches
+queues, queue_patterns   queues as a whole, and those that match a pattern
+error_groups             dead and retrying jobs by their kind of error
+restarts                 child jobs that were replaced when their parent or stage restarted
+undos                    the undos that removing durable functions would skip
 """
