@@ -72,6 +72,13 @@ class Kind(ABC, Generic[T]):
         """
         return None
 
+    def recording_switches(self, declared: T) -> "Kind[T]":
+        """Return a kind whose `write` also records the switches that the source now asks for.
+
+        While people hold a switch, the stored value does not show what applies afterwards.
+        """
+        return self
+
     async def versions(self, name: str) -> list[T]:
         """Return the earlier versions of a definition, if they are kept."""
         return []

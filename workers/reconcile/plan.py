@@ -50,12 +50,16 @@ class Change:
 
 @frozen
 class Plan(Generic[T]):
-    """A change, with the definition and the record to store; None for none."""
+    """A change, with the definition and the record to store; None for none.
+
+    `changes_held_switch` tells whether the source has changed a switch that people have also set.
+    """
 
     change: Change
     value: T | None
     record: LastDeclared | None
     new_conflicts: tuple[str, ...]
+    changes_held_switch: bool = False
 
 
 def plan(
@@ -78,8 +82,11 @@ def plan(
     value, conflicts = _merged(definition, base, stored)
     if removed is not None and value is not None:
         value = _overwritten(definition, removed)
+    changes_held_switch = False
     if held_by_others and value is not None and not definition.overwrite:
         value = held_by_others(value)
+        redeclared = {difference.field for difference in _compare(kind, base, declared)}
+        changes_held_switch = bool(redeclared & kind.switches)
     known, owner = (record.conflicts, record.source) if record else ((), "")
     drift = drift_of(kind, source or owner, value, declared, {*conflicts, *known})
     if declared is not None and _compare(kind, base, declared):
@@ -101,6 +108,7 @@ def plan(
         value,
         None if declared is None and value is None else record,
         tuple(sorted(conflicts - set(known))),
+        changes_held_switch,
     )
 
 

@@ -204,7 +204,9 @@ class Reconciler:
         planned = plan(definition, source, stored, base, earlier[-1] if earlier else None, held)
         compare = [ops.modified(key, "==", kv.mod_revision if kv else 0) for key, kv in kvs.items()]
         move = Move((), ())
-        if planned.change.action != "keep":
+        if planned.changes_held_switch and definition.value is not None:
+            kind = kind.recording_switches(definition.value)
+        if planned.change.action != "keep" or planned.changes_held_switch:
             if (kv := kvs[keys[0]]) and planned.value is not None:
                 check_known(kv.value, kind.stored_as, f"{kind.name} {name!r}")
             move = await kind.write(name, stored, planned.value, definition.by, definition.why)

@@ -149,7 +149,8 @@ def pauses_in_force(history: Sequence[Version], now_unix_ms: int) -> list[Pause]
             continue
         end = pause_end(edit.schedule, edit.at_unix_ms)
         found = [it for it in found if end and it.number not in edit.withdraws]
-        if edit.what == "pause" or end > max((it.end_unix_ms for it in found), default=0):
+        is_requested = edit.what == "pause" or bool(edit.is_declared and edit.until_unix_ms)
+        if is_requested or end > max((it.end_unix_ms for it in found), default=0):
             found.append(Pause(each.number, each.revision, edit, edit.until_unix_ms or end))
         found = [evolve(it, end_unix_ms=min(it.end_unix_ms, end)) for it in found]
     return [each for each in found if each.end_unix_ms > now_unix_ms + 1]

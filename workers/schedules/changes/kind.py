@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, ClassVar
 
-from attrs import Factory, field, frozen
+from attrs import Factory, evolve, field, frozen
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Misuse
@@ -20,7 +20,7 @@ from coord.workers.schedules.changes.history import pauses_in_force, read_histor
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args, without_declared_retry
 from coord.workers.schedules.pauses.stops import with_pause
-from coord.workers.schedules.schedule import Schedule, decode, encode
+from coord.workers.schedules.schedule import FOR_GOOD, Schedule, decode, encode
 from coord.workers.schedules.settings import MAPPINGS, WHEN, settings_of, with_settings
 
 _TIME = "retry_for_ms"  # no setting: only a call gives it, and it holds while the attempts fit it
@@ -45,6 +45,7 @@ class ScheduleKind(Kind[Schedule]):
     context: EditContext
     catalog: Catalog = Factory(Catalog)
     declared_names: frozenset[str] = frozenset()  # the schedules that are being stored together
+    declared_pause: bool | None = None  # see `recording_switches`
 
     def definition(
         self, schedule: Schedule, stated: Collection[str], **settings: Any
@@ -150,6 +151,10 @@ class ScheduleKind(Kind[Schedule]):
             return None
         return lambda new: new if new.paused else with_pause(new, max(ends), now)
 
+    def recording_switches(self, declared: Schedule) -> "ScheduleKind":
+        """See Kind."""
+        return evolve(self, declared_pause=declared.paused)
+
     async def versions(self, name: str) -> list[Schedule]:
         """See Kind."""
         history = await read_history(self.context.client, self.context.places, name)
@@ -164,6 +169,13 @@ class ScheduleKind(Kind[Schedule]):
         if old is not None and new is not None:
             tell(name, (await self.context.reschedule(old, new)).warnings, None)
         author = EditAuthor("set" if new else "remove", by, why, is_declared=True, next_period=None)
+        if self.declared_pause:
+            author = evolve(author, until_unix_ms=FOR_GOOD)
+        elif self.declared_pause is not None:
+            history = await read_history(self.context.client, self.context.places, name)
+            pauses = pauses_in_force(history, self.context.timer.now_unix_ms())
+            own = tuple(pause.number for pause in pauses if pause.is_declared)
+            author = evolve(author, withdraws=own)
         return await self.context.prepare(name, author, old, new)
 
     def _comparable(self, function: str, args: Mapping[str, object]) -> dict[str, object]:

@@ -33,3 +33,26 @@ def test_code_withdraws_only_its_own_pause(person):
         assert sent == days
         app.schedule("s", "0 18 * * *", push, paused=False, overwrite=True)
         assert not app.schedules.find("s").schedule.paused
+
+
+@pytest.mark.parametrize("releases", [(True, False), (False, True), (True, False, True)])
+def test_after_a_persons_pause_is_undone_the_last_declaration_applies(releases):
+    app = App()
+
+    @app.job
+    async def push() -> None: ...
+
+    def declare(is_paused):
+        app.schedule("s", "0 18 * * *", push, **({"paused": True} if is_paused else {}))
+
+    with Kit(app, start="2031-03-03T09:00:00Z"):
+        declare(releases[0])
+        action = app.schedules.act_on_many("pause", ["s"], by="ann")
+        for is_paused in releases[1:]:
+            declare(is_paused)
+        edits = len(app.schedules.history("s"))
+        declare(releases[-1])
+        assert len(app.schedules.history("s")) == edits
+        assert app.schedules.find("s").schedule.paused
+        app.schedules.undo_action(action.id, by="ann")
+        assert app.schedules.find("s").schedule.paused == releases[-1]
