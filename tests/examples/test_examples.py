@@ -21,8 +21,12 @@ WARNED = {
     "06_config.py": "the setting 'rate' in Config of 'examples/settings/' is invalid, so its last "
     "valid value is used: Expected `int`, got `str`\n"
 }
-# This warning is correct if the undo meets a run.
-TRUE_WARNING = re.compile(r"schedule greeting: an unfinished run keeps its old arguments .*\n")
+# True, and therefore said: on working days before 07:00 in Berlin, and if the undo meets a run.
+TRUE_WARNING = re.compile(
+    r"schedule greeting: the occurrence of (?P<day>\S+)T0[0-6]:\S+ has already run, "
+    r"and runs again at (?P=day)T07:00:00\+0[12]:00\n"
+    r"|schedule greeting: an unfinished run keeps its old arguments .*\n"
+)
 PRINTED = {
     "01_put_get.py": """\
 hello

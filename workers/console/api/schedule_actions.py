@@ -81,7 +81,7 @@ class UndoAction(Body, frozen=True):
     """
 
     why: str = ""
-    next_period: bool = True
+    next_period: bool | None = None
     stop_runs: bool = False
 
 
@@ -160,7 +160,7 @@ async def undo_action(request: Request, action: ActionId, body: UndoAction) -> M
 
 @operation("POST /schedule-actions/{action}/undo/preview", answer=_PREVIEW)
 async def preview_undo_action(
-    request: Request, action: ActionId, next_period: bool = True
+    request: Request, action: ActionId, next_period: bool | None = None
 ) -> JsonObject:
     """Preview which schedules would change if a bulk action were undone, and which would not."""
     plans = await schedules_with_app(request).plan_undo(action, next_period=next_period)
@@ -169,7 +169,7 @@ async def preview_undo_action(
 
 @operation("POST /schedules/{name}/undo/preview", answer=_PREVIEW)
 async def preview_undo_edit(
-    request: Request, name: Name, body: PreviewedUndo, next_period: bool = True
+    request: Request, name: Name, body: PreviewedUndo, next_period: bool | None = None
 ) -> JsonObject:
     """Return what restoring a version of a schedule would change."""
     console = console_of(request)

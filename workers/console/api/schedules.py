@@ -200,7 +200,7 @@ class UndoEdit(ReasonAndRevision, frozen=True):
     """
 
     to: int | None = None
-    next_period: bool = True
+    next_period: bool | None = None
 
 
 class NewRun(Body, frozen=True):

@@ -221,13 +221,15 @@ class EditContext:
         state: ScheduleState | None = None,
     ) -> Rescheduled:
         """Return a valid schedule as an edit would store it, and the effect on its occurrences."""
-        if next_period is None:  # programs give a one-time schedule a new time to run it again
-            next_period = not isinstance(new.rule, Once)
-        if old is None and (next_period or gaps_of(new.rule)):  # a removed one may be coming back
+        if next_period is None and isinstance(new.rule, Once):
+            next_period = False  # programs give a one-time schedule a new time to run it again
+        if old is None and (next_period is not False or gaps_of(new.rule)):  # it may be re-created
             edits = await read_last_edits(self.client, self.places, new.name, 2)
             old = edits[0].schedule if edits else None
         if old is None:
             return Rescheduled(new)
+        if next_period is None:  # a one-time run is not an occurrence of a recurring rule
+            next_period = not isinstance(old.rule, Once)
         loses_gaps = not {*gaps_of(old.rule)} <= {*gaps_of(new.rule)}
         if not (changes_times(old.rule, new.rule) or (next_period and loses_gaps)):
             return Rescheduled(new)

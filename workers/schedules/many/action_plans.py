@@ -31,7 +31,7 @@ from coord.workers.schedules.checks import as_meant, check_schedule
 from coord.workers.schedules.many.action_records import ScheduleAction, find_action
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.pauses import gaps, stops
-from coord.workers.schedules.schedule import FOR_GOOD, Overlap, Schedule
+from coord.workers.schedules.schedule import FOR_GOOD, Once, Overlap, Schedule
 from coord.workers.schedules.starting.firing import unchanged
 from coord.workers.schedules.starting.pending_intervals import count_owed
 from coord.workers.schedules.starting.stored_form import decode_state
@@ -226,7 +226,7 @@ class Planner:
         best = min(held, key=lambda it: (fit(it), -last[it].revision), default="")
         return {action for action in held if traits(action) == traits(best)}
 
-    async def restore(self, plan: Planned, to: int | None, *, next_period: bool) -> Planned:
+    async def restore(self, plan: Planned, to: int | None, *, next_period: bool | None) -> Planned:
         """Decide the undo of one schedule's last edit, or its return to a version."""
         if not (history := await self._history(plan.name)):
             raise NothingToUndo(f"schedule {plan.name!r} was never edited")
@@ -237,7 +237,7 @@ class Planner:
             plan = evolve(plan, warnings=(*plan.warnings, stays))
         return evolve(plan, restores=number)
 
-    async def undo(self, plan: Planned, action: str, *, next_period: bool = True) -> Planned:
+    async def undo(self, plan: Planned, action: str, *, next_period: bool | None = None) -> Planned:
         """Decide how to take back what an action did to a schedule, but nothing done since."""
         history = await self._history(plan.name)
         if (at := _position(history, action)) is None:
@@ -277,7 +277,7 @@ class Planner:
         return evolve(plan, after=None, what=history[at - 1].edit.what if at else "undo")
 
     async def _undo_edit(
-        self, plan: Planned, history: Sequence[Version], at: int, *, next_period: bool
+        self, plan: Planned, history: Sequence[Version], at: int, *, next_period: bool | None
     ) -> Planned:
         was, present = history[at - 1].edit.schedule if at else None, plan.before
         made = history[at].edit.schedule
@@ -306,12 +306,14 @@ class Planner:
             return None
 
     async def _with_settings(
-        self, plan: Planned, after: Schedule | None, *, next_period: bool
+        self, plan: Planned, after: Schedule | None, *, next_period: bool | None
     ) -> Planned:
         if after is None:
             return evolve(plan, after=None, what="undo")
         if plan.before is None or type(plan.before.rule) is not type(after.rule):
             await FormatLevel(self.context.client, self.context.places.space).check(after.rule)
+        if next_period is None and isinstance(after.rule, Once):
+            next_period = True  # an undo restores a time, and does not ask for a new run
         plan = await self._rescheduled(plan, after, next_period=next_period)
         warnings = await self.context.warnings(plan.before, there(plan.after, plan.name))
         return evolve(plan, what="undo", warnings=(*plan.warnings, *warnings))

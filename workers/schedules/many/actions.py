@@ -187,7 +187,7 @@ class Actions:
         whole = [key.removeprefix(at.action_marks).decode() for key in marks if marks[key].value]
         return {name: each for each in whole for name in await read_names(client, at, each)}
 
-    async def plan_undo(self, action: str, *, next_period: bool) -> list[Planned]:
+    async def plan_undo(self, action: str, *, next_period: bool | None) -> list[Planned]:
         """Return what an undo would do to each schedule that it changes or leaves alone."""
         record, names = await self._undoable(action)
         if record.what == "run":
@@ -199,7 +199,7 @@ class Actions:
             if it.is_change or it.left or it.until_unix_ms
         ]
 
-    async def undo(self, action: str, *, next_period: bool, stop: bool) -> ActionResult:
+    async def undo(self, action: str, *, next_period: bool | None, stop: bool) -> ActionResult:
         """Take an action back."""
         record, names = await self._undoable(action)
         if (await self.context.client.get(self.context.places.action_mark(action))).kvs:

@@ -127,7 +127,7 @@ class BulkActions(ScheduleReads):
         *,
         by: str = "",
         why: str = "",
-        next_period: bool = True,
+        next_period: bool | None = None,
         stop_runs: bool = False,
     ) -> ActionResult:
         """Take back the action on many schedules that has this id, but nothing that was done since.
@@ -144,7 +144,9 @@ class BulkActions(ScheduleReads):
         actions = self._actions("undo", by, why, await self._catalog())
         return await actions.undo(action, next_period=next_period, stop=stop_runs)
 
-    async def plan_undo(self, action: str, *, next_period: bool = True) -> tuple[Planned, ...]:
+    async def plan_undo(
+        self, action: str, *, next_period: bool | None = None
+    ) -> tuple[Planned, ...]:
         """Return what `undo_action` would change or leave alone; nothing is changed."""
         actions = self._actions("undo", catalog=await self._catalog())
         return tuple(await actions.plan_undo(action, next_period=next_period))

@@ -309,7 +309,7 @@ class ScheduleEdits(ScheduleReads):
         by: str = "",
         why: str = "",
         revision: int | None = None,
-        next_period: bool = True,
+        next_period: bool | None = None,
         warn: Callable[[str], object] | None = None,
     ) -> int:
         """Restore the previous settings, or those of version `to`, as a new edit from now on.
@@ -332,7 +332,7 @@ class ScheduleEdits(ScheduleReads):
         return await actions.on_one(name, decide, revision, warn)
 
     async def plan_restore(
-        self, name: str, *, to: int | None = None, next_period: bool = True
+        self, name: str, *, to: int | None = None, next_period: bool | None = None
     ) -> Planned:
         """Return what `undo` would do; nothing is changed."""
         actions = self._actions("undo")

@@ -179,3 +179,10 @@ def test_no_offer_of_the_activity_ends_an_earlier_pause(browser):
     (row,) = browser.post(f"{AT}/a/undo/preview")["schedules"]
     assert row["changes"] == [{"setting": "args.text", "before": "wrong", "after": "right"}]
     assert (row["after"]["paused"], browser.get(f"{AT}/a")["undo_to"]) == (True, 1)
+
+
+@pytest.mark.parametrize("query", ["", "?next_period=true", "?next_period=false"])
+def test_the_preview_of_an_undo_accepts_each_choice(browser, query):
+    create(browser, "n")
+    browser.post(f"{AT}/n/edit", settings={"cron": far_cron(10)})
+    assert not browser.post(f"{AT}/n/undo/preview{query}")["repeats"]

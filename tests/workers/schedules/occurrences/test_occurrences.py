@@ -103,7 +103,7 @@ def test_undoing_the_move_of_a_sent_single_push_sends_nothing_but_a_new_date_doe
     kit.schedules.edit("s", at="2031-03-05T09:00")
     kit.schedules.edit("s", at="2031-03-03T12:00")
     kit.advance(days=1)
-    kit.schedules.undo("s", next_period=True)
+    kit.schedules.undo("s")
     kit.advance(days=2)
     kit.schedules.edit("s", at="2031-03-07T09:00", next_period=True)
     kit.advance(days=2)

@@ -84,6 +84,15 @@ def test_a_new_time_of_a_one_time_schedule_always_runs(kit):
     assert sent == ["03 09:00", "03 11:00", "03 13:00"]
 
 
+def test_a_one_time_run_takes_no_run_from_a_recurring_rule(kit):
+    app.schedule("s", "0 12 * * *", push.call())
+    kit.schedules.edit("s", at="2031-03-03T09:00")
+    kit.advance(hours=2)
+    kit.schedules.undo("s")
+    kit.advance(hours=3)
+    assert sent == ["03 09:00", "03 12:00"]
+
+
 @pytest.mark.parametrize(
     ("old", "new", "then"),
     [
