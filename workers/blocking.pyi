@@ -144,7 +144,7 @@ class GateStore:
     def history(self, name: str) -> tuple[GateEvent, ...]:
         """Return the history of a gate, oldest event first."""
     def signal(self, name: str, signal: str, message: str = ..., by: str = ...) -> None:
-        """Give a signal to a gate; it remains until the gate has used it or is redefined."""
+        """Send a signal to a gate; it remains until the gate has used it or is redefined."""
     def withdraw(self, name: str, signal: str) -> bool:
         """Withdraw a signal; return whether it had been given."""
     def open(self, name: str, by: str = ..., *, one_batch: bool = ...) -> None:
@@ -364,7 +364,7 @@ class PipelineStore:
         if_retries: int | None = ...,
         allow_outdated: bool = ...,
     ) -> None:
-        """Give a signal to the gates of a pipeline; it remains until the pipeline ends."""
+        """Send a signal to the gates of a pipeline; it remains until the pipeline ends."""
     def plan_retry(
         self,
         pipeline: str,
@@ -554,11 +554,11 @@ class ScheduleStore:
         *,
         by: str = ...,
         why: str = ...,
-        next_period: bool = ...,
+        next_period: bool | None = ...,
         stop_runs: bool = ...,
     ) -> ActionResult:
         """Take back the action on many schedules that has this id, but nothing that was done since."""
-    def plan_undo(self, action: str, *, next_period: bool = ...) -> tuple[Planned, ...]:
+    def plan_undo(self, action: str, *, next_period: bool | None = ...) -> tuple[Planned, ...]:
         """Return what `undo_action` would change or leave alone; nothing is changed."""
     def export_csv(
         self,
@@ -710,7 +710,7 @@ class ScheduleStore:
         if_retries: int | None = ...,
         allow_outdated: bool = ...,
     ) -> None:
-        """Give a signal to the runs of one day, whether they have started or not."""
+        """Send a signal to the runs of one day, whether they have started or not."""
     def mark_done(
         self, name: str, first: Day, last: Day | None = ..., *, reason: str, by: str = ...
     ) -> tuple[datetime, ...]:
@@ -818,11 +818,13 @@ class ScheduleStore:
         by: str = ...,
         why: str = ...,
         revision: int | None = ...,
-        next_period: bool = ...,
+        next_period: bool | None = ...,
         warn: Callable[[str], object] | None = ...,
     ) -> int:
         """Restore the previous settings, or those of version `to`, as a new edit from now on."""
-    def plan_restore(self, name: str, *, to: int | None = ..., next_period: bool = ...) -> Planned:
+    def plan_restore(
+        self, name: str, *, to: int | None = ..., next_period: bool | None = ...
+    ) -> Planned:
         """Return what `undo` would do; nothing is changed."""
     def forget(self, name: str) -> int:
         """Remove a schedule with its state and history; only its jobs remain."""
