@@ -167,7 +167,7 @@ def test_what_a_retry_refuses_is_refused(kit: Kit, repair: Repair) -> None:
     declare(Stage("tidy", listed(load.call("tidy")), after=("load",), when="always"))
     broken.add(1)
     kit.advance(hours=2)
-    with pytest.raises(Refused, match=r"stage tidy has run.*--nothing-removed"):
+    with pytest.raises(Refused, match=r"stage tidy may have deleted.*--nothing-removed"):
         repair()
 
 
