@@ -356,7 +356,7 @@ class _Reader:
 
     async def _run_done(self, leaf: RunDone) -> LeafState:
         if self._run is None:
-            return LeafState(0, 1, by="this pipeline has no due time")
+            return LeafState(0, 1, by="this pipeline has no scheduled time")
         awaited = await self._history(leaf.schedule).awaited_at_gate(self._run, leaf)
         state, is_lost = run_state(leaf, self._run, awaited)
         if is_lost:

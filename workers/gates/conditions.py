@@ -282,7 +282,7 @@ def condition_text(condition: Condition) -> str:  # noqa: C901 - one case for ea
         case Time(at_unix_ms):
             return f"it is {time_text(at_unix_ms)}"
         case RunTime(at):
-            return f"it is {at} after the due time"
+            return f"it is {at} after the scheduled time"
         case AnyOf() | AllOf():
             return f"{condition.kind} of"
 
@@ -385,9 +385,11 @@ def _instead(leaf: Leaf) -> str:
         case Approval():
             return "a gate of a queue has no results to approve, so write Signal(name)"
         case RunDone():
-            return "a gate has no due time, so write PipelineDone(name, within=...)"
+            return "a gate has no scheduled time, so write PipelineDone(name, within=...)"
         case RunTime():
-            return "a gate has no due time, so write Time(...), or let a schedule give a Signal"
+            return (
+                "a gate has no scheduled time, so write Time(...), or let a schedule give a Signal"
+            )
         case _:
             return "a gate has no stages, so write PipelineDone(name), or let a stage give a Signal"
 

@@ -169,7 +169,9 @@ def check_gate(gate: Gate) -> None:
             )
             raise error_from(ErrorCode.INVALID_OPTION, detail)
     if len(gate.note) > NOTE_CHARS_MAX:
-        detail = f"{what}: the note has {len(gate.note)} characters; the limit is {NOTE_CHARS_MAX}"
+        detail = (
+            f"{what}: the note has {len(gate.note)} characters; the maximum is {NOTE_CHARS_MAX}"
+        )
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 

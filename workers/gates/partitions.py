@@ -165,4 +165,4 @@ class PartitionTally:
         ]
 
 
-ACCEPTED = LeafState(1, 1, by="the input for this due time was accepted earlier")
+ACCEPTED = LeafState(1, 1, by="the input for this scheduled time was accepted earlier")

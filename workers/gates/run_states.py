@@ -18,17 +18,17 @@ def run_state(
     if awaited is None:
         return LeafState(0, 1, by=f"it has no run for {own}, as there is no such schedule"), False
     if len(awaited) > DUES_MAX:
-        return LeafState(0, 1, by=f"it has more than {DUES_MAX} due times for this run"), True
+        return LeafState(0, 1, by=f"it has more than {DUES_MAX} scheduled times for this run"), True
     if not awaited:
         if own.schedule == leaf.schedule:
-            return LeafState(1, 1, by="this is its first due time"), False
-        return LeafState(0, 1, by=f"it has no due time up to {own}"), True
+            return LeafState(1, 1, by="this is its first scheduled time"), False
+        return LeafState(0, 1, by=f"it has no scheduled time up to {own}"), True
     left = [each for each in awaited if not each.is_done]
     lost = [each for each in left if _is_lost(leaf, own, each)]
     named = [_text(leaf, own, each) for each in (lost or left or awaited[:1])[:NAMED_MAX]]
     if len(awaited) > 1:
         period = f"{due_of(own, awaited[0].due_unix_ms)} to {due_of(own, awaited[-1].due_unix_ms)}"
-        named = [f"its due times from {period}", *(named if left else ())]
+        named = [f"its scheduled times from {period}", *(named if left else ())]
     return LeafState(len(awaited) - len(left), len(awaited), by="; ".join(named)), bool(lost)
 
 

@@ -12,6 +12,7 @@ chore, stepper, release  the steward carries it out, and enqueues the jobs of a 
 gating/, stage_gates     read what the gates of stages wait for; follow it for the steward
 cause_codes              why a stage was skipped or a pipeline stopped
 retry_plan, corrections  what a retry runs, also with a corrected definition (no I/O)
+data_flow                which stages use the data of which others (no I/O)
 renames, dependents      the stages that a release has renamed; the schedules that a repair outdates
 job_repair               retries or gives up one job; `missing_inputs` checks who needs its result
 results, explanation     what stages returned, and what they wait for

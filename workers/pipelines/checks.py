@@ -60,14 +60,14 @@ def check(pipeline: Pipeline) -> None:
     if not pipeline.stages:
         raise _wrong(f"pipeline {pipeline.name!r} has no stages")
     if len(pipeline.stages) > STAGES_MAX:
-        raise _wrong(f"the pipeline has {len(pipeline.stages)} stages; the limit is {STAGES_MAX}")
+        raise _wrong(f"the pipeline has {len(pipeline.stages)} stages; the maximum is {STAGES_MAX}")
     if not 1 <= pipeline.keep_ms <= LEASE_TTL_MS_MAX:
         raise _wrong(f"keep_ms {pipeline.keep_ms}; must be from 1 to {LEASE_TTL_MS_MAX}")
     check_whole("timeout, in ms", timeout_ms(pipeline.timeout), 0, TIME_MS_MAX)
     _check_names(pipeline)
     count = sum(len(stage.jobs) for stage in pipeline.stages)
     if count > JOBS_MAX:
-        raise _wrong(f"{count} jobs are listed; the limit is {JOBS_MAX}. Use for_each or feeds")
+        raise _wrong(f"{count} jobs are listed; the maximum is {JOBS_MAX}. Use for_each or feeds")
     fed = pipeline.fed
     for stage in pipeline.stages:
         _check_stage(stage, stage.name in fed)
@@ -115,7 +115,7 @@ def check_call(what: str, call: JobTemplate, awaited: Collection[str] = ()) -> N
     size_bytes = len(encode_job(job))
     if size_bytes > JOB_BYTES_MAX:
         raise _wrong(
-            f"{what}: job {call.name!r} takes {size_bytes} bytes; the limit is {JOB_BYTES_MAX}",
+            f"{what}: job {call.name!r} takes {size_bytes} bytes; the maximum is {JOB_BYTES_MAX}",
             ErrorCode.VALUE_TOO_LARGE,
         )
 
@@ -269,7 +269,7 @@ def _check_store_leaves(pipeline: Pipeline) -> None:
     found = pipeline.store_leaves
     count = sum(not isinstance(leaf, RunDone) for leaf in found)
     if count > PARTS_MAX:  # one transaction reads them
-        detail = f"{count} conditions on queues, jobs and pipelines; the limit is {PARTS_MAX}"
+        detail = f"{count} conditions on queues, jobs and pipelines; the maximum is {PARTS_MAX}"
         raise _wrong(detail)
     if any(isinstance(leaf, PipelineDone) and leaf.pipeline == pipeline.name for leaf in found):
         raise _wrong(f"pipeline {pipeline.name!r} cannot wait for itself")

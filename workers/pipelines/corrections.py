@@ -192,7 +192,7 @@ def only_stage(pipeline: Pipeline, name: str) -> Pipeline:
     stage = pipeline.stage(name)
     if stage.added_args or stage.for_each or stage.collect or stage.feeds or name in pipeline.fed:
         raise Refused(
-            f"stage {name} exchanges data with other stages, so it runs alone only for a due time "
+            f"stage {name} exchanges data with other stages, so it can run alone only in a run "
             "that has succeeded and whose pipeline is still kept"
         )
     alone = replace(stage, after=(), when="success", removes=None)

@@ -37,15 +37,17 @@ def paginate(items: Sequence[object]) -> tuple[Page, ...]:
         ValueError: the list or an item is beyond a limit; the message names it.
     """
     if len(items) > LIST_ITEMS_MAX:
-        raise ValueError(f"the list has {len(items)} items; the limit is {LIST_ITEMS_MAX}")
+        raise ValueError(f"the list has {len(items)} items; the maximum is {LIST_ITEMS_MAX}")
     encode = msgspec.json.encode if is_json(items) else msgspec.msgpack.encode
     if (size_bytes := len(encode(items))) > LIST_BYTES_MAX:
-        raise ValueError(f"the list takes {size_bytes} bytes; the limit is {LIST_BYTES_MAX}")
+        raise ValueError(f"the list takes {size_bytes} bytes; the maximum is {LIST_BYTES_MAX}")
     pages: list[Page] = []
     first = page_bytes = 0
     for at, item in enumerate(items):
         if (size_bytes := len(encode(item))) > RESULT_BYTES_MAX:
-            raise ValueError(f"item {at} takes {size_bytes} bytes; the limit is {RESULT_BYTES_MAX}")
+            raise ValueError(
+                f"item {at} takes {size_bytes} bytes; the maximum is {RESULT_BYTES_MAX}"
+            )
         if at > first and page_bytes + size_bytes > PAGE_BYTES:
             pages.append((at - first, encode(items[first:at])))
             first, page_bytes = at, 0

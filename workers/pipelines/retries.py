@@ -447,7 +447,7 @@ async def _with_times(site: Site, definition: Pipeline, run: Run) -> Pipeline:
     if not definition.has_run_times:
         return definition
     if (info := run.info) is None:
-        raise Refused("the definition waits for a RunTime or RunDone, and this run has no due time")
+        raise Refused("the definition waits for a RunTime or RunDone, but the run has no `due`")
     due_unix_ms = info.due_unix_ms
     if info.schedule and info.cause == "run":
         with if_permitted():

@@ -68,7 +68,7 @@ async def start(
     if info is not None:
         pipeline = fix_times(pipeline, info.due_unix_ms, info.zone)
     elif pipeline.has_run_times:
-        detail = f"pipeline {pipeline.name!r} waits for a RunTime or RunDone: give a due time, or "
+        detail = f"pipeline {pipeline.name!r} waits for a RunTime or RunDone: pass `due`, or "
         detail += "schedule it"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     places = PipelinePlaces(site.places)
@@ -222,7 +222,7 @@ async def _start_large(
     paged = [(stage, list(_pages(stage.jobs))) for stage in pipeline.stages]
     count = sum(len(pages) for _, pages in paged)
     if count > PAGES_MAX:
-        detail = f"its jobs take {count} pages of {PAGE_BYTES} bytes; the limit is {PAGES_MAX}"
+        detail = f"its jobs take {count} pages of {PAGE_BYTES} bytes; the maximum is {PAGES_MAX}"
         raise error_from(ErrorCode.REQUEST_TOO_LARGE, detail)
     draft = await site.client.put(places.drafts, lease=session.lease, sequence=True)
     made = draft.key.removeprefix(places.drafts).decode()

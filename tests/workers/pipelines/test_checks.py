@@ -56,7 +56,7 @@ BAD = [
     (_p(Stage("s", (JobTemplate("a", attempts_max=0),))), "attempts_max 0"),
     (
         _p(Stage("s", (JobTemplate("a", {"x": "y" * 600_000}),))),
-        "the limit is 524288",
+        "the maximum is 524288",
     ),
     (_p(Stage("s", (JobTemplate("a", {"x": object()}),))), "cannot be stored"),
     (_p(*(Stage(f"s{n}", A) for n in range(1001))), "1001 stages"),

@@ -149,9 +149,9 @@ def test_every_kind_of_job_returns_a_large_list(kind: str) -> None:
 @pytest.mark.parametrize(
     ("item", "count", "words"),
     [
-        (1, LIST_ITEMS_MAX + 1, f"{LIST_ITEMS_MAX + 1} items; the limit is {LIST_ITEMS_MAX}"),
-        (MIB // 2, 64, f"the limit is {LIST_BYTES_MAX}"),
-        (MIB, 1, f"item 0 takes {MIB + 2} bytes; the limit is {RESULT_BYTES_MAX}"),
+        (1, LIST_ITEMS_MAX + 1, f"{LIST_ITEMS_MAX + 1} items; the maximum is {LIST_ITEMS_MAX}"),
+        (MIB // 2, 64, f"the maximum is {LIST_BYTES_MAX}"),
+        (MIB, 1, f"item 0 takes {MIB + 2} bytes; the maximum is {RESULT_BYTES_MAX}"),
     ],
 )
 def test_a_list_beyond_a_limit_is_refused(item: int, count: int, words: str) -> None:

@@ -117,7 +117,7 @@ def _a_stopped_function_loses_its_journal(patch: pytest.MonkeyPatch) -> None:
 
 
 def _later_stages_keep_their_results(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(retry_plan, "_sources", lambda _, stage: ((name, "") for name in stage.awaits))
+    patch.setattr(retry_plan, "sources_of", lambda _, stage: ((name, "") for name in stage.awaits))
 
 
 def _what_was_removed_stays_so(patch: pytest.MonkeyPatch) -> None:

@@ -149,7 +149,7 @@ def test_relative_times_follow_the_clock_of_the_zone(text: str, due: str, expect
 
 def test_a_pipeline_without_a_schedule_takes_a_due_time(kit: Kit, nightly: Nightly) -> None:
     pipeline = nightly.pipeline(RunTime("06:00"))
-    with pytest.raises(Misuse, match="give a due time"):
+    with pytest.raises(Misuse, match="pass `due`"):
         kit.pipelines.start(pipeline)
     for zone in (UTC, ZoneInfo(BERLIN)):
         kit.pipelines.wait(kit.pipelines.start(pipeline, due=datetime(2026, 1, 2, tzinfo=zone)))
