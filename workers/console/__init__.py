@@ -11,6 +11,6 @@ coordination/              reads keys, their changes, and locks
 run_grid                   the outcomes of a schedule's runs, day by day
 step_attempts              the attempts of durable steps, from the history of their records
 sessions, request_guard    authentication, and protection against other sites
-rights, role_functions     the actions and functions that a user's role allows
+rights                     the actions that a user's role allows
 live_feed, overview_cache  reads and watches that all pages of a user share
 """

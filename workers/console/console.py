@@ -11,7 +11,6 @@ from starlette.requests import Request
 from coord.process.user import this_person
 from coord.workers.console.live_feed import LiveFeed
 from coord.workers.console.overview_cache import OverviewCache
-from coord.workers.console.role_functions import RoleFunctions, restrict
 from coord.workers.gates.store import GateStore
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import is_person
@@ -93,9 +92,7 @@ def schedules_with_app(request: Request, client: JobClient | None = None) -> Sch
     """Return the user's schedules with the console's application, which encodes parameters."""
     site = console_of(request).jobs.site
     app = request.app.state.application
-    store = ScheduleStore(client or site.client, site.places, site.timer, app)
-    restrict(store, RoleFunctions(console_of(request).schedules))
-    return store
+    return ScheduleStore(client or site.client, site.places, site.timer, app)
 
 
 def token_of(request: Request) -> str:

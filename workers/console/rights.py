@@ -4,11 +4,13 @@ This is calculated from the keys that each action writes. The cluster checks eve
 test compares the two.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from fnmatch import fnmatchcase
 
-from coord.auth.rights import Rights
+from coord.auth.records import Permission
+from coord.auth.rights import Rights, span_of
+from coord.client import ops
 from coord.workers.console.console import Console
-from coord.workers.console.role_functions import editable_schedules, may_write
 from coord.workers.interfaces import permissions_of
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.keys import SchedulePlaces
@@ -52,18 +54,51 @@ async def find_rights(console: Console) -> Allowed:
     if not user:
         return {action: True for action in (*_QUEUE_ACTIONS, *_ACTIONS)}
     rights = Rights(permissions := await permissions_of(console.jobs.client))
-    allowed: Allowed = {action: may_write(rights, keys(at)) for action, keys in _ACTIONS.items()}
+    allowed: Allowed = {action: _may_write(rights, keys(at)) for action, keys in _ACTIONS.items()}
     if not allowed["schedules"]:
         allowed["schedules"] = (
-            sorted({*editable_schedules(rights, permissions, SchedulePlaces(at))}) or False
+            sorted({*_schedules(rights, permissions, SchedulePlaces(at))}) or False
         )
     allowed["schedules/run"] = allowed["schedules/run"] or allowed["schedules"]  # by the steward
-    if may_write(rights, (at.queues, at.due, at.cancels, at.uniques, at.groups)):
+    if _may_write(rights, (at.queues, at.due, at.cancels, at.uniques, at.groups)):
         return allowed | dict.fromkeys(_QUEUE_ACTIONS, True)
     queues = await console.jobs.queues()
     for action, keys_of in _QUEUE_ACTIONS.items():
-        allowed[action] = [queue for queue in queues if may_write(rights, keys_of(at, queue))]
+        allowed[action] = [queue for queue in queues if _may_write(rights, keys_of(at, queue))]
     return allowed
+
+
+async def offered_functions(console: Console, known: set[str]) -> set[str]:
+    """Return the functions for the form: for a role for some schedules, those that they start."""
+    patterns = (await find_rights(console))["schedules"]
+    if not isinstance(patterns, list):
+        return known
+    schedules = (listed.schedule for listed in await console.schedules.list())
+    own = {
+        schedule.job.name
+        for schedule in schedules
+        if schedule.pipeline is None
+        and any(fnmatchcase(schedule.name, pattern) for pattern in patterns)
+    }
+    return own or known  # it must be able to create its first schedule
+
+
+def _schedules(
+    rights: Rights, permissions: Iterable[Permission], at: SchedulePlaces
+) -> Iterator[str]:
+    """Yield the single schedules that may be edited; "NAME*" for all that begin with NAME."""
+    for each in permissions:
+        name = each.key.removeprefix(at.specs).decode(errors="replace")
+        keys = (at.spec(name), at.state(name))
+        if each.key.startswith(at.specs) and rights.may_append(at.history(name)):
+            if _may_write(rights, keys):
+                yield f"{name}*"
+            elif all(rights.may_write(*span_of(key, b"")) for key in keys):
+                yield name
+
+
+def _may_write(rights: Rights, prefixes: Iterable[bytes]) -> bool:
+    return all(rights.may_write(*span_of(each, ops.prefix_end(each))) for each in prefixes)
 
 
 def _job_keys(at: Places, queue: str) -> tuple[bytes, ...]:

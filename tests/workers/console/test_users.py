@@ -1,7 +1,6 @@
 """Log-ins to a console on a cluster with users."""
 
 import asyncio
-import base64
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -110,33 +109,17 @@ def test_a_role_for_some_schedules_changes_only_those(
     assert "letter" in str(browser.get("/api/activity?text=mia+remove"))
 
 
-def test_a_role_for_some_schedules_can_schedule_only_their_functions(browser):
-    def sheet(*rows):
-        return base64.b64encode("\n".join(("name,job,every", *rows)).encode()).decode()
-
-    changes = "/api/v1/schedule-changes"
-    refund = {"job": "refund", "cron": "@daily"}
-    pipeline = {"name": "p", "stages": [{"name": "s", "jobs": [{"name": "refund"}]}]}
-    log_in(browser, "ned")
-    browser.post(f"{changes}/import", file=sheet("news-a,push,1d", "news-b,mail,1d"))
-    assert browser.get("/api/signature")["offered"] == ["mail", "push"]
-    for path, status, body in [
-        ("/api/schedules/news-c/set", 403, refund),
-        ("/api/schedules/news-c/preview", 403, refund),
-        ("/api/schedules/news-c/set", 403, {"pipeline": pipeline, "cron": "@daily"}),
-        ("/api/v1/schedules", 403, {"name": "news-c", "settings": refund}),
-        ("/api/v1/schedules/news-a/edit", 403, {"settings": refund}),
-        (f"{changes}/import", 422, {"file": sheet("news-c,refund,1d")}),
-        (f"{changes}/edit", 422, {"names": ["news-a"], "cells": {"job": "refund"}}),
-    ]:
-        assert "function 'refund', only mail, push" in browser.post(path, status, **body)["error"]
+def test_a_role_for_some_schedules_is_offered_their_functions_but_can_use_any(browser):
     log_in(browser, "operator")
-    browser.post("/api/schedules/news-c/set", **refund)
+    browser.post("/api/schedules/refunds/set", job="refund", cron="@daily")
+    browser.post("/api/schedules/news-a/set", job="push", cron="@daily")
     log_in(browser, "ned")
-    browser.post("/api/v1/schedules/news-a/edit", settings=refund)
-    browser.post("/api/schedules/news-a/undo")
-    for name in "abc":
-        browser.post(f"/api/schedules/news-{name}/remove")
+    assert browser.get("/api/signature")["offered"] == ["push"]
+    browser.post("/api/schedules/news-b/set", job="refund", cron="@daily")
+    assert browser.get("/api/signature")["offered"] == ["push", "refund"]
+    log_in(browser, "operator")
+    for name in ("refunds", "news-a", "news-b"):
+        browser.post(f"/api/schedules/{name}/remove")
 
 
 def test_a_wrong_password_is_refused(browser: Browser) -> None:

@@ -31,7 +31,7 @@ from coord.workers.console.responses import (
     catalog_of,
     rounding_warnings,
 )
-from coord.workers.console.role_functions import RoleFunctions
+from coord.workers.console.rights import offered_functions
 from coord.workers.errors import NothingToUndo, ScheduleChanged, UnknownSchedule
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.fields.encoded import marks_of, split_encoded
@@ -563,7 +563,7 @@ async def show_signature(request: Request, job: str = "") -> dict[str, Any]:
         "is_encrypted": catalog.encrypts(job),
         "now_unix_ms": console_of(request).jobs.site.timer.now_unix_ms(),
         "names": sorted(names),
-        "offered": sorted(await RoleFunctions(console_of(request).schedules).allowed() or names),
+        "offered": sorted(await offered_functions(console_of(request), names)),
         "parameters": [
             {
                 "name": each.name,
@@ -709,7 +709,6 @@ async def _preview(
         raise ScheduleChanged(name, revision)
     catalog = await catalog_of(request) if edit.settings or edit.unset else Catalog()
     check_schedule(new := _changed(name, old or like, catalog, edit, all_args=all_args))
-    await RoleFunctions(console.schedules).check(old, new)
     preview = await console.schedules.preview(old, new, next_period=edit.next_period)
     new = preview.schedule
     return {
