@@ -15,7 +15,6 @@ from msgspec.structs import asdict, replace
 from coord.aliases import alias_of, from_data, milliseconds, resolved_names
 from coord.durations import exact_text, parse_ms
 from coord.errors import ErrorCode, Misuse
-from coord.unit_warning import looks_like_months
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.catalog import Catalog
 from coord.workers.app.pipeline_data import pipeline_from
@@ -97,12 +96,7 @@ def checked_settings(given: Mapping[str, object]) -> dict[str, Any]:
 
 
 def check_fixed_interval(every: object) -> None:
-    """Raise Misuse with a pointer to `repeat` if `every` is a text such as "2 weeks" or "1M"."""
-    if isinstance(every, str) and looks_like_months(every):
-        raise _invalid(
-            f"every {every!r} could mean minutes or months. Write a lowercase m for minutes, "
-            "or use repeat for months"
-        )
+    """Raise Misuse with a pointer to `repeat` if `every` is a text such as "2 weeks"."""
     if isinstance(every, str) and parse_ms(every) is None and parse_step(every):
         raise _invalid(
             f"every is for fixed durations such as 90m; for {every!r}, use repeat, "

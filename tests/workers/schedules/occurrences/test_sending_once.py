@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from coord.errors import Misuse, Refused
+from coord.errors import Refused
 from coord.simulation.jobs.harness.schedule_world import PLACES, in_world
 from coord.workers import App, Context, Cron, Job, Kit, Pipeline, Recurring, Schedule, Stage, listed
 from coord.workers.errors import Repetition
@@ -209,12 +209,6 @@ def test_a_backfill_does_not_guess_about_a_run_that_the_history_has_dropped(kit,
     kit.advance(hours=1)
     assert sent.count("03 09:00") == 1
     assert "the history no longer shows" in caplog.text
-
-
-def test_an_interval_that_may_mean_months_is_rejected(kit):
-    app.schedule("s", "0 9 * * *", push.call())
-    with pytest.raises(Misuse, match="minutes or months"):
-        kit.schedules.edit("s", every="1M")
 
 
 def test_each_entrance_rejects_what_older_workers_cannot_read(kit, monkeypatch):
