@@ -57,7 +57,8 @@ _VARIANTS = (
     (True, _RESERVE_BYTES_MIN, _SCALED_FILES),
 )
 # A lowered reserve stays below the default only while the store is small, and so on a small disk.
-_LOWERED_DISK_SHARES = (1.0, 0.55)
+_LOWERED_DISK_SHARES = (1.0, 0.55, 0.35)
+_DISK_BYTES_MIN = 2 * _RESERVE_BYTES + 2 * KIB  # a smaller disk gets no reserve file
 _FAULTS = ("crashes", "power_losses", "partitions", "leaves", "pauses")
 _DELETE_BY_MS = 20_000.0
 _RETURN_MS = 10_000.0  # after the last delete
@@ -148,7 +149,8 @@ class FillingWorld(World):
             host.machine.disk.capacity_bytes = size_bytes + luck.choice((0, 0, 4, 16)) * KIB
         if swarm.nodes > 1:
             odd = luck.choice(self.hosts).machine.disk
-            odd.capacity_bytes = round(odd.capacity_bytes * luck.choice((0.7, 1, 1, 2)))
+            odd_bytes = round(odd.capacity_bytes * luck.choice((0.7, 1, 1, 2)))
+            odd.capacity_bytes = max(odd_bytes, _DISK_BYTES_MIN)
 
     def run(self, plan: tuple[Fault, ...]) -> None:
         """See World."""
