@@ -229,7 +229,8 @@ class RunHistory:
         decided = self._index.decided_unix_ms
 
         def without_run(due: int) -> AwaitedRun:
-            if due < created_unix_ms:
+            # A schedule does not start a run for the very moment of its creation.
+            if due < created_unix_ms or due == created_unix_ms < decided:
                 return AwaitedRun(due, "early")
             state = "unknown" if due < forgotten else "missing" if due < decided else "coming"
             return AwaitedRun(due, state)

@@ -253,6 +253,15 @@ def test_schedules_that_are_declared_together_may_wait_for_each_other(caplog):
         assert "no schedule 'load'" not in caplog.text
 
 
+def test_a_chain_that_is_created_exactly_at_a_scheduled_time_starts():
+    shop = Shop()
+    with Kit(shop.app, start="2026-03-01T00:00:00Z") as kit:
+        chain = Pipeline("chain", (shop.stage("add", gate=RunDone("chain")),))
+        shop.app.schedule("chain", "0 * * * *", chain, overlap="queue_all")
+        kit.advance(hours=2)
+    assert shop.ran == ["add", "add"]
+
+
 def test_an_approval_needs_its_own_name(sales):
     with pytest.raises(Misuse, match="its own name"):
         sales.release(Signal("go"), Approval("go"))
