@@ -177,9 +177,10 @@ class ScheduleEdit(ReasonAndRevision, frozen=True):
     """The settings to change. Entries of `args`, `params` and `headers` are merged in.
 
     `unset` has the names of arguments to delete, or entries such as "params.region".
-    By default, an occurrence that has already run does not run again at its new time, but a new
-    `at` always runs. Set `next_period` to false to run the occurrence again, or to true to also
-    prevent a second run at a new `at` on the same day.
+    By default, an occurrence that has already run does not run again at its new time. The
+    exceptions are one-time rules, an `every` below a day, and a different function. Set
+    `next_period` to false to run the occurrence again. Set it to true to prevent that in these
+    cases too; a new date in `at` still runs.
     """
 
     settings: Settings = msgspec.field(default_factory=dict)

@@ -5,6 +5,7 @@ under_way, removed  stops the runs of a paused or removed schedule; lists remove
 retries             whether a dead job may still be retried
 occurrence_status   whether an occurrence still needs a run
 occurrence_edits    skips, moves and restores single occurrences
+send_once           whether a new time runs an occurrence again by default
 covered_holes       keeps a repair from repeating an occurrence that runs at another time
 manual_runs         runs on request, and backfills
 days                a signal to a day, and marking one as done

@@ -37,6 +37,7 @@ from coord.workers.schedules.changes.history import pauses_in_force, read_histor
 from coord.workers.schedules.changes.long_waits import long_waits
 from coord.workers.schedules.changes.occurrence_edits import MOVES_LEVEL
 from coord.workers.schedules.changes.occurrence_status import read_series
+from coord.workers.schedules.changes.send_once import sends_once_by_default
 from coord.workers.schedules.checks import as_editor, check_schedule, decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.rescheduling import Rescheduled, changes_times, reschedule
@@ -221,15 +222,14 @@ class EditContext:
         state: ScheduleState | None = None,
     ) -> Rescheduled:
         """Return a valid schedule as an edit would store it, and the effect on its occurrences."""
-        if next_period is None and isinstance(new.rule, Once):
-            next_period = False  # programs give a one-time schedule a new time to run it again
-        if old is None and (next_period is not False or gaps_of(new.rule)):  # it may be re-created
+        may_send_once = not isinstance(new.rule, Once) if next_period is None else next_period
+        if old is None and (may_send_once or gaps_of(new.rule)):  # it may be re-created
             edits = await read_last_edits(self.client, self.places, new.name, 2)
             old = edits[0].schedule if edits else None
         if old is None:
             return Rescheduled(new)
-        if next_period is None:  # a one-time run is not an occurrence of a recurring rule
-            next_period = not isinstance(old.rule, Once)
+        if next_period is None:
+            next_period = sends_once_by_default(old, new)
         loses_gaps = not {*gaps_of(old.rule)} <= {*gaps_of(new.rule)}
         if not (changes_times(old.rule, new.rule) or (next_period and loses_gaps)):
             return Rescheduled(new)

@@ -38,7 +38,7 @@ SHOWN = 5
     "--next-period/--send-again",
     default=None,
     help="Whether an occurrence that has already run stays done (the default), or runs again "
-    "at its new time (the default with --at).",
+    "at its new time (the default with --at, an --every below a day, or another function).",
 )
 @check_option
 @known_option

@@ -1,6 +1,6 @@
 """By default, neither an edit nor a repair sends an occurrence twice."""
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -108,6 +108,52 @@ def test_a_more_frequent_rule_gets_all_runs_of_each_day(kit, old, new, then):
     app.schedule("s", new, push.call())
     kit.advance(days=1)
     assert sent[:2] == ["03 09:00", then]
+
+
+def test_a_new_polling_interval_loses_no_run(kit):
+    app.schedule("s", timedelta(hours=2), push.call())
+    kit.advance(hours=6, minutes=10)
+    kit.schedules.edit("s", every="3h")
+    kit.advance(hours=4)
+    assert sent[-3:] == ["03 14:00", "03 15:00", "03 18:00"]
+
+
+@app.job
+def remind(ctx: Context, lines: list[str]) -> None:
+    sent.append(f"{ctx.run.due:%d %H:%M}")
+    if lines:
+        app.schedules.edit("s", cron=lines[0], args={"lines": lines[1:]})
+
+
+@app.job
+async def remind_async(ctx: Context, lines: list[str]) -> None:
+    sent.append(f"{ctx.run.due:%d %H:%M}")
+    if lines:
+        await app.schedule_async("s", lines[0], remind_async.call(lines[1:]))
+
+
+@pytest.mark.parametrize("function", [remind, remind_async])
+@pytest.mark.parametrize("day", ["* * *", "3 3 *"])
+def test_a_job_that_sets_its_own_next_time_runs_at_that_time(kit, function, day):
+    app.schedule("s", f"0 9 {day}", function.call([f"0 11 {day}", f"0 15 {day}"]))
+    kit.advance(hours=8)
+    assert sent == ["03 09:00", "03 11:00", "03 15:00"]
+
+
+def test_a_job_that_moves_another_schedule_sends_once(kit):
+    app.schedule("s", "0 9 * * *", remind.call([]))
+    app.schedule("other", "0 10 * * *", remind.call(["0 11 * * *"]))
+    kit.advance(hours=4)
+    assert sent == ["03 09:00", "03 10:00"]
+
+
+def test_a_name_that_is_reused_for_another_function_loses_no_run(kit):
+    app.schedule("s", "0 9 * * *", remind.call([]))
+    kit.advance(hours=2)
+    app.schedules.remove("s")
+    app.schedules.set(daily("0 12 * * *"))
+    kit.advance(hours=3)
+    assert sent == ["03 09:00", "03 12:00"]
 
 
 def test_a_nightly_pipeline_that_moves_past_midnight_misses_no_date(kit):
