@@ -70,7 +70,10 @@ async def _reduced(client: KeyStore, places: Places, steps: tuple[TxnOp, ...]) -
     firings = places.firings("").removesuffix(b"/")
     if (fewer := _rewritten(steps, lambda step: _tests(step, firings))) != steps:
         return fewer
-    return _rewritten(steps, lambda step: _leaves_line(step, places))
+    if (fewer := _rewritten(steps, lambda step: _leaves_line(step, places))) != steps:
+        return fewer
+    # Roles that were written before these notes existed must still be able to retry.
+    return _rewritten(steps, lambda step: _writes(step, places.restarts))
 
 
 async def _reduced_events(

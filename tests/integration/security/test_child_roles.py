@@ -1,4 +1,4 @@
-"""A role that cannot record or check who needs a child job is refused."""
+"""Joins and retries by roles that cannot record or check who needs a child job."""
 
 import pytest
 from msgspec.structs import replace
@@ -8,7 +8,7 @@ from coord.client.auth import permission
 from coord.errors import Refused
 from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
-from coord.workers import App, NotReplayable, State, Unique, roles
+from coord.workers import App, State, Unique, roles
 from coord.workers.jobs.job import Job, encode_job
 from coord.workers.jobs.lifecycle.durable import Mark, marked
 
@@ -53,18 +53,11 @@ def dead_job(endpoints, queue, job):
     return f"{queue}:{item}"
 
 
-def test_a_role_that_cannot_read_restarts_must_force_the_retry_of_a_child(endpoints):
-    child = dead_job(endpoints, "children", Job("send", origins=("parents:5" + "0" * 20,)))
+@pytest.mark.parametrize(
+    "job", [Job("send", origins=("bill:5" + "0" * 20,)), marked(Job("bill"), Mark(1, 0, 1))]
+)
+def test_a_custom_role_without_access_to_restarts_can_retry(endpoints, job):
+    dead = dead_job(endpoints, job.name, job)
     with App(endpoints, user="custom", password="custom") as app:
-        with pytest.raises(NotReplayable, match="cannot read coord/group/@restart/"):
-            app.jobs.replay(child)
-        app.jobs.replay(child, force=True)
-        assert app.handle(child).status().state is State.READY
-
-
-def test_a_role_that_cannot_record_a_restart_cannot_restart_a_function(endpoints):
-    parent = dead_job(endpoints, "parents", marked(Job("bill"), Mark(1, 0, 1)))
-    with App(endpoints, user="custom", password="custom") as app:
-        with pytest.raises(Refused, match="@restart/"):
-            app.jobs.replay(parent)
-        assert app.handle(parent).status().state is State.DEAD
+        app.jobs.replay(dead)
+        assert app.handle(dead).status().state is State.READY

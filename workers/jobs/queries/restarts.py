@@ -12,7 +12,6 @@ from itertools import pairwise
 import msgspec
 
 from coord.client import ops
-from coord.errors import ErrorCode, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.paging import Pages, read_keys
@@ -48,24 +47,22 @@ async def noting_retry(site: Site, job_id: JobId, job: Job, revision: int) -> li
     """Do the same for a failed job, if its retry has no journal to continue from."""
     if not job.is_durable:
         return []
-    keys = FlowKeys(site.places, job_id)
-    kept, undoing = await read_keys(site.client, [keys.prefix + DEAD.encode(), keys.undoing])
-    restarts = is_undone(undoing.value) if undoing else not kept
-    return noting_restart(site, job_id, revision, Restart()) if restarts else []
+    with if_permitted():
+        keys = FlowKeys(site.places, job_id)
+        kept, undoing = await read_keys(site.client, [keys.prefix + DEAD.encode(), keys.undoing])
+        restarts = is_undone(undoing.value) if undoing else not kept
+        if restarts:
+            return noting_restart(site, job_id, revision, Restart())
+    return []
 
 
 async def why_replaced(site: Site, job_id: JobId, job: Job) -> str:
     """Return why a retry of a dead job would repeat the work of a new start; "" if it would not."""
-    try:
-        why = await _restarted(site, job_id, job, {})
+    why = await _restarted(site, job_id, job, {})
+    with if_permitted():
         suspect = "" if why else await _restarted_in_gap(site, job)
-    except Refused as error:
-        if error.code is not ErrorCode.PERMISSION_DENIED:
-            raise
-        prefix = site.places.restarts.decode(errors="replace")
-        return f"this role cannot read {prefix}, which records whether its parent has restarted"
-    if suspect:
-        return f"job {suspect} has restarted with new child jobs, and may be its ancestor"
+        if suspect:
+            return f"job {suspect} has restarted with new child jobs, and may be its ancestor"
     if why:
         with if_permitted():  # while it has its unique key, the new start has got no other job
             entry = site.places.unique(job.unique) + job_id.encode()
@@ -86,10 +83,7 @@ async def are_replaced(site: Site, dead: Iterable[JobStatus]) -> bool:
         # By its keys, a job may have stood for the new child too, or may hold that back.
         if not (job := found.job) or job.unique or order_limit(job):
             return False
-        origin = ""
-        with if_permitted():
-            origin = await _restarted(site, found.id, job, notes)
-        if not origin:
+        if not await _restarted(site, found.id, job, notes):
             return False
     return True
 
@@ -114,8 +108,9 @@ async def _read_notes(site: Site, owner: str) -> list[KeyValue]:
     now = site.timer.now_unix_ms() // PERIOD_MS
     periods = (now - 1, now, now + 1)  # another clock may be ahead
     reads = [ops.get(_period(site, it) + f"{owner}/".encode(), prefix=True) for it in periods]
-    replies = range_replies(await site.client.txn(success=reads))
-    return [kv for reply in replies for kv in reply.kvs]
+    with if_permitted():
+        return [kv for it in range_replies(await site.client.txn(success=reads)) for kv in it.kvs]
+    return []
 
 
 async def _restarted_in_gap(site: Site, job: Job) -> str:
@@ -142,10 +137,11 @@ def _enqueued(job_id: str) -> int:
 
 async def undone_origin(site: Site, job: Job) -> JobId | None:
     """Return an origin of a job that has undone its work, so that its retry would start anew."""
-    for origin in filter(None, (job_under(b"", name.encode()) for name in job.origins)):
-        kvs = (await site.client.get(FlowKeys(site.places, origin).undoing)).kvs
-        if kvs and is_undone(kvs[0].value):
-            return origin
+    with if_permitted():
+        for origin in filter(None, (job_under(b"", each.encode()) for each in job.origins)):
+            kvs = (await site.client.get(FlowKeys(site.places, origin).undoing)).kvs
+            if kvs and is_undone(kvs[0].value):
+                return origin
     return None
 
 
