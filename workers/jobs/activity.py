@@ -34,9 +34,11 @@ KEPT_MS = 30 * 86_400_000
 NAMES_MAX = 20
 DETAIL_CHARS_MAX = 500
 PAGE_RECORDS = 1_000
+_SEPARATOR = "; "
 _DETAILS = (
     "signal", "name", "step", "stage", "state", "rule", "choice", "reason", "why", "message",
 )  # fmt: skip
+"""The arguments that `Activity.detail` lists. `signal_of` needs the signal to stay first."""
 Source = Literal["console", "command", "program"]
 Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
@@ -78,6 +80,11 @@ class Activity(msgspec.Struct, kw_only=True):
 
 
 _collected: ContextVar[list[Activity] | None] = ContextVar("activities", default=None)
+
+
+def signal_of(record: Activity) -> str:
+    """Return the name in the record of a gate's signal. A name cannot contain the separator."""
+    return record.detail.partition(_SEPARATOR)[0]
 
 
 def is_person(by: str) -> bool:
@@ -196,7 +203,7 @@ def recorded(kind: str, action: str = "", *, is_rare: bool = False) -> Callable[
                 texts = [each for each in (first, result) if isinstance(each, str)]
                 name = texts[0] if texts else first.name
                 details = (given[each] for each in _DETAILS if given.get(each))
-                detail = "; ".join(
+                detail = _SEPARATOR.join(
                     str(each.value if isinstance(each, Enum) else each) for each in details
                 )
                 await store.activity.record(action or method.__name__, kind, name, detail, by)

@@ -11,7 +11,7 @@ from coord.workers.console.operation import (
     After,
     operation,
 )
-from coord.workers.jobs.activity import Activity
+from coord.workers.jobs.activity import Activity, signal_of
 from coord.workers.schedules.changes.history import pauses_in_force
 from coord.workers.schedules.many.action_records import find_action
 
@@ -78,7 +78,7 @@ async def _undo(console: Console, record: Activity) -> Offer | None:
     path = f"/api/v1/{record.kind}s/{record.names[0]}"
     subject = f"{record.kind} {record.names[0]}"
     if (record.kind, record.action) == ("gate", "signal"):
-        signal = record.detail.partition("; ")[0]
+        signal = signal_of(record)
         body = {"signal": signal, "withdraw": True}
         question, changes = f"Withdraw {signal} from {subject}?", ((signal, "approved", "missing"),)
         effect = "Jobs that the gate has already released continue."
