@@ -1,5 +1,6 @@
 """Each example in the help of a command runs by itself, after what it presumes has been set up."""
 
+import json
 import os
 import re
 import shutil
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 import coord
+from coord.recipes import BlobStore
 from coord.simulation.chaos.node_fleet import started_fleet
 from coord.testing import started_cluster
 from coord.testing.local_cluster import stop
@@ -98,6 +100,23 @@ def test_examples_run_on_a_build(line, kit, shop, shell, tmp_path):
 
     assert [search_index.enqueue().result() for _ in range(2)] == [1, 2]
     assert shell(line)
+
+
+@pytest.mark.parametrize("flags", ["--blobs moved", "--no-verify"])
+def test_a_rollback_without_the_builders_folder_needs_a_flag(flags, kit, shop, shell, tmp_path):
+    @shop.app.build(blobs=tmp_path)
+    def search_index(ctx, folder):
+        (folder / "file").write_bytes(ctx.id.encode() + bytes(2**20))
+        return folder / "file"
+
+    (tmp_path / "blobs").mkdir()
+    search_index._test_blobs = BlobStore(tmp_path / "blobs", create=True)  # the kit uses this one
+    assert [search_index.enqueue().result() for _ in range(2)] == [1, 2]
+    (tmp_path / "blobs").rename("moved")
+    command = "build rollback search_index --to 1 -w json"
+    with pytest.raises(AssertionError, match="cannot verify version 1"):
+        shell(command)
+    assert json.loads(shell(f"{command} {flags}"))["version"] == 3
 
 
 @examples("job (answer|find|history|keep-children|redo|resolve|signal|state|stream)")

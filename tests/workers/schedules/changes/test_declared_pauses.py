@@ -1,8 +1,12 @@
 """A release that drops `paused=True` withdraws only the pause that the code has set."""
 
+from pathlib import Path
+
 import pytest
 
 from coord.workers import App, Context, Kit
+from coord.workers.schedules.changes.history import Version, pauses_in_force
+from coord.workers.schedules.schedule import Edit, decode, encode
 
 PEOPLE = {
     "nobody": (lambda store: None, [3, 4]),
@@ -56,3 +60,11 @@ def test_after_a_persons_pause_is_undone_the_last_declaration_applies(releases):
         assert app.schedules.find("s").schedule.paused
         app.schedules.undo_action(action.id, by="ann")
         assert app.schedules.find("s").schedule.paused == releases[-1]
+
+
+def test_the_stored_form_of_a_declared_pause_is_stable():
+    lines = (Path(__file__).parents[3] / "golden/declared-pauses-4.jsonl").read_bytes().splitlines()
+    history = [Version(number, number, decode(line, Edit)) for number, line in enumerate(lines, 1)]
+    assert [encode(version.edit) for version in history] == lines
+    assert [pause.is_declared for pause in pauses_in_force(history[:2], 0)] == [False, True]
+    assert [pause.number for pause in pauses_in_force(history, 0)] == [1]
