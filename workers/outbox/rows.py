@@ -5,15 +5,17 @@ import hashlib
 import json
 import re
 from collections.abc import Sequence
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 from attrs import field, frozen
+from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
+from coord.workers.jobs.fields.stored_fields import Since, newer_parts
 from coord.workers.jobs.job import decode_job, encode_job
 
 TABLE = "coord_outbox"
@@ -232,7 +234,15 @@ def _marks(count: int) -> str:
 
 
 class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`job` is the stored job if that is JSON; otherwise, `packed` has it."""
+    """The text of a row. Exactly one of the last three fields has the stored job.
+
+    Attributes:
+        job: the job, if it is JSON.
+        packed: the job in Base64, if it is not JSON.
+        level_4: the job in Base64, if it needs that format level. The writer of a row cannot ask
+            the cluster for its level, and an older relay would enqueue the job without checking.
+            Such a relay does not know this field, so it finds no job and sets the row aside.
+    """
 
     queue: str
     priority: int
@@ -240,15 +250,19 @@ class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
     wait_max_ms: int = 0
     job: str = ""
     packed: str = ""
+    level_4: Annotated[str, Since(4)] = ""
 
 
 def encode_row(new: NewJob, space: bytes) -> str:
     """Return a job as JSON in ASCII, which a database of any character set keeps as it is."""
     value = encode_job(new.job)
-    job, packed = (value, b"") if value[:1] == b"{" else (b"", base64.b64encode(value))
-    row = _Row(
-        new.queue, new.priority, new.when_taken, new.wait_max_ms, job.decode(), packed.decode()
-    )
+    row = _Row(new.queue, new.priority, new.when_taken, new.wait_max_ms)
+    if any(newer_parts(new.job)):
+        row = replace(row, level_4=base64.b64encode(value).decode())
+    elif value[:1] == b"{":
+        row = replace(row, job=value.decode())
+    else:
+        row = replace(row, packed=base64.b64encode(value).decode())
     head = {"space": short_hash(space)} | ({"keys": keys} if (keys := keys_of(new)) else {})
     return json.dumps(head | msgspec.to_builtins(row), separators=(",", ":"))
 
@@ -257,7 +271,7 @@ def decode_row(text: str) -> NewJob | None:
     """Return the job of a row; None if it has none."""
     try:
         row = msgspec.json.decode(text, type=_Row)
-        job = decode_job(row.job.encode() or base64.b64decode(row.packed))
+        job = decode_job(row.job.encode() or base64.b64decode(row.packed or row.level_4))
     except (ValueError, TypeError, *UNREADABLE):
         return None
     if job is None:
