@@ -9,7 +9,7 @@ import msgspec
 from coord.aliases import resolved_data
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
-from coord.workers.app.stages import stage_call, unique_warning, with_codecs
+from coord.workers.app.stages import needs_unique_warning, stage_call, unique_warning, with_codecs
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.encoded import split_encoded
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage, changed_calls
@@ -51,7 +51,7 @@ def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
             call = msgspec.structs.replace(call, args=catalog.from_json(call.name, call.args))
             args, encoded = split_encoded(call.args)
             found = catalog.call(call.name, args, changes, (*stage.added_args, *encoded))
-            if found.options.unique is not None:
+            if needs_unique_warning(found.options):
                 catalog.warnings.add(unique_warning(call.name))
             return _with_options(call, found.options, has_own_time="retry_for_ms" in changes)
         except Misuse as error:

@@ -19,7 +19,7 @@ from coord.workers.app.function import JobType
 from coord.workers.app.hooks import Hooks, seeing_calls
 from coord.workers.codecs.chain import Codecs
 from coord.workers.gates.conditions import Arrived
-from coord.workers.jobs.calls.options import JobOptions, options_like
+from coord.workers.jobs.calls.options import BUILD_UNIQUE, JobOptions, options_like
 from coord.workers.jobs.fields.headers import tags_apart
 from coord.workers.jobs.fields.partition_names import name_or_template, uses_any
 from coord.workers.jobs.fields.templates import named_early, without
@@ -71,6 +71,11 @@ def template(job: JobType[..., Any], **args: object) -> JobTemplate:
     return DeclaredCall.checking(call, partial(job.signature.check, args))
 
 
+def needs_unique_warning(options: JobOptions) -> bool:
+    """Tell whether a stage would ignore a unique key that the application has asked for."""
+    return options.unique is not None and options.unique is not BUILD_UNIQUE
+
+
 def unique_warning(name: str) -> str:
     """Return the warning for a function with a unique key that is given to a stage."""
     return (
@@ -80,7 +85,7 @@ def unique_warning(name: str) -> str:
 
 
 def _warn_if_unique(name: str, options: JobOptions) -> None:
-    if options.unique is not None:
+    if needs_unique_warning(options):
         _warn_once(name)
 
 

@@ -18,7 +18,7 @@ from coord.workers.app.function import JobType
 from coord.workers.facade.base import _is_django_testing
 from coord.workers.facade.registry import Registry
 from coord.workers.jobs.calls.option_types import OptionChanges
-from coord.workers.jobs.calls.options import Unique
+from coord.workers.jobs.calls.options import BUILD_UNIQUE
 
 if TYPE_CHECKING:
     from coord.client.blocking import Client
@@ -184,7 +184,7 @@ class Builds(Registry):
         from coord.recipes.blobs import BlobStore
 
         store = blobs if isinstance(blobs, BlobStore) else BlobStore(blobs, file_mode=0o644)
-        options.setdefault("unique", Unique(policy="debounce"))
+        options.setdefault("unique", BUILD_UNIQUE)
 
         def declare(compute: Compute) -> BuildJob:
             def run(ctx: Context) -> int | None:

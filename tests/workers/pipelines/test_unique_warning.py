@@ -37,6 +37,20 @@ def test_a_stage_warns_once_of_a_unique_key(way: str, caplog: pytest.LogCaptureF
     assert f"job send_{way}: its unique key does not apply in a pipeline" in message
 
 
+@pytest.mark.parametrize("options", [{}, {"unique": Unique(policy="debounce")}])
+def test_a_build_warns_only_of_a_key_that_the_application_gave(options, tmp_path, caplog):
+    app = App()
+    catalog = Catalog(app)
+
+    @app.build(blobs=tmp_path, name=f"index_{len(options)}", **options)
+    def index(ctx, folder):
+        return folder
+
+    PipelineBuilder("p").stage(index)()
+    pipeline_from({"name": "p", "stages": [{"name": "s", "jobs": [{"name": index.name}]}]}, catalog)
+    assert len(caplog.messages) == len(catalog.warnings) == len(options)
+
+
 def test_a_file_gets_the_warning_too() -> None:
     catalog = Catalog(app := App())
     app.job(name="send", unique=Unique())(send)

@@ -106,6 +106,10 @@ class Unique(_UniqueAliases):
             )
 
 
+BUILD_UNIQUE = Unique(policy="debounce")
+"""The default of `@app.build`. It only saves work: builds run one at a time without it too."""
+
+
 def _names(value: tuple[str, ...] | list[str] | str) -> tuple[str, ...]:
     if isinstance(value, list):
         return tuple(value)
