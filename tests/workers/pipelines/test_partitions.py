@@ -199,3 +199,31 @@ def test_partitions_are_rejected_while_an_older_worker_runs(sales, monkeypatch):
     with pytest.raises(Refused, match="Approval needs format level 4"):
         sales.release(approval=Approval("release"))
     assert sales.files == {}
+
+
+@pytest.mark.parametrize(("day", "is_late"), [(1, True), (2, False)])
+def test_a_run_from_before_partition_days_ago_is_judged_by_the_current_days(sales, day, is_late):
+    sales.send(1, north=1, south=1)
+    sales.send(2, north=2, south=2)
+    sales.kit.advance(hours=4)
+    sales.kit.fail_next("publish", NoRetry("down"))
+    sales.kit.advance(days=1)
+    sales.release(partition_days_ago=1)
+    sales.send(day, south=5)
+    (report,) = sales.app.pipelines.explain(sales.last_run.id).stage("scan").partitions
+    sales.app.schedules.run("nightly", due=march(2))
+    sales.kit.run()
+    assert sales.outdated() == []
+    assert sales.published == [(1, 2), (2, 4)]
+    assert report.late == ("2026-03-01/south" if is_late else "")
+
+
+def test_a_waiting_run_takes_new_partition_days_ago_when_it_is_continued(sales):
+    sales.send(1, north=1, south=1)
+    sales.kit.advance(hours=28)
+    sales.release(partition_days_ago=1)
+    sales.kit.run()
+    assert sales.last_run.state == "waiting"
+    sales.app.schedules.run("nightly", due=march(2))
+    sales.kit.run()
+    assert sales.last_run.state == "done"

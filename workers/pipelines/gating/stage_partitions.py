@@ -11,7 +11,7 @@ from coord.workers.gates.partition_reads import (
     succeeded_after,
 )
 from coord.workers.gates.partitions import PartitionTally, Window, partition_leaves
-from coord.workers.gates.run_reads import RuleVersions
+from coord.workers.gates.run_reads import RuleVersions, read_schedule_as
 from coord.workers.gates.windows import read_opening
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys, PartitionState
 from coord.workers.jobs.run_info import RunInfo
@@ -83,9 +83,10 @@ async def partition_reports(site: Site, run: Run, stage: Stage) -> tuple[Partiti
     reports = []
     for queue in await _queues(site, stage):
         keys = PartitionKeys.of(site.places, queue)
-        window = Window.of(run.info, stage.partition_days_ago)
+        days_ago = await _days_ago(site, run, stage)
+        window = Window.of(run.info, days_ago)
         tally = await read_tally(site.client, keys, window)
-        expected = await _previous_sources(site, run.info, stage, keys)
+        expected = await _previous_sources(site, run.info, days_ago, keys)
         report = PartitionReport(
             queue,
             succeeded=Names.of(tally.by_state[PartitionState.SUCCEEDED]),
@@ -114,26 +115,44 @@ async def _queues(site: Site, stage: Stage) -> list[str]:
     return sorted(await partitioned_queues(site.client, site.places, queues))
 
 
+class _Scheduled(msgspec.Struct, frozen=True):
+    pipeline: Pipeline
+
+
+async def _days_ago(site: Site, run: Run, stage: Stage) -> int:
+    """Return the `partition_days_ago` that applies to a stage.
+
+    Once the stage has opened, that is the schedule's current value, as in `outdated`: a repair
+    would use it, and a run from before the move to partitions has no value of its own.
+    """
+    if run.schedule and run.stages[stage.name].opened_unix_ms and not run.has_own_definition:
+        schedule = await read_schedule_as(site.client, site.places, run.schedule, _Scheduled)
+        for current in schedule.pipeline.stages if schedule else ():
+            if current.name == stage.name and partition_leaves(current.gate):
+                return current.partition_days_ago
+    return stage.partition_days_ago
+
+
 async def _late_partition(site: Site, run: Run, stage: Stage, queue: str) -> str:
     if run.info is None or not run.stages[stage.name].opened_unix_ms:
         return ""
     opening = await read_opening(site.client, site.places, run.info, stage.name)
     if opening is None:
         return ""
-    window = Window.of(run.info, stage.partition_days_ago)
+    window = Window.of(run.info, await _days_ago(site, run, stage))
     keys = PartitionKeys.of(site.places, queue)
     return await succeeded_after(site.client, keys, window, opening.opened_revision)
 
 
 async def _previous_sources(
-    site: Site, run: RunInfo, stage: Stage, keys: PartitionKeys
+    site: Site, run: RunInfo, days_ago: int, keys: PartitionKeys
 ) -> set[str]:
     versions = await RuleVersions(site.client, site.places).of(run.schedule)
     if not versions:
         return set()
     start_unix_ms = interval_start(unpaused(versions[-1].rule), run.previous_unix_ms)
     previous = RunInfo(run.previous_unix_ms, start_unix_ms, run.zone)
-    window = Window.of(previous, stage.partition_days_ago)
+    window = Window.of(previous, days_ago)
     return _sources(await read_tally(site.client, keys, window))
 
 
