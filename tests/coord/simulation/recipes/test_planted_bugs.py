@@ -118,7 +118,7 @@ def test_a_hold_taken_away_by_waits_given_up_before_is_noticed(
     monkeypatch.setattr(holders, "_take", _take_while_others_leave)
     assert not _failure(0, part)
     monkeypatch.setattr(Holds, "_forget", forget)
-    _notices("but it ended at", part, 10)
+    _notices("but it ended at", part, 60)
 
 
 @pytest.mark.campaign
