@@ -141,7 +141,7 @@ async def show(store: ScheduleStore, form: Format, name: str) -> None:
     type=click.IntRange(1, 1000),
     default=5,
     show_default=True,
-    help="Number of due times.",
+    help="Number of scheduled times.",
 )
 @write_out()
 @with_schedules

@@ -86,7 +86,7 @@ async def stop_runs_(store: ScheduleStore, form: Format, name: str) -> None:
 
 @click.command(name="skip")
 @NAMES
-@click.option("--due", metavar="TIME", help="The day or due time to skip. Default: the next.")
+@click.option("--due", metavar="TIME", help="The day or scheduled time to skip. Default: the next.")
 @click.option("--clear", is_flag=True, help="Remove all upcoming skips.")
 @signed
 @write_out()
@@ -161,7 +161,7 @@ async def resume(
 ) -> None:
     """Resume paused schedules.
 
-    Due times during the pause are skipped, except with queue_all.
+    Scheduled times during the pause are skipped, except with queue_all.
 
     With one name, ends all pauses of that schedule. With several names, ends one shared pause, such
     as that of a campaign. Schedules that have another pause stay paused.

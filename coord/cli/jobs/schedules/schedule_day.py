@@ -29,7 +29,7 @@ def day_filters(command: Callable[..., Any]) -> Callable[..., Any]:
             "outcomes",
             multiple=True,
             type=click.Choice(OUTCOMES),
-            help="Only due times with this outcome. Can be repeated.",
+            help="Only scheduled times with this outcome. Can be repeated.",
         ),
         click.option("--name", default="", help="Only this schedule, however often it is due."),
     )

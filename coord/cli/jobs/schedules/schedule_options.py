@@ -59,12 +59,14 @@ class _FixedInterval(click.ParamType):  # type: ignore[type-arg]  # generic only
 _OPTIONS = (
     _option("--title", metavar="TEXT", help="Display name, in any language."),
     _option("--description", metavar="TEXT", help="Description shown in the console."),
-    _option("--cron", metavar="LINE", help="Due times as a cron expression: '*/5 * * * *'."),
+    _option("--cron", metavar="LINE", help="Scheduled times as a cron expression: '*/5 * * * *'."),
     _option("--zone", help="Time zone, such as Europe/Berlin. Default: UTC."),
     _option(
         "--every", "every_ms", type=_FixedInterval(), help="Fixed time between runs: 30s, 5m, 2h."
     ),
-    _option("--anchor", metavar="TIME", help="With --every: the first due time, as for --at."),
+    _option(
+        "--anchor", metavar="TIME", help="With --every: the first scheduled time, as for --at."
+    ),
     _option("--repeat", metavar="STEP", help="Repeat at the same local time: '2 weeks', monthly."),
     _option("--start", metavar="TIME", help="With --repeat: the first run, 2027-03-02T18:00."),
     _option("--at", metavar="TIME", help="Due once: 2026-12-31T23:00, in --zone, or with +01:00."),

@@ -33,7 +33,7 @@ from coord.workers.views.run_text import (
     runs_text,
 )
 
-ASK_FROM = 100  # due times of a backfill without confirmation
+ASK_FROM = 100  # scheduled times of a backfill without confirmation
 _AGAIN = click.option(
     "--again",
     is_flag=True,
@@ -47,7 +47,9 @@ _OUTDATED = click.option(
 
 @click.command(name="run")
 @click.argument("name")
-@click.option("--due", metavar="DAY", help="The past day or due time to run for. Default: now.")
+@click.option(
+    "--due", metavar="DAY", help="The past day or scheduled time to run for. Default: now."
+)
 @param_option
 @click.option("--overlap", is_flag=True, help="Run even if the previous run is unfinished.")
 @_AGAIN
@@ -140,8 +142,12 @@ async def runs(store: ScheduleStore, form: Format, name: str, limit: int) -> Non
 
 @click.command(name="intervals")
 @click.argument("name")
-@click.option("--from", "first", metavar="DAY", help="First day or due time. Default: all known.")
-@click.option("--to", "last", metavar="DAY", help="Last day or due time, included. Default: now.")
+@click.option(
+    "--from", "first", metavar="DAY", help="First day or scheduled time. Default: all known."
+)
+@click.option(
+    "--to", "last", metavar="DAY", help="Last day or scheduled time, included. Default: now."
+)
 @click.option("--holes", is_flag=True, help="Only failed and missing intervals.")
 @_OUTDATED
 @write_out(Format.TABLE)
@@ -171,10 +177,12 @@ async def intervals(
 
 @click.command(name="backfill")
 @click.argument("name")
-@click.option("--from", "first", metavar="DAY", help="First day or due time.")
-@click.option("--to", "last", metavar="DAY", help="Last day or due time, included. Default: now.")
-@click.option("--failed", is_flag=True, help="Only due times whose last run did not succeed.")
-@click.option("--missing", is_flag=True, help="Only due times that never had a run.")
+@click.option("--from", "first", metavar="DAY", help="First day or scheduled time.")
+@click.option(
+    "--to", "last", metavar="DAY", help="Last day or scheduled time, included. Default: now."
+)
+@click.option("--failed", is_flag=True, help="Only scheduled times whose last run did not succeed.")
+@click.option("--missing", is_flag=True, help="Only scheduled times that never had a run.")
 @_OUTDATED
 @click.option(
     "--downstream", is_flag=True, help="With --outdated: also repair all dependent schedules."
@@ -188,7 +196,7 @@ async def intervals(
     help="Concurrent runs; 0 for all. Default: 1, or all if the schedule allows overlap.",
 )
 @param_option
-@click.option("--dry-run", is_flag=True, help="Print the due times without running them.")
+@click.option("--dry-run", is_flag=True, help="Print the scheduled times without running them.")
 @click.option("--pause", is_flag=True, help="Pause the current backfill.")
 @click.option("--resume", is_flag=True, help="Continue a paused backfill.")
 @click.option("--cancel", is_flag=True, help="Cancel the current backfill and its unfinished runs.")
@@ -202,7 +210,7 @@ async def backfill(
 
     Starts one run for each scheduled time in the period, oldest first.
 
-    This includes due times that have already run, unless --failed, --missing or --outdated is
+    This includes scheduled times that have already run, unless --failed, --missing or --outdated is
     given. Days and times without an offset are in the schedule's zone. More than a hundred runs
     need confirmation. `coord schedule runs` shows the progress. Failed pipelines continue, and keep
     their finished work. In a terminal, the command asks before repeating a successful day. Recorded
@@ -228,7 +236,9 @@ async def backfill(
 @click.command(name="signal")
 @click.argument("name")
 @click.argument("signal_name", metavar="SIGNAL")
-@click.option("--due", metavar="DAY", required=True, help="The day of the runs, or one due time.")
+@click.option(
+    "--due", metavar="DAY", required=True, help="The day of the runs, or one scheduled time."
+)
 @click.option("--message", default="", help="A comment.")
 @IF_RETRIES
 @ALLOW_OUTDATED
@@ -270,8 +280,10 @@ async def signal(
 
 @click.command(name="mark-done")
 @click.argument("name")
-@click.option("--due", metavar="DAY", required=True, help="The day or due time, or the first one.")
-@click.option("--to", "last", metavar="DAY", help="Last day or due time, included.")
+@click.option(
+    "--due", metavar="DAY", required=True, help="The day or scheduled time, or the first one."
+)
+@click.option("--to", "last", metavar="DAY", help="Last day or scheduled time, included.")
 @REASON
 @write_out()
 @with_schedules

@@ -33,7 +33,9 @@ SHOWN = 5
 @click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 @schedule_options
 @click.option("--like", metavar="NAME", help="Copy this schedule's settings to the new schedule.")
-@click.option("--dry-run", is_flag=True, help="Print the next due times without changing anything.")
+@click.option(
+    "--dry-run", is_flag=True, help="Print the next scheduled times without changing anything."
+)
 @click.option(
     "--next-period/--send-again",
     default=None,
