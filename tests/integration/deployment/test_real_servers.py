@@ -75,15 +75,16 @@ print(page.getresponse().status, shown)
 """
 
 
-def program_of(page: str, file: str) -> str:
+def program_of(page: str, file: str, checkout: Path = CHECKOUT) -> str:
     """Return a file as a chapter of the guide builds it up."""
-    text = (CHECKOUT / "docs/guide" / page).read_text()
+    text = (checkout / "docs/guide" / page).read_text()
     return "\n".join(re.findall(rf"(?s)```python\n(# (?:add to )?{file}\n.*?)```", text))
 
 
-def deploy(machine: RealMachine, release: int) -> None:
+def deploy(machine: RealMachine, release: int, checkout: Path = CHECKOUT) -> None:
+    program = program_of("jobs.md", "shop.py", checkout)
     # Each release has another length, since Python's cache looks only at seconds and sizes.
-    text = f"{program_of('jobs.md', 'shop.py')}{PROBES}\nRELEASE = {release}{' ' * release}\n"
+    text = f"{program}{PROBES}\nRELEASE = {release}{' ' * release}\n"
     machine.file("/srv/app/shop.py").write_text(text)
 
 
@@ -415,8 +416,10 @@ def test_three_servers_outlast_a_loss_a_leak_and_a_restore(reader):
 
     before = now(laptop)
     laptop.run("cp app.conn leaked.conn")
+    connection = two.file("/etc/coord/app.conn")
+    leaked = connection.read_text()
     types(three, "coord user passwd app --generate")
-    wait_for(lambda: "leak" in two.file("/etc/coord/app.conn").read_text(), 120, two.logs)
+    until(lambda: connection.read_text() != leaked, two.logs)
     reader.connects(laptop, two)
     wait_until_saved(laptop, "mistake", two)
     types(two, f"coord backup status {BACKUP}")
@@ -504,6 +507,7 @@ def test_a_server_of_the_last_release_is_upgraded(reader):
     reader.lab.use_own_clock()
     server = reader.machine(1)
     server.run("tar -xf /lab/last.tar --one-top-level; /opt/coord/bin/pip install ./last")
+    deploy(server, 1, server.file(f"{HOME}/last"))
     reader.types(server, SET_UP, (" --from laptop.snap", ""))
     reader.types(server, AS_ROOT)
     server.run("coord put inventory/tea 1; coord server connection app --out app.conn")
