@@ -100,7 +100,11 @@ async def read_subscriptions(client: KeyStore, places: Places) -> dict[str, Subs
     found = {}
     for key in sorted(stored):
         if (subscription := decode_subscription(stored[key])) is None:
-            raise Refused(f"the subscription at {key!r} is unreadable", ErrorCode.MALFORMED)
+            raise Refused(
+                f"the subscription at {key!r} cannot be decoded, so no handler receives events; "
+                "start a worker that declares its handler, or use `coord subscription remove`",
+                ErrorCode.MALFORMED,
+            )
         found[subscription.handler] = subscription
     return found
 

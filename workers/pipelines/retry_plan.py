@@ -426,7 +426,7 @@ def _check_can_open(spec: Pipeline, run: Run, name: str) -> None:
         why = "it waits only for an approval. Give that with `coord pipeline signal`"
     else:
         return
-    raise Refused(f"the gate of stage {name} was not opened, because {why}")
+    raise Refused(f"cannot open a gate for stage {name}, because {why}")
 
 
 def _add_approved(spec: Pipeline, stages: Mapping[str, StageRun], changes: _Changes) -> bool:

@@ -31,7 +31,7 @@ _GC_THRESHOLD = 50_000  # new objects; else a list of all schedules spends a six
 def _base_path(text: str) -> str:
     path = f"/{text.strip().strip('/')}".removesuffix("/")
     if not re.fullmatch(r"(/\w[\w.~-]*)*", path, re.ASCII):
-        raise click.BadParameter(f"{text!r:.200} is not a path such as /coord")
+        raise click.BadParameter(f"{text!r:.200} is not a URL path such as /coord")
     return path
 
 

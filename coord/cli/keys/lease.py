@@ -68,8 +68,8 @@ def grant(client: coord.Client, form: Format, ttl: int, wanted: int) -> None:
 def revoke(client: coord.Client, form: Format, lease_id: int) -> None:
     """Revoke a lease.
 
-    The keys attached to LEASE_ID are deleted, and keys claimed with it move back to their original
-    names.
+    The keys attached to LEASE_ID are deleted. Keys that were claimed with this lease, such as queue
+    items, are not deleted: they move back to where they were before the claim.
 
     \b
     Example:

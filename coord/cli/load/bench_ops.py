@@ -53,7 +53,7 @@ def _get(client: aio.Client, plan: LoadPlan) -> Operation:
     async def get(number: int, _: int) -> None:
         found = await client.get(key_of(number % plan.keys, plan.key_bytes))
         if len(found.kvs) != 1:
-            raise Refused("a key that was written is missing")
+            raise Refused("a benchmark key is missing; check whether another client deleted it")
 
     return get
 
@@ -63,7 +63,7 @@ def _sget(client: aio.Client, plan: LoadPlan) -> Operation:
         key = key_of(number % plan.keys, plan.key_bytes)
         found = await client.get(key, serializable=True)
         if len(found.kvs) != 1:
-            raise Refused("a key that was written is missing")
+            raise Refused("a benchmark key is missing; check whether another client deleted it")
 
     return sget
 

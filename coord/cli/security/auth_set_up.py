@@ -43,7 +43,8 @@ def set_up(folder: Path, space: str, endpoints: str | None, timeout_ms: int) -> 
     if ROOT not in passwords or passwords.keys() - {ROOT, *kinds()}:
         allowed, found = ", ".join(kinds()), ", ".join(passwords) or "none"
         raise click.UsageError(
-            f"{folder} must contain a file named root, and may contain {allowed}; found {found}"
+            f"{folder} must contain a password file named root, and may contain password files "
+            f"named {allowed}; found {found}"
         )
     given: dict[str, Any] = {**access(), "user": "", "password": None}
     connect: Connect = partial(coord.connect, endpoints, timeout_ms=timeout_ms, **given)

@@ -153,7 +153,7 @@ def renew(
 
     recipe = _recipe(**options)
     if recipe is not None and not names:
-        raise click.UsageError("--like needs the name of a role")
+        raise click.UsageError("with --like, name the roles to renew: role renew NAME --like KIND")
     every = client.auth.roles()
     spaces = role_renewal.job_spaces(every)
     chosen = [each for each in every if each.name != ROOT and not names]

@@ -74,7 +74,7 @@ def _save(machine: Machine, path: Path, text: str) -> None:
     """Write a connection file; one that is renewed stays readable for its program."""
     before = path.stat() if path.exists() else None
     if before and not path.is_file():
-        raise Misuse(f"{path} is not a regular file; without --out, the connection is printed")
+        raise Misuse(f"{path} is not a regular file; omit --out to print the connection settings")
     mode = before.st_mode & 0o660 if before else 0o600
     writer.put(machine, Entry(path, "", text.encode(), mode, owner=""))
     if before:

@@ -102,7 +102,7 @@ class OccurrenceEditor:
     def _move_back(self, found: Occurrence, move: Occurrence, moved_unix_ms: int) -> int:
         self._check_upcoming(found)
         if found.due_unix_ms != move.due_unix_ms:
-            raise Refused("it has been moved again")
+            raise Refused("a later edit moved this occurrence again")
         was = move.was_unix_ms
         if was > moved_unix_ms:
             if was == move.slot_unix_ms:  # it follows the rule again, which may have changed
@@ -118,7 +118,7 @@ class OccurrenceEditor:
         if ran := self._series.spent_gaps.get(Gap.skip(found.due_unix_ms)):
             raise Refused(f"it has already run at {iso(ran, self.schedule.rule.zone)}")
         if found.status == "dropped":
-            raise Refused("an edit has dropped it; you can still send it or move it")
+            raise Refused("a schedule edit dropped this occurrence; you can still send or move it")
 
     def _accept(self, schedule: Schedule) -> None:
         check_rule(schedule.rule)

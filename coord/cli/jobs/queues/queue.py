@@ -160,7 +160,7 @@ async def resume(store: JobStore, name: str) -> None:
 async def purge(store: JobStore, name: str, states: Sequence[str], yes: bool) -> None:
     """Clear a queue.
 
-    Cancels waiting jobs, and deletes dead and finished jobs.
+    Cancels waiting jobs. To delete dead or finished jobs, select them with --state.
 
     Shows the number of jobs and asks for confirmation. Running jobs continue; use `coord job
     cancel` to stop them. Durable functions do not run their undos, and a warning lists the jobs

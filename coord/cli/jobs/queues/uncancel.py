@@ -41,8 +41,8 @@ async def uncancel(
     The jobs keep their IDs, options and scheduled times. Workers can keep running, and no other
     job is changed. The command first shows what it will do. You can safely repeat it.
 
-    It needs the record of each job, which is kept for the job's result_ttl and holds up to 16 KiB.
-    For other jobs, use `coord backup restore-queue`.
+    It cannot bring back a job whose result_ttl has passed, or that is larger than 16 KiB.
+    For those jobs, use `coord backup restore-queue`.
 
     \b
     Example:

@@ -112,7 +112,8 @@ async def import_(
     changes nothing, and exits with code 2. An import never removes or resumes a schedule.
 
     Only what has changed in the file since its last import or its export is applied. If somebody
-    has edited the same setting, the edit stays until you choose --use-file or --keep-current.
+    has edited the same setting, the command keeps that edit, reports a conflict, and applies the
+    other changes. Resolve the conflict with --use-file NAME or --keep-current NAME.
 
     \b
     Example:

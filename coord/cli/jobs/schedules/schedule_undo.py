@@ -50,10 +50,11 @@ async def undo(
 ) -> None:
     """Undo a schedule edit or a bulk action.
 
-    Restores the previous settings.
+    With NAME, restores the schedule's previous settings, and keeps its pauses and skips. Repeat the
+    command to go back further. Directly after `resume` or `skip --clear`, it reverts that command.
 
-    Pauses and skips are kept. Repeat the command to go back further. Undoing a bulk action keeps
-    the changes that others have made since.
+    With --action, reverts a bulk action, including a bulk pause or skip. Changes that others have
+    made since are kept. `coord schedule actions` lists the IDs.
 
     \b
     Example:
@@ -176,7 +177,7 @@ def print_action(form: Format, result: ActionResult, what: str) -> None:
         for text in result.warnings:
             warn(text)
         if result.id:
-            click.echo(f"to take it back: coord schedule undo --action {result.id}", err=True)
+            click.echo(f"to undo it: coord schedule undo --action {result.id}", err=True)
     if failed:
         raise Refused(f"it has failed for {len(failed)} of the schedules")
 
