@@ -36,7 +36,8 @@ def lines(found: Sequence[Finding], *, with_values: bool) -> Iterator[str]:
         yield f"{finding.severity.value:8} {indent}{finding.about}: {finding.text}{known}"
         if with_values:
             yield from (f"{'':9}{line}" for line in finding.detail.splitlines())
-    yield "nothing is wrong" if is_healthy(list(found)) else f"{len(found)} findings"
+    noun = "finding" if len(found) == 1 else "findings"
+    yield "nothing is wrong" if is_healthy(list(found)) else f"{len(found)} {noun}"
 
 
 def document(

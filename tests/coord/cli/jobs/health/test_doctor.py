@@ -5,8 +5,10 @@ import json
 import tarfile
 from pathlib import Path
 
+from coord.diagnostics.finding import warning
 from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready
+from coord.workers.overview.report import lines as report_lines
 from tests.coord.cli.jobs.conftest import JobCommands
 
 
@@ -89,3 +91,8 @@ def test_an_archive_that_cannot_be_written_is_an_error(
     told = coord_command("doctor", "--out", str(tmp_path / "nowhere" / "report.tar.gz"))
     assert told.exit_code == 1
     assert "cannot be written" in told.output
+
+
+def test_one_finding_is_counted_in_the_singular():
+    found = [warning("queue mail", "is paused")]
+    assert list(report_lines(found, with_values=False))[-1] == "1 finding"
