@@ -191,6 +191,17 @@ def test_the_golden_watermark_is_read() -> None:
     assert decode_watermark(golden("watermark")) == WATERMARK
 
 
+def test_the_golden_reserve_marker_is_written_and_read() -> None:
+    name = (GOLDEN / "reserve-marker-1.txt").read_text().strip()
+    settings = LogSettings(segment_bytes=4096, reserve_bytes=8192)
+    disk = SimulatedDisk()
+    Wal.open(disk, OWNER, settings).close()
+    assert disk.peek(name) == b""
+    disk.capacity_bytes -= disk.free_bytes()
+    disk.remove("reserve")
+    assert Wal.open(disk, OWNER, settings).log.is_out_of_space
+
+
 if __name__ == "__main__":
     GOLDEN.mkdir(parents=True, exist_ok=True)
     for name, edition in EDITIONS:

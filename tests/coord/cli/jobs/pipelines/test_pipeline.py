@@ -13,9 +13,10 @@ from coord.cli.jobs.parts.pipeline_source import find_pipeline
 from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import settle
+from coord.workers import Approval, Cron, Schedule, ScheduleStore, Signal
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.pipelines.chore import PipelineChore
-from coord.workers.pipelines.spec import Pipeline
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from tests.coord.cli.jobs.conftest import JobCommands
 
 SPEC = {
@@ -312,3 +313,32 @@ def test_commands_reject_partitions_and_approvals_at_level_3(coord_command, spec
         result = coord_command(*words)
         assert result.exit_code != 0
         assert "needs format level 4" in result.output
+
+
+@pytest.mark.parametrize("group", ["pipeline", "schedule"])
+def test_an_approval_checks_the_retries_and_the_input(coord_command, group):
+    load = Stage("load", (JobTemplate("load"),), gate=Signal("data"))
+    send = Stage("send", (JobTemplate("send"),), after=("load",), gate=Approval("go"))
+    nightly = Schedule.of_pipeline("nightly", Pipeline("nightly", (load, send)), Cron("0 1 * * *"))
+    schedules = ScheduleStore(coord_command.store.client)
+    day = "2025-03-01"
+    asyncio.run(schedules.set(nightly))
+    run = asyncio.run(schedules.run("nightly", due=day))
+    send_data = ("schedule", "signal", "nightly", "data", "--due", day)
+    target = (run,) if group == "pipeline" else ("nightly", "--due", day)
+    approve = (group, "signal", *target, "go")
+    coord_command(*send_data)
+    assert _At(coord_command).work() == 1
+    coord_command(*send_data)
+    for words, reason in (
+        (approve, "is outdated"),
+        ((*approve, "--if-retries", "0"), "is outdated"),
+        ((*approve, "--if-retries", "1", "--allow-outdated"), "has been retried"),
+        ((*send_data, "--if-retries", "0"), "needs an Approval"),
+    ):
+        result = coord_command(*words)
+        assert result.exit_code != 0
+        assert reason in result.output
+    assert _At(coord_command).work() == 0
+    assert coord_command(*approve, "--if-retries", "0", "--allow-outdated").exit_code == 0
+    assert _At(coord_command).work() == 1
