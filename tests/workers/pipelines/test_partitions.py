@@ -21,6 +21,7 @@ from coord.workers import (
 )
 from coord.workers.gates import partition_cache, partition_retention
 from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.schedules.keys import FIRINGS_KEPT
 from tests.workers.pipelines.sales import BAD, march
 
 
@@ -163,6 +164,49 @@ def test_a_run_whose_records_have_expired_says_so(sales, monkeypatch):
     sales.app.pipelines.open_gate(run, "scan", "checked the files")
     sales.kit.advance(hours=4)
     assert sales.published == [(5, len(SHOPS)), (1, 30)]
+
+
+@pytest.mark.parametrize("page_records", [3, 2000])
+def test_a_correction_is_reported_after_its_day_has_expired(sales, monkeypatch, page_records):
+    monkeypatch.setattr(partition_retention, "RECORDS_KEPT", 1)
+    monkeypatch.setattr(partition_retention, "PAGE_RECORDS", page_records)
+    monkeypatch.setattr(partition_cache, "RECORDS_PER_RETENTION_CHECK", 1)
+    for day in (1, 2):
+        sales.send(day, east=5, north=10, south=20)
+    sales.kit.advance(days=10)
+    sales.send(1, north=15)
+    sales.send(1, west=BAD)
+    sales.send(11, north=1)
+    assert sales.outdated() == [1]
+    dates = sales.app.places.partitions + b"uploads/date/"
+    assert len(sales.kit.client.get(dates, prefix=True).kvs) == 3  # one for each day
+
+
+def test_a_correction_is_reported_beyond_keep_runs(sales):
+    sales.app.schedules.edit("nightly", keep_runs=FIRINGS_KEPT)
+    sales.send(1, north=10, south=20)
+    sales.kit.advance(days=FIRINGS_KEPT + 2)
+    sales.send(1, south=25)
+    assert sales.outdated() == [1]
+    sales.rerun()
+    assert sales.published == [(1, 30), (1, 35)]
+
+
+@pytest.mark.parametrize(("day", "is_late"), [(1, True), (2, False)])
+def test_a_renamed_stage_is_judged_by_the_current_days_too(sales, day, is_late):
+    sales.send(1, north=1, south=1)
+    sales.send(2, north=2, south=2)
+    sales.kit.advance(hours=4)
+    sales.kit.fail_next("publish", NoRetry("down"))
+    sales.kit.advance(days=1)
+    sales.release(name="read", partition_days_ago=1)
+    sales.send(day, south=5)
+    (report,) = sales.app.pipelines.explain(sales.last_run.id).stage("scan").partitions
+    assert report.late == ("2026-03-01/south" if is_late else "")
+    sales.app.pipelines.retry(sales.last_run.id)
+    sales.kit.run()
+    assert sales.published == [(1, 2), (2, 4)]
+    assert sales.outdated() == []
 
 
 def test_a_waiting_stage_reads_its_partitions_only_once(sales, monkeypatch):

@@ -83,7 +83,7 @@ async def partition_reports(site: Site, run: Run, stage: Stage) -> tuple[Partiti
     reports = []
     for queue in await _queues(site, stage):
         keys = PartitionKeys.of(site.places, queue)
-        days_ago = await _days_ago(site, run, stage)
+        days_ago = await _days_ago(site, run, stage, queue)
         window = Window.of(run.info, days_ago)
         tally = await read_tally(site.client, keys, window)
         expected = await _previous_sources(site, run.info, days_ago, keys)
@@ -119,7 +119,7 @@ class _Scheduled(msgspec.Struct, frozen=True):
     pipeline: Pipeline
 
 
-async def _days_ago(site: Site, run: Run, stage: Stage) -> int:
+async def _days_ago(site: Site, run: Run, stage: Stage, queue: str) -> int:
     """Return the `partition_days_ago` that applies to a stage.
 
     Once the stage has opened, that is the schedule's current value, as in `outdated`: a repair
@@ -127,10 +127,31 @@ async def _days_ago(site: Site, run: Run, stage: Stage) -> int:
     """
     if run.schedule and run.stages[stage.name].opened_unix_ms and not run.has_own_definition:
         schedule = await read_schedule_as(site.client, site.places, run.schedule, _Scheduled)
-        for current in schedule.pipeline.stages if schedule else ():
-            if current.name == stage.name and partition_leaves(current.gate):
-                return current.partition_days_ago
+        if schedule is not None:
+            return _successor(schedule.pipeline, run, stage, queue).partition_days_ago
     return stage.partition_days_ago
+
+
+def _successor(current: Pipeline, run: Run, stage: Stage, queue: str) -> Stage:
+    """Return the current form of a stage that waited for a queue; the stage itself if it has none.
+
+    After a rename, that is a new stage that waits for the same queue, preferably in the same way.
+    """
+    names = (
+        {stage.name} if stage.name in current.positions else {*current.positions} - {*run.stages}
+    )
+    candidates = (
+        candidate
+        for candidate in current.stages
+        if candidate.name in names
+        and any(leaf.queue == queue for leaf in partition_leaves(candidate.gate))
+    )
+
+    def similarity(candidate: Stage) -> tuple[bool, bool]:
+        has_same_days = candidate.partition_days_ago == stage.partition_days_ago
+        return candidate.gate == stage.gate, has_same_days
+
+    return max(candidates, key=similarity, default=stage)
 
 
 async def _late_partition(site: Site, run: Run, stage: Stage, queue: str) -> str:
@@ -139,7 +160,7 @@ async def _late_partition(site: Site, run: Run, stage: Stage, queue: str) -> str
     opening = await read_opening(site.client, site.places, run.info, stage.name)
     if opening is None:
         return ""
-    window = Window.of(run.info, await _days_ago(site, run, stage))
+    window = Window.of(run.info, await _days_ago(site, run, stage, queue))
     keys = PartitionKeys.of(site.places, queue)
     return await succeeded_after(site.client, keys, window, opening.opened_revision)
 

@@ -18,9 +18,11 @@ from coord.process.lazy_log import LazyLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.gates.partitions import partition_leaves
 from coord.workers.jobs.fields.headers import SCHEDULE_JITTER, SCHEDULE_RULE
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent, emit
+from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.lifecycle.transitions import Move, enqueue, queue_limit
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.run_info import RunInfo, local_time, run_headers
@@ -494,7 +496,14 @@ def _trim_history(places: SchedulePlaces, schedule: Schedule, state: ScheduleSta
 
     if not (usual := keeping(schedule.keep_runs)):
         return []
-    return [ops.txn([ops.exists(space.awaited_schedule(name))], keeping(KEPT_RUNS_MAX), usual)]
+    # An old run is needed while another run can wait for it, or a correction can outdate it.
+    stages = schedule.pipeline.stages if schedule.pipeline else ()
+    queues = sorted({leaf.queue for stage in stages for leaf in partition_leaves(stage.gate)})
+    is_unneeded = [
+        ops.missing(space.awaited_schedule(name)),
+        *(ops.missing(PartitionKeys.of(space, queue).prefix, prefix=True) for queue in queues),
+    ]
+    return [ops.txn(is_unneeded, usual, keeping(KEPT_RUNS_MAX))]
 
 
 def _stands(places: SchedulePlaces, schedule: Schedule, started: str) -> Compare:
