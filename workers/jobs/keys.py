@@ -85,6 +85,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     feature/level-N/NAME       a worker knows this level, under its lease; see `format_level`
     feature/@steward           producers may admit jobs while this holds   value: Compare
     hold/WHY                   no worker may enter while such a key exists; see `holds`
+    hold/@level-4              the same, only for workers of earlier releases
     order/NAME                 an order to a live worker
     stacks/NAME                the stacks of its jobs, written on request under its lease
     application/MODULE         the job functions of its last worker; see `functions`

@@ -37,7 +37,7 @@ from coord.node.report import Report
 from coord.node.server.logging import echo, make_log, report_to
 from coord.process.clock import SystemClock
 from coord.recipes.errors import StorageMisconfigured, StorageUnavailable
-from coord.workers.jobs.fleet.holds import RESTORE, hold_text
+from coord.workers.jobs.fleet.holds import RESTORE, hold_text, holds_read, older_workers_hold
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
 
 _RETRY_MS = 1_000
@@ -409,13 +409,18 @@ def release(client: coord.Client, space: bytes, force: bool) -> None:
         coord backup release
     """
     places = Places(space)
-    key = places.holds if force else places.holds + RESTORE
-    deleted = client.delete(key, prefix=force).deleted
-    if left := client.get(places.holds, prefix=True, limit=1).kvs:
+    holds = holds_read(places)
+    if force:
+        deleted = client.delete(holds.key, range_end=holds.range_end).deleted
+    else:
+        deleted = client.delete(places.holds + RESTORE).deleted
+    if left := client.get(holds.key, range_end=holds.range_end, limit=1).kvs:
         why = hold_text(places, left[0].key)
         raise coord.NotDone(f"the space is still held: {why}, or release it anyway with --force")
     name = space.decode(errors="replace")
     click.echo(f"released {name}" if deleted else f"{name} is not held")
+    if client.get(older_workers_hold(places)).kvs:  # their log recommends this command
+        click.echo(f"{name} uses partitions, so workers older than 0.8.0 take no jobs there")
 
 
 def _print(fields: Mapping[str, object], text: str, form: Format) -> None:

@@ -91,6 +91,7 @@ def _wait_for_backup(machine: Machine, client: coord.Client, member: str) -> Non
 
 
 async def _wait_for_worker(root: str, space: str) -> None:
+    from coord.workers.jobs.fleet.holds import read_holds
     from coord.workers.jobs.keys import Places  # slow to import
     from coord.workers.worker_registry import living_workers
 
@@ -101,7 +102,7 @@ async def _wait_for_worker(root: str, space: str) -> None:
             aio.connect(root, timeout_ms=_MEMBER_MS) as client,
             client.watch(places.workers, prefix=True) as watch,
         ):
-            if (await client.get(places.holds, prefix=True, limit=1)).kvs:
+            if await read_holds(client, places):
                 return  # a worker registers only once the jobs are released
             # By host, because restored data may still list the workers of another machine.
             while all(

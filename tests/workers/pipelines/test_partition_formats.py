@@ -6,6 +6,8 @@ import msgspec
 
 from coord.workers import Approval, Stage, State, all_done
 from coord.workers.gates.windows import Opening
+from coord.workers.jobs.fleet.functions import KnownFunctions, Parameters
+from coord.workers.jobs.fleet.holds import older_workers_hold
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import partition_records
@@ -36,7 +38,12 @@ def stored_lines():
         partition_records.record_end(Places(), job_id, HOURLY, State.DEAD),
     )
     records = (put.key + b" " + put.value for put in puts)
-    return [*map(msgspec.json.encode, VALUES), *records, keys.declared, keys.expired]
+    upload = Parameters(options='{"queue":"uploads","partition":"{day}"}')
+    known = KnownFunctions(functions={"upload": upload})
+    (leased,) = partition_records.declare_queues(Places(), known, lease=0x1AE)
+    assert leased.lease == 0x1AE
+    marks = (keys.declared, keys.expired, leased.key, older_workers_hold(Places()))
+    return [*map(msgspec.json.encode, VALUES), *records, *marks]
 
 
 def test_the_formats_are_written_and_read_as_before():

@@ -24,6 +24,7 @@ from coord.workers import (
     listed,
 )
 from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.jobs.fleet.holds import read_holds
 from coord.workers.jobs.keys import Places
 from tests.workers.pipelines.sales import Sales, march
 
@@ -72,7 +73,19 @@ def test_a_declaration_marks_its_queue_permanently_only_at_level_4(request, is_t
     with Sales().kit as kit:
         kit.run()
         marks = kit.client.get(Places().partitions, prefix=True).kvs
-    assert len(marks) == (0 if is_too_early else 1)  # the kit's worker has stopped
+        holds = kit.client.get(Places().holds, prefix=True).kvs
+    assert len(marks) == len(holds) == (0 if is_too_early else 1)  # the kit's worker has stopped
+
+
+def test_a_partition_without_a_declaration_keeps_older_workers_out_too():
+    app, upload = example("-", {}, [])
+    with Kit(app) as kit:
+        upload.enqueue(march(1), "north", 1).result()
+        assert not kit.client.get(Places().holds, prefix=True).kvs
+        upload.options(partition="{day}", delay=60).enqueue(march(1), "north", 1)
+        kit.advance(minutes=2)
+        assert kit.client.get(Places().holds, prefix=True).kvs
+        assert app.wait(read_holds(app.wait(app.store()).client, Places())) == ()
 
 
 def test_a_durable_function_starts_no_partitioned_child_at_level_3(level_3, sales):

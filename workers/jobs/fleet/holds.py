@@ -3,9 +3,18 @@
 A worker registers only if there is no hold, and a hold is set only if no worker is registered. Both
 are conditions of a transaction, so one of the two always gives way. A hold has no lease: it stays
 when the command that set it is killed.
+
+A space that uses partitions also has a permanent hold for workers below format level 4. They would
+not record partitions, and their steward would open gates by counting jobs. Such a worker obeys
+every key under the prefix. This release obeys only the keys that sort after the one of its level.
 """
 
+from msgspec.structs import replace
+
+from coord.client import ops
+from coord.protocol.requests import Compare, Range
 from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.paging import ask
 from coord.workers.jobs.keys import Places
 
 RESTORE = b"restore"
@@ -14,9 +23,26 @@ COPY = b"copy/"
 _LISTED_MAX = 10
 
 
+def older_workers_hold(places: Places) -> bytes:
+    """Return the key of the hold that applies only to workers below format level 4."""
+    return places.holds + b"@level-4"
+
+
+def holds_read(places: Places) -> Range:
+    """Return the read of the first holds that apply to this release."""
+    first = ops.key_after(older_workers_hold(places))
+    return ops.get(first, range_end=ops.prefix_end(places.holds), limit=_LISTED_MAX)
+
+
+def not_held(places: Places) -> Compare:
+    """Return the condition that no hold applies to this release."""
+    holds = holds_read(places)
+    return replace(ops.missing(holds.key), range_end=holds.range_end)
+
+
 async def read_holds(client: KeyStore, places: Places) -> tuple[str, ...]:
-    """Describe the holds of a space."""
-    found = await client.get(places.holds, prefix=True, limit=_LISTED_MAX)
+    """Describe the holds of a space that apply to this release."""
+    found = await ask(client, holds_read(places))
     return tuple(hold_text(places, kv.key) for kv in found.kvs)
 
 

@@ -20,7 +20,7 @@ from coord.recipes.parts.waits import until_gone, while_kept
 from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.fleet.format_level import FormatLevel, announcing
 from coord.workers.jobs.fleet.functions import KnownFunctions, encode_functions, last_functions_key
-from coord.workers.jobs.fleet.holds import hold_text
+from coord.workers.jobs.fleet.holds import hold_text, holds_read, not_held, older_workers_hold
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.partition_records import declare_queues
 from coord.workers.worker.claiming.losses import mark_recording
@@ -130,10 +130,10 @@ class Registration:
             features = announcing(self._places, self._name, self._session.lease, self._format_level)
             leftovers = ops.delete(self._places.tombstones, prefix=True)
             ours_already = ops.leased(self._key, "==", self._session.lease)
-            holds = ops.get(self._places.holds, prefix=True, limit=1)
+            holds = holds_read(self._places)
             with session_ends():
                 reply = await self._client.txn(
-                    [ops.missing(self._key), ops.missing(self._places.holds, prefix=True)],
+                    [ops.missing(self._key), not_held(self._places)],
                     [put, *update, *features, ops.delete(self._order), leftovers],
                     [ops.get(self._key), ops.txn([ours_already], [put, update[0]]), holds],
                 )
@@ -211,7 +211,10 @@ class Registration:
             puts.append(ops.put(last_functions_key(self._places, self._application), value))
         # Partitioned jobs are rejected at a lower level, so such a release may well be reverted.
         is_permanent = self._is_newest_level and self._application
-        puts += declare_queues(self._places, known, 0 if is_permanent else self._session.lease)
+        marks = declare_queues(self._places, known, 0 if is_permanent else self._session.lease)
+        puts += marks
+        if marks and is_permanent:
+            puts.append(ops.put(older_workers_hold(self._places)))
         return key, puts
 
     async def follow_commands(self) -> None:
