@@ -63,7 +63,7 @@ class NoticeBoard:
         If you retry the call after a lost response, readers may get the notice twice.
         """
         if not subject:
-            raise error_from(ErrorCode.INVALID_OPTION, "a subject is needed")
+            raise error_from(ErrorCode.INVALID_OPTION, "a subject is needed; pass a non-empty name")
         put = await self._client.put(self._prefix + subject.encode(), body, lease=lease)
         return put.revision
 

@@ -113,7 +113,9 @@ class Latch(View):
 
     async def __aenter__(self) -> Self:
         if self._task is not None:
-            raise Misuse("the latch is open already", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                "the latch is open already; enter it only once at a time", ErrorCode.INVALID_OPTION
+            )
         self._fatal = None
         self._mirror._assume({})
         self._start(None)

@@ -105,7 +105,7 @@ class MultiLock:
             raise Misuse(f"names must be a list, not {names!r:.100}", ErrorCode.INVALID_OPTION)
         ordered = sorted({ops.key_bytes(name) for name in names})
         if not ordered:
-            raise Misuse("no names given", ErrorCode.INVALID_OPTION)
+            raise Misuse("no names given; pass at least one lock name", ErrorCode.INVALID_OPTION)
         self._locks = [Lock(client, name, value, threads_share=threads_share) for name in ordered]
 
     @warns_of_bare_ms

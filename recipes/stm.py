@@ -145,7 +145,10 @@ class Transaction:
 
     def _check_open(self) -> None:
         if self._over:
-            raise Misuse("this transaction has ended", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                "this transaction has ended; use it only inside the function that received it",
+                ErrorCode.INVALID_OPTION,
+            )
 
 
 async def transact(

@@ -110,7 +110,11 @@ class View:
         check_callback("holds", holds)
         while not holds():
             if self._task is None or self._task_pid != process.pid:
-                raise Misuse(f"{self._label} is not open in this process", ErrorCode.INVALID_OPTION)
+                raise Misuse(
+                    f"{self._label} is not open in this process; use it inside its `with` or "
+                    "`async with` block",
+                    ErrorCode.INVALID_OPTION,
+                )
             if self._task.done():
                 self._task.result()
             await self._moved.wait()

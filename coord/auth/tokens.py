@@ -103,7 +103,10 @@ def parse(text: str) -> Token:
         head = data[_SECRET_BYTES:]
         found = _heads.decode(head)
     except (ValueError, ProtocolError):
-        raise error_from(ErrorCode.INVALID_OPTION, "the text is not a coord token") from None
+        raise error_from(
+            ErrorCode.INVALID_OPTION,
+            "the text is not a coord token; check that it was copied completely",
+        ) from None
     return Token(found.user, found.expires_ms, head, data[:_SECRET_BYTES], found.lease)
 
 

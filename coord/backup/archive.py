@@ -225,7 +225,9 @@ class Archive:
         try:
             return zlib.decompress(self._cipher.decode(body, str(name).encode()))
         except Undecodable:
-            raise _misuse(f"{where} was encrypted with another key") from None
+            raise _misuse(
+                f"{where} was encrypted with another key; pass that key with --encryption-key-file"
+            ) from None
 
 
 def place_of(text: str) -> str:

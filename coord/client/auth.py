@@ -325,7 +325,7 @@ class Auth:
 
         def revoked(seen: _Seen) -> Edits:
             if seen.first(0) is None:
-                raise Refused(f"there is no token {name!r}")
+                raise Refused(f"there is no token {name!r}; see `coord token list`")
             return [DeleteRange(token_key(name))]
 
         await self._change([Range(token_key(name))], revoked)
@@ -584,7 +584,7 @@ class Auth:
             request = change(revision, stamp or now, *edits)
             if await self._write(request):
                 return
-        detail = "other clients kept changing users and roles at the same time"
+        detail = "other clients kept changing users and roles at the same time; try again"
         raise error_from(ErrorCode.TOO_MANY_REQUESTS, detail)
 
     async def _write(self, request: Txn) -> bool:

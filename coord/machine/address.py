@@ -36,7 +36,10 @@ def wider_certificates(machine: Machine, hosts: Iterable[str]) -> list[Entry]:
             made = renew(authority, old, now, CERTIFICATE_DAYS, hosts=(*lacking, *known))
             found.append(Entry(file, f"certificate, also for {', '.join(lacking)}", made))
         elif name == "member":
-            detail = f"{file} has another issuer, and is not valid for {', '.join(lacking)}"
+            detail = (
+                f"{file} has another issuer, and is not valid for {', '.join(lacking)}; get a "
+                "certificate that includes these hosts from that issuer"
+            )
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return found
 

@@ -88,5 +88,6 @@ def check_identity(found: Identity, wanted: Identity) -> None:
     if found != wanted:
         raise Misuse(
             f"this data directory belongs to node {found.node:x} of cluster {found.cluster:x}, "
-            f"not to node {wanted.node:x} of cluster {wanted.cluster:x}"
+            f"not to node {wanted.node:x} of cluster {wanted.cluster:x}; check --data-dir, "
+            "--name and --cluster-token"
         )

@@ -49,7 +49,11 @@ def _entries(folder: Path, within: PurePosixPath, without: Container[Path]) -> I
                 while chunk := file.read(CHUNK_BYTES):
                     yield chunk
                 if file.tell() != entry.size:
-                    raise Misuse(f"{path} changed while it was read", ErrorCode.INVALID_OPTION)
+                    raise Misuse(
+                        f"{path} changed while it was read; finish writing all files before the "
+                        "build function returns",
+                        ErrorCode.INVALID_OPTION,
+                    )
             yield bytes(-entry.size % tarfile.BLOCKSIZE)
         else:
             detail = f"{path} is a link to a folder or a special file, which cannot be sent"

@@ -23,7 +23,10 @@ def checked_target(into: str | PathLike[str]) -> Path:
     path = Path(into)
     is_folder = path.is_dir() and not path.is_symlink()
     if is_folder and Path.cwd().is_relative_to(path.resolve()):
-        detail = f"into {path} contains the current folder, and would be replaced as a whole"
+        detail = (
+            f"into {path} contains the current folder, and would be replaced as a whole; choose a "
+            "separate folder"
+        )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     if _is_mount_point(path):
         if not is_folder:

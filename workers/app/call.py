@@ -93,7 +93,10 @@ def _job_builder(
         job = replace(job, headers={**job.headers, MODULE: module})
     if 0 < job.expires_unix_ms <= job.due_unix_ms:
         early_ms = job.due_unix_ms - job.expires_unix_ms
-        detail = f"job {name}: it expires {early_ms} ms before it is due, so it could never run"
+        detail = (
+            f"job {name}: it expires {early_ms} ms before it is due, so it could never run; use a "
+            "later expiry or an earlier start"
+        )
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     new = NewJob(
         options.queue,

@@ -208,7 +208,10 @@ class AsyncJobHandle(Generic[R]):
                 if until is ... or (until(value) if callable(until) else value == until):
                     return value
                 last = f"{value!r:.100}"
-        raise Refused(f"job {self.id} is done, and its state {name!r} is {last}")
+        raise Refused(
+            f"job {self.id} is done, and its state {name!r} is {last}, so the expected value will "
+            "never be set"
+        )
 
     async def stream(
         self, name: str = DEFAULT_STREAM, kind: Any = Any, *, offset: int = 0

@@ -187,7 +187,10 @@ def stage_call(
     It has no `retry_for` that is the declared one, which its worker knows.
     """
     if options.delay_ms or options.at is not None:
-        detail = f"{name}: a job in a pipeline cannot have its own delay or start time"
+        detail = (
+            f"{name}: a job in a pipeline cannot have its own delay or start time; give its stage "
+            "a gate instead"
+        )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     job = replace(options.job_template, name=name, args=args, limits=())
     call = JobTemplate.of(options.queue, options.priority, job)

@@ -199,7 +199,10 @@ def with_stated(
         {each: value for each, value in settings.items() if each not in OF_THE_EDIT}
     )
     if again := stated.keys() & {"cron", "every_ms", "repeat", "at", "job", "args", "pipeline"}:
-        detail = f"schedule {schedule.name}: {min(again)} is already set by `when` or `call`"
+        detail = (
+            f"schedule {schedule.name}: {min(again)} is already set by `when` or `call`; pass it "
+            "only once"
+        )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return with_settings(schedule.name, schedule, stated, catalog), stated
 

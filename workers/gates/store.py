@@ -294,7 +294,8 @@ class GateStore:
         gate, state, space = found.gate, found.state, self._places.space
         if gate.rearm != "empty":
             raise Refused(
-                f"gate {gate.name} does not release batches, because its rearm is {gate.rearm!r}"
+                f"gate {gate.name} does not release batches, because its rearm is "
+                f"{gate.rearm!r}; omit --one-batch (one_batch=True) to open it for all jobs"
             )
         is_needed = await is_held_back(self._client, space, gate, state, found.revision)
         if state.is_open_to_all or not is_needed:

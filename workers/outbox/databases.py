@@ -349,7 +349,10 @@ def _from_url(scheme: str, rest: str) -> Connect:
     if scheme in ("sqlite", "sqlite+aiosqlite"):
         path = Path(unquote(rest.removeprefix("///").partition("?")[0])).absolute()
         if not path.is_file():  # it would be created, and the relay would wait at the wrong one
-            raise Misuse(f"there is no database {path}", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                f"there is no database {path}; check the path, or create the SQLite file first",
+                ErrorCode.INVALID_OPTION,
+            )
         return partial(library("sqlite3").connect, path, timeout=_SQLITE_WAIT_S)
     if scheme in ("postgres", "postgresql"):
         return partial(library("psycopg").connect, f"postgresql:{rest}", **_UNPREPARED["psycopg"])

@@ -153,7 +153,7 @@ def _check_stage(stage: Stage, is_fed: bool) -> None:
     if sum(sources) > 1:
         raise _wrong(f"{what}: set only one of jobs, for_each and collect")
     if not any(sources) and not is_fed:
-        raise _wrong(f"{what} has no jobs, and no stage feeds it")
+        raise _wrong(f"{what} has no jobs, and no stage feeds it; set jobs, for_each or collect")
     if (stage.retries > 0) != (stage.on_failure == "retry") or stage.retries < 0:
         raise _wrong(
             f"{what}: set on_failure 'retry' and retries (at least 1) together, or neither"

@@ -222,7 +222,10 @@ async def _start_large(
     paged = [(stage, list(_pages(stage.jobs))) for stage in pipeline.stages]
     count = sum(len(pages) for _, pages in paged)
     if count > PAGES_MAX:
-        detail = f"its jobs take {count} pages of {PAGE_BYTES} bytes; the maximum is {PAGES_MAX}"
+        detail = (
+            f"its jobs take {count} pages of {PAGE_BYTES} bytes; the maximum is {PAGES_MAX}. List "
+            "fewer jobs, or use for_each or feeds"
+        )
         raise error_from(ErrorCode.REQUEST_TOO_LARGE, detail)
     draft = await site.client.put(places.drafts, lease=session.lease, sequence=True)
     made = draft.key.removeprefix(places.drafts).decode()
@@ -236,7 +239,10 @@ async def _start_large(
         stages.append(msgspec.structs.replace(stage, jobs=()))
     spec = encode(msgspec.structs.replace(pipeline, stages=tuple(stages)))
     if len(spec) > REQUEST_BYTES_MAX - _ROOM_BYTES:
-        detail = f"the definition is too large: {len(spec)} bytes without its jobs"
+        detail = (
+            f"the definition is too large: {len(spec)} bytes without its jobs; use fewer stages "
+            "or smaller arguments"
+        )
         raise error_from(ErrorCode.REQUEST_TOO_LARGE, detail)
     steps: list[TxnOp] = [
         ops.delete(draft.key),

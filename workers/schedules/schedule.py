@@ -74,7 +74,10 @@ def rule_of(when: object, zone: str = "UTC") -> Rule:
                 return when
             if when.zone == "UTC":
                 return msgspec.structs.replace(when, zone=zone)
-            raise Misuse(f"zone {zone}: the rule has {when.zone}", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                f"zone {zone}: the rule has {when.zone}; set the time zone in only one place",
+                ErrorCode.INVALID_OPTION,
+            )
     detail = f"when {when!r:.100}: expected a cron line, a timedelta, a datetime or a rule"
     raise Misuse(detail, ErrorCode.INVALID_OPTION)
 

@@ -268,7 +268,9 @@ def _rule(old: Schedule | None, settings: Mapping[str, Any]) -> Rule:
         new = Recurring(new.interval, new.unit, settings["start"])
     if (anchor := settings.get("anchor")) is not None:
         if not isinstance(new, Every):
-            raise _invalid("anchor needs every")
+            raise _invalid(
+                "anchor needs every: it sets the time from which a fixed interval is counted"
+            )
         new = replace(new, anchor_unix_ms=parse_time(anchor, zone) if anchor else 0)
     days = {each: settings[each] for each in Calendar.__struct_fields__ if each in settings}
     if "holidays" in days:

@@ -232,7 +232,7 @@ def verify(
 
     Replays PLACE and reports every gap, damaged object and second writer.
 
-    The exit code is 1 if there is any. With --until or --revision, only that point is checked, and
+    The exit code is 1 if any is found. With --until or --revision, only that point is checked, and
     the hash of its keys is printed. Only --publish needs the cluster.
 
     \b
@@ -325,7 +325,8 @@ def copy(
     revisions, and only --rewind deletes any. An interrupted copy can be repeated.
 
     A copy into a job space is refused while one of its workers runs. Workers that start meanwhile
-    wait until the copy is complete, even if it is killed and repeated.
+    wait until the copy is complete, even if the copy is killed and repeated. --no-hold turns off
+    both protections.
 
     \b
     Example:
@@ -402,7 +403,7 @@ def copy(
 def release(client: coord.Client, space: bytes, force: bool) -> None:
     """Let workers run in a restored job space.
 
-    Removes the hold that `coord snapshot restore --hold` placed on the space.
+    Removes the hold that a restore or a copy with --hold placed on the space.
 
     \b
     Example:

@@ -60,7 +60,9 @@ async def restore_queue(
     listing = archive.listing()
     status = await cast("aio.Client", store.client).status()
     if status.cluster not in listing.ends:
-        raise click.UsageError(f"{archive.place} is not a backup of this cluster")
+        raise click.UsageError(
+            f"{archive.place} is not a backup of this cluster; check the folder and the endpoints"
+        )
     point = await asyncio.to_thread(restore_point, archive, until, revision, cluster, listing)
     jobs = QueueJobs(point.store, store.places, queue)
     job_ids = list(jobs.ids())

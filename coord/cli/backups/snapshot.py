@@ -307,7 +307,9 @@ def restore(
     try:
         restore_member(config, chunks, max(index, 1), lineage, lowest)
     except Refused as error:
-        raise Refused(f"{source} has no user root with a password", error.code) from None
+        raise Refused(
+            f"{source} has no user root with a password; omit --new-root-password-file", error.code
+        ) from None
     except OSError as error:
         raise coord.CoordError(f"{data_dir}: {error}") from error
     start = revision + bump_revision if bump_revision else f"{lowest} or above"

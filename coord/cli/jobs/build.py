@@ -130,10 +130,11 @@ async def rollback(
     """Return all servers to an earlier version.
 
     That version is published again under the next number, and all versions after it are withdrawn.
-    Rebuilds that are waiting or running are cancelled. Later ones still run, so pause the build's
-    queue until its input is fixed. Repeating the command changes nothing.
+    Rebuilds that are waiting or running are cancelled. Rebuilds requested afterwards still run, so
+    pause the build's queue until its input is fixed. Repeating the command changes nothing.
 
     A version above 1 MiB is read from the blob store first. If that fails, nothing is changed.
+    --no-verify skips this check.
 
     \b
     Example:

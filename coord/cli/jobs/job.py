@@ -141,7 +141,8 @@ async def cancel(
     Waiting jobs are cancelled immediately. For a running job, coord asks its worker to stop it.
 
     Prints each ID and its state: cancelled, running (the worker was asked to stop it), or the final
-    state of a job that had already ended. A durable function runs its undos before it ends.
+    state of a job that had already ended. A durable function runs its undos before it ends, unless
+    you pass --now.
 
     \b
     Example:

@@ -72,10 +72,10 @@ async def check(
     undos. Dead jobs are checked as if you had retried them.
 
     The exit code is 0 if all jobs would continue, and 1 otherwise. A dead job that would fail again
-    does not affect it.
+    does not affect the exit code.
 
-    It also lists the calls that `flow.added` would make retroactively. They do not change the exit
-    code.
+    The command also lists the calls that `flow.added` would make retroactively. They do not change
+    the exit code.
 
     \b
     Example:

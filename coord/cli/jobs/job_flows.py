@@ -98,8 +98,8 @@ async def signal(
     VALUE is parsed as JSON if possible, and is otherwise a string. The default is null.
 
     If the job is dead or is waiting for something else, the command warns you, and the signal is
-    kept. With --known, it rejects a signal that the code in -A never waits for. This check is
-    skipped if the code computes signal names at run time.
+    kept. With --known, the command rejects a signal that the code in -A never waits for. This check
+    is skipped if the code computes signal names at run time.
 
     \b
     Example:
@@ -177,8 +177,8 @@ async def keep_children(store: JobStore, form: Format, job_id: JobId, by: str) -
     exempts the descendants of ID that have a unique key. They are also no longer cancelled with
     their parent. If ID is such a child, it is kept too.
 
-    Use it only if the new run will use the same unique keys. Otherwise both the old and the new
-    children run.
+    Use this command only if the new run will use the same unique keys. Otherwise both the old and
+    the new children run.
 
     \b
     Example:

@@ -42,8 +42,8 @@ async def find(
     Prints the ID of the NAME job whose unique key is KEY.
 
     KEY is the filled-in template, such as 17 for "{order}". If no job holds the key now, prints the
-    newest durable job that held it. If the application uses encryption or per-queue keys, pass it
-    with -A.
+    newest durable job that held it. If the application uses encryption or per-queue keys, name the
+    application with -A.
 
     \b
     Example:
@@ -55,7 +55,10 @@ async def find(
     unique = Unique(key=lambda: key, scope=scope or like.scope, per_queue=like.per_queue)
     hashed = unique_hash(name, queue or declared.queue, unique, {}, named_codecs())
     if (found := await find_by_key(store.site, hashed)) is None:
-        raise Refused(f"no job {name} has the unique key {key!r}")
+        raise Refused(
+            f"no job {name} has the unique key {key!r}; if the application uses encryption or a "
+            "key scope, name the application with -A"
+        )
     if form is Format.JSON:
         print_json({"id": str(found.id), "state": found.state.value})
     else:

@@ -43,8 +43,8 @@ async def wait(
     """Wait until the jobs have ended, and print their results.
 
     For a single job, the result is printed as JSON. For several jobs, a line is printed as each one
-    ends, with its id and its result or the cause of failure. The exit code is 1 if a job failed.
-    With the id -, ids are read from stdin, one per line.
+    ends, with its id and its result or the cause of failure. The exit code is 1 if a job did not
+    succeed. With the id -, ids are read from stdin, one per line.
 
     \b
     Example:

@@ -72,7 +72,7 @@ def invite(
     different peer port as PORT.
 
     An invitation can be used once. Keep it secret until then, because it gives access to all data.
-    Inviting NAME again or running `coord member remove NAME` revokes it.
+    Inviting NAME again or running `coord member remove NAME` revokes the invitation.
 
     \b
     Example:

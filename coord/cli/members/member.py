@@ -133,7 +133,7 @@ def remove(client: coord.Client, form: Format, name: str) -> None:
 def promote(client: coord.Client, form: Format, name: str) -> None:
     """Make the learner NAME a voting member.
 
-    This is only needed for members started with --learner.
+    This is only needed for members started or added with --learner.
 
     \b
     Example:
@@ -150,7 +150,8 @@ def promote(client: coord.Client, form: Format, name: str) -> None:
 def move(client: coord.Client, form: Format, name: str, address: str) -> None:
     """Change the peer ADDRESS of the member NAME.
 
-    Stop the member, copy its data folder to the new machine, run this command, and start it there.
+    Stop the member, copy its data folder to the new machine, run this command, and start the member
+    there.
 
     \b
     Example:

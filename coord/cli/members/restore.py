@@ -95,7 +95,10 @@ def restore(
     initial_cluster = initial_cluster or f"{member.name}={config.advertise_peer}"
     is_alone = len(parse_initial_cluster(initial_cluster)) == 1
     if member.is_prepared and not is_alone:
-        raise click.UsageError("omit --initial-cluster, and let the other members rejoin")
+        raise click.UsageError(
+            "omit --initial-cluster, and let the other members rejoin: a server created with "
+            "`coord server set-up` is restored alone"
+        )
     operator.refuse_plain(config)
     fresh = member.data.with_name(f"{member.name}.restored")
     passwords = _stop_for_new_data(fresh, operator, config, source, initial_cluster, how)

@@ -49,9 +49,9 @@ def start(
 
     You supply the settings and certificates.
 
-    The member joins the cluster at --endpoints. Running this command as the cluster's root user
-    approves it. Only the addresses in its settings file are changed. To have certificates created
-    for you, use `coord member invite` instead.
+    The member joins the cluster at --endpoints, unless you pass --initial-cluster. Running this
+    command as the cluster's root user approves the new member. Only the addresses in its settings
+    file are changed. To have certificates created for you, use `coord member invite` instead.
 
     \b
     Example:

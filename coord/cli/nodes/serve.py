@@ -151,7 +151,10 @@ def _refuse_misspelt_name(config: NodeConfig, members: Mapping[str, str]) -> Non
     for name, address in members.items():
         if config.peer_tls.reached(address) == config.advertise_peer:
             detail = f"name {config.name!r} is not in the initial cluster ({', '.join(members)})"
-            raise Misuse(f"{detail}, but has the address of {name}", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                f"{detail}, but has the address of {name}; check --name and --initial-cluster",
+                ErrorCode.INVALID_OPTION,
+            )
 
 
 def _addresses(join: str) -> tuple[str, ...]:

@@ -69,7 +69,7 @@ async def gate(
 
     While the queue is closed, `coord items take` gets no items. The queue opens permanently once
     all conditions are met, or one of them with --any. A waiting `take`, or this command with
-    --wait, detects that and opens it. New conditions replace earlier ones.
+    --wait, checks the conditions and opens the queue. New conditions replace earlier ones.
 
     \b
     Example:

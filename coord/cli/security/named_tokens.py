@@ -30,8 +30,8 @@ def token() -> None:
 def add(client: coord.Client, form: Format, name: str, owner: str) -> None:
     """Create the token NAME for USER, and print it.
 
-    It cannot be shown again, because the cluster stores only its hash. It is valid until it is
-    revoked, or its user is removed or gets a new password.
+    The token cannot be shown again, because the cluster stores only its hash. It is valid until it
+    is revoked, or its user is removed or gets a new password.
 
     \b
     Example:

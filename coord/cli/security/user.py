@@ -54,8 +54,8 @@ def user() -> None:
 def add(client: coord.Client, name: str, roles: tuple[str, ...], **password: Any) -> None:
     """Create the user NAME.
 
-    The password is asked for twice on a terminal, and otherwise read from the first line of
-    standard input. A client certificate with the common name NAME also logs this user in.
+    By default, the password is asked for twice on a terminal, and otherwise read from the first
+    line of standard input. A client certificate with the common name NAME also logs this user in.
 
     \b
     Example:

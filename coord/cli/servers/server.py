@@ -186,7 +186,9 @@ def _wanted(
     typed = {"name": name, "host": plain and plain[0], "names": plain[1:], "port": port}
     given = {"name": "n1", **known, **{key: value for key, value in typed.items() if value}}
     if "host" not in given:
-        raise click.UsageError("give --host: the name or IP address at which others reach this one")
+        raise click.UsageError(
+            "give --host: the name or IP address at which others reach this machine"
+        )
     folder = CertificateFolder(machine.tls)
     if any(folder.certificate_file(each).exists() for each in ("member", AUTHORITY)):
         authority = folder.read(AUTHORITY)

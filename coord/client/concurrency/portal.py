@@ -144,7 +144,9 @@ class Portal:
         if running is self._loop:
             work.close()
             raise Misuse(
-                "a callback of the client must not call the client", ErrorCode.INVALID_OPTION
+                "a callback of the client must not call the client, which would deadlock; "
+                "hand the work to another thread",
+                ErrorCode.INVALID_OPTION,
             )
         try:
             call = _PortalTask(work, self._loop)

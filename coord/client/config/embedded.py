@@ -145,7 +145,11 @@ def _link_sockets(place: EmbeddedPlace, is_gone: bool) -> None:
         with contextlib.suppress(FileExistsError):
             link.symlink_to(place.home)
         if link.lstat().st_uid != os.getuid():
-            raise Misuse(f"{link} belongs to another user", ErrorCode.INVALID_OPTION)
+            raise Misuse(
+                f"{link} belongs to another user, so the embedded store cannot use it; have it "
+                "removed, or set COORD_HOME to another folder",
+                ErrorCode.INVALID_OPTION,
+            )
     except OSError as error:
         raise Misuse(f"embedded store: {error}", ErrorCode.INVALID_OPTION) from error
 

@@ -151,7 +151,10 @@ def endpoints_from(
             return ()
         given = named
     if isinstance(given, str) and given.strip().lower() == REQUIRED:
-        detail = f"{ENDPOINTS_VARIABLE} is {REQUIRED!r}, but no address was given"
+        detail = (
+            f"{ENDPOINTS_VARIABLE} is {REQUIRED!r}, but no address was given; pass the cluster's "
+            "address, such as tcp://host:7412"
+        )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     parts = given.rstrip(", \t\r\n").split(",") if isinstance(given, str) else list(given)
     if not all(isinstance(part, str) for part in parts):

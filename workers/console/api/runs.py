@@ -293,4 +293,7 @@ async def cancel_backfill(request: Request, name: Name, body: ShownBackfill) -> 
 async def _check_as_shown(request: Request, name: str, period: list[int] | None) -> None:
     found = await console_of(request).schedules.get_backfill(name) if period else None
     if found and period != [found.after_unix_ms, found.until_unix_ms]:
-        raise Refused(f"schedule {name!r} has begun another backfill meanwhile")
+        raise Refused(
+            f"schedule {name!r} has begun another backfill meanwhile; nothing was changed. Check "
+            "that backfill first"
+        )

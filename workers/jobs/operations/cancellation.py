@@ -124,7 +124,11 @@ async def cancelled(
         Refused: its value is not a job; purge it instead.
     """
     if found.job is None:
-        raise Refused(f"the value at {found.id} is not a job", ErrorCode.MALFORMED)
+        raise Refused(
+            f"the value at {found.id} is not a job, so it cannot be cancelled; see "
+            "`coord queue purge --help`",
+            ErrorCode.MALFORMED,
+        )
     job = replace(found.job, result_ttl_ms=0, tags=(), history=()) if is_bare else found.job
     now = site.timer.now_unix_ms()
     ending = JobOutcome(

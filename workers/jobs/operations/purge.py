@@ -212,7 +212,7 @@ async def delete(site: Site, job_id: JobId, *, only_dead: bool = False, warn: Wa
     # Deleting the listed record of a move must not cancel the job that goes on.
     found = await (find_moved if only_dead else find_surely)(site, job_id)
     if only_dead and found.state is not State.DEAD:
-        raise Refused(f"job {job_id} is no longer dead")
+        raise Refused(f"job {job_id} is no longer dead, so it was not deleted")
     if found.state is State.HELD:
         raise Refused("the job is running; cancel it first")
     if await leads_to_job(site, found):

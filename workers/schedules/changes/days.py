@@ -56,7 +56,8 @@ async def signal(
         there = ", ".join(names) or "none"
         raise _invalid(
             f"no stage of {name} waits for the signal {given!r}; there are: {there}. A run that "
-            f"waits by an earlier definition takes this one with `coord schedule run {name} --due`"
+            "uses an earlier definition switches to the current one with "
+            f"`coord schedule run {name} --due`"
         )
     first, last = span(due, rule.zone)
     is_due = any(islice(dues(rule, max(first - 1, 0), last), 1))

@@ -385,7 +385,10 @@ def _due_to_skip(schedule: Schedule, due: Day | None, now_unix_ms: int) -> int:
     first, last = span(due, schedule.rule.zone)
     found = list(islice(dues(gaps.without_stops(schedule.rule), first - 1, last), 2))
     if len(found) != 1:
-        raise Refused(f"{due} has {'several due times' if found else 'no due time'}")
+        raise Refused(
+            f"{due} has {'several due times' if found else 'no due time'}; pass one of the times "
+            "from `coord schedule next`"
+        )
     return found[0]
 
 

@@ -359,7 +359,10 @@ class Actions:
         if record.undone_by or record.state == "rolled back":
             raise NothingToUndo(f"action {action} has already been undone")
         if (await client.get(at.living_action(action))).kvs:
-            raise Refused(f"action {action} has not ended; nothing was undone")
+            raise Refused(
+                f"action {action} has not ended; nothing was undone. Try again when the action "
+                "has finished"
+            )
         return record, await read_names(client, at, action)
 
     async def _undo_runs(self, record: ScheduleAction, started: Mapping[str, str]) -> ActionResult:

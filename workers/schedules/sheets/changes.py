@@ -438,9 +438,12 @@ def _rows(table: Table, request: _Request) -> dict[str, dict[str, str]]:
         try:
             name = cell_text(read_text(row.get("name", "")))
             if stray:
-                raise _invalid(f"{stray[0]!r:.50} is in a column without a heading")
+                raise _invalid(
+                    f"{stray[0]!r:.50} is in a column without a heading; add a heading, or clear "
+                    "the cell"
+                )
             if not name:
-                raise _invalid("the column name is empty")
+                raise _invalid("the column name is empty; enter the schedule's name in this row")
             if check_name("name", name) in found:
                 raise _invalid(f"row {request.rows[name]} has the same name")
         except Misuse as error:

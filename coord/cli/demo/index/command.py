@@ -127,7 +127,9 @@ def index(
             "index needs; use a Python that has FTS5, such as one from Debian or python.org"
         )
     if not has_text(root):
-        raise click.UsageError(f"no text files match {root.pattern} under {root.path}")
+        raise click.UsageError(
+            f"no text files match {root.pattern} under {root.path}; check --corpus and --pattern"
+        )
     with ExitStack() as stack:
         directory = _work_in(keep, stack)
         settings = DemoSettings(
@@ -187,5 +189,5 @@ def _work_in(keep: Path | None, stack: ExitStack) -> Path:
         return Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="coord-demo-")))
     keep.mkdir(parents=True, exist_ok=True)
     if any(keep.iterdir()):
-        raise click.UsageError(f"{keep} is not empty")
+        raise click.UsageError(f"{keep} is not empty; choose a new or empty folder")
     return keep

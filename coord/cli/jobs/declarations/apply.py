@@ -68,7 +68,7 @@ async def apply(store: JobStore, form: Format, checks: bool, yes: bool, **given:
 
     Only settings that changed in the source are updated, so manual edits are kept. If a setting
     changed in the source and was also edited manually, the manual edit is kept. Everything else is
-    applied, and the exit code is 1.
+    applied, and the exit code is 1. To replace the edit, pass --overwrite.
 
     \b
     Example:

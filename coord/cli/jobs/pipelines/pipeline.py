@@ -196,8 +196,8 @@ async def signal(
     """Send a signal or an approval to a pipeline.
 
     A signal remains set until the pipeline ends. An approval is accepted only when the earlier
-    stages have ended and the run is not outdated. It must be given again if a repair recomputes
-    their results.
+    stages have ended and the run is not outdated (see --allow-outdated). The approval must be given
+    again if a repair recomputes their results.
 
     \b
     Example:

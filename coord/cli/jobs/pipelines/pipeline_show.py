@@ -75,7 +75,9 @@ async def show(store: JobStore, form: Format, id_: str, watch: bool) -> None:
 async def wait(
     store: JobStore, form: Format, id_: str, wait_ms: int | None, progress: bool
 ) -> None:
-    """Wait until a pipeline has ended, and print its state. The exit code is 1 if it failed.
+    """Wait until a pipeline has ended, and print its state.
+
+    The exit code is 1 if the pipeline failed or was cancelled.
 
     \b
     Example:

@@ -86,7 +86,10 @@ async def set_(
     by: str,
     **condition: Any,
 ) -> None:
-    """Create or replace the gate NAME. It starts closed, with no signals.
+    """Create or replace the gate NAME.
+
+    The gate starts closed, with no signals. If the definition is unchanged and the gate is
+    releasing a batch, that batch continues.
 
     Specify the conditions as options. All of them must be true, unless you pass --any. --when
     takes a condition as JSON, in the format of `coord gate show -w json`.
@@ -188,7 +191,9 @@ async def signal(
     withdraw: bool,
     only_known: bool,
 ) -> None:
-    """Send SIGNAL to a gate. It remains set until the gate has used it or is replaced.
+    """Send SIGNAL to a gate.
+
+    The signal remains set until the gate has used it, the gate is replaced, or you pass --withdraw.
 
     \b
     Example:
@@ -216,7 +221,9 @@ async def signal(
 )
 @with_job_store
 async def open_(store: JobStore, name: str, by: str, one_batch: bool) -> None:
-    """Open a gate manually. It stays open until you close or replace it.
+    """Open a gate manually.
+
+    Without --one-batch, the gate stays open until you close or replace it.
 
     \b
     Example:
@@ -262,7 +269,9 @@ async def wait(store: JobStore, name: str, wait_ms: int | None) -> None:
 @YES
 @with_job_store
 async def remove(store: JobStore, name: str, yes: bool) -> None:
-    """Delete a gate and its history. Its queue is then open.
+    """Delete a gate and its history.
+
+    Its queue opens, unless it is paused or closed for another reason.
 
     \b
     Example:

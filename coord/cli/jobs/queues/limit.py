@@ -161,7 +161,9 @@ async def explain(store: JobStore, form: Format, job_id: JobId) -> None:
     """
     standings = await _limits(store).explain(job_id)
     if not standings:
-        raise click.ClickException(f"job {job_id} is not waiting for a limit")
+        raise click.ClickException(
+            f"job {job_id} is not waiting for a limit; `coord job show` prints its state"
+        )
     if form is Format.JSON:
         print_json([_status_json(status) for status in standings])
     elif form is Format.TABLE:

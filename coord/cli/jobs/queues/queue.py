@@ -164,7 +164,8 @@ async def purge(store: JobStore, name: str, states: Sequence[str], yes: bool) ->
 
     Shows the number of jobs and asks for confirmation. Running jobs continue; use `coord job
     cancel` to stop them. Durable functions do not run their undos, and a warning lists the jobs
-    that had registered any. To undo a purge, use `coord queue uncancel`.
+    that had registered any. To bring back the cancelled jobs, use `coord queue uncancel`. That does
+    not restore deleted dead or finished jobs.
 
     \b
     Example:
@@ -252,7 +253,7 @@ async def replay(
     left = await for_all_possible(wanted, partial(replay_unseen, store, force=force))
     click.echo(f"replayed {len(wanted) - left} jobs of {name}")
     if left:
-        raise Refused(f"{left} jobs were not replayed")
+        raise Refused(f"{left} jobs were not replayed; see the reasons above")
 
 
 async def _count(store: JobStore, name: str, state: State) -> int:

@@ -88,7 +88,7 @@ async def remove(store: JobStore, name: str) -> None:
         coord quota remove queue.mail
     """
     if not await _quotas(store).remove(name):
-        raise Refused(f"no quota {name}")
+        raise Refused(f"no quota {name}; see `coord quota list`")
     click.echo(f"{name}: removed")
 
 

@@ -176,7 +176,7 @@ async def history(store: ScheduleStore, form: Format, name: str) -> None:
 
     Prints the author, time, reason and changes of each edit.
 
-    The exit code is 1 if the schedule never existed.
+    The exit code is 1 if the schedule never existed, or its history was deleted.
 
     \b
     Example:

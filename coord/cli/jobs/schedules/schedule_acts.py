@@ -161,7 +161,7 @@ async def resume(
 ) -> None:
     """Resume paused schedules.
 
-    Scheduled times during the pause are skipped, except with queue_all.
+    Scheduled times during the pause are skipped, unless the schedule's overlap policy is queue_all.
 
     With one name, ends all pauses of that schedule. With several names, ends one shared pause, such
     as that of a campaign. Schedules that have another pause stay paused.
@@ -202,7 +202,8 @@ async def remove(
 ) -> None:
     """Remove schedules.
 
-    `coord schedule undo` restores them. Unfinished runs continue unless you pass --stop-runs.
+    `coord schedule undo` restores them, unless they were removed with --forget. Unfinished runs
+    continue unless you pass --stop-runs.
 
     \b
     Example:

@@ -178,7 +178,7 @@ def _check_usage(given: Mapping[str, Any], *, is_new: bool) -> None:
     if is_new and not rules:
         raise click.UsageError("one of --cron, --every and --at is required, or --repeat")
     if is_new and not given.keys() & {"job", "pipeline"}:
-        raise click.UsageError("--job is missing")
+        raise click.UsageError("--job is missing; a new schedule needs --job or --pipeline")
     if is_new and "unset" in given:
         raise click.UsageError("--unset needs a schedule that exists")
 

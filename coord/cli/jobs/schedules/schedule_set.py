@@ -79,7 +79,10 @@ async def set_(
     base = old = found.schedule if found else None
     if like is not None:
         if old is not None:
-            raise click.UsageError(f"--like is for a new schedule, and there already is {name}")
+            raise click.UsageError(
+                f"--like is for a new schedule, and there already is {name}; choose another name, "
+                "or omit --like"
+            )
         base = copy_of((await store.find(like)).schedule, store.timer.now_unix_ms())
     async with using_catalog(store.client, store.places.space, checks=checks) as catalog:
         said = Said(name, app, arguments, options, catalog)

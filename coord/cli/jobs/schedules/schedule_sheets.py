@@ -106,7 +106,7 @@ async def import_(
 ) -> None:
     """Import schedules from a CSV or Excel file.
 
-    Either all rows are applied or none is.
+    The changes are applied together or not at all.
 
     The command shows the changes and asks for confirmation. If any rows are invalid, it lists them,
     changes nothing, and exits with code 2. An import never removes or resumes a schedule.
@@ -159,7 +159,7 @@ async def edit(
 
     Changes the schedules that you name, or all that match. Either all change or none does.
 
-    The columns are those of `coord schedule export`. It shows the changes and asks first.
+    The columns are those of `coord schedule export`. The command shows the changes and asks first.
     exclude=+DAY adds to the excluded days of each schedule, and exclude=-DAY removes a day.
 
     \b

@@ -179,7 +179,7 @@ def print_action(form: Format, result: ActionResult, what: str) -> None:
         if result.id:
             click.echo(f"to undo it: coord schedule undo --action {result.id}", err=True)
     if failed:
-        raise Refused(f"it has failed for {len(failed)} of the schedules")
+        raise Refused(f"the action failed for {len(failed)} of the schedules")
 
 
 def _print_rows(form: Format, columns: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:

@@ -62,7 +62,10 @@ class RelayProcess:
         self._is_outdated = False
         code, output = await self._run("--once")
         if code:
-            raise click.ClickException("the relay failed, so rows may remain in the outbox")
+            raise click.ClickException(
+                "the relay failed, so rows may remain in the outbox; check with "
+                "`coord outbox status`"
+            )
         return int(output.rpartition(b" rows enqueued")[0].split()[-1])
 
     def restart(self) -> None:
