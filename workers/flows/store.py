@@ -55,12 +55,14 @@ from coord.workers.jobs.lifecycle.durable import (
     mark_of,
     signal_name,
 )
-from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move
 from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.operations.old_children import (
+    OldChild,
     cancel_replaced,
     check_none_continues,
     keep_children,
+    stopping_children,
     unfinished_below,
     unfinished_children,
 )
@@ -287,7 +289,8 @@ class FlowStore:
             NotMendable: the job runs or is undone, or it has no such step; or it has finished, and
                 belongs to a pipeline or another job has its unique key.
             Refused: child jobs from these steps would continue alongside their replacements.
-                Nothing was changed. Wait for them, cancel them, or see `keep_children`.
+                Wait for them, cancel them, or see `keep_children`. Nothing was changed, unless a
+                child started during a redo of more than 450 records; the last are deleted then.
             UnknownJob: the job is unknown, or no longer known.
             MaybeDone: the last records may have been deleted; it is safe to repeat the call.
         """
@@ -297,8 +300,7 @@ class FlowStore:
             if UNDOING in view.records:
                 raise NotMendable(f"job {job_id} is undone; it can only restart from the beginning")
             names = view.following(step)
-            if not forgotten:
-                await self._check_old_children(view, names)
+            children = await self._check_old_children(view, names)
             # The latest go first, so that what is left is always a journal that once existed.
             some, prefix = names[-FORGOTTEN_AT_ONCE:], self._records(view)
             changes: list[TxnOp] = [ops.delete(prefix + name.encode()) for name in some]
@@ -309,19 +311,22 @@ class FlowStore:
             is_last = len(some) == len(names)
             what = f"redo from {short_name(names[0])}" if is_last else ""
             old = set(_children_of(view, some))
+            replaced = [child for child in children if child.is_below(old)]
+            stopping = await stopping_children(self._jobs.site, replaced)
             if old:
                 old.intersection_update(await unfinished_children(self._jobs.site, view.found.id))
-            if await self._change(view, changes, what, by):
+            if await self._change(view, changes, what, by, stopping):
                 await cancel_replaced(self._jobs.site, old, is_redo=True)
                 forgotten += len(some)
                 if is_last:
                     return forgotten
         raise Contended
 
-    async def _check_old_children(self, view: FlowView, names: Sequence[str]) -> None:
+    async def _check_old_children(self, view: FlowView, names: Sequence[str]) -> list[OldChild]:
         site = self._jobs.site
         if children := await unfinished_below(site, set(_children_of(view, names))):
-            await check_none_continues(site, children, f"job {view.found.id}", view.found)
+            return await check_none_continues(site, children, f"job {view.found.id}", view.found)
+        return []
 
     @recorded("job", is_rare=True)
     async def keep_children(self, job_id: JobId | str, *, by: str = "") -> list[JobId]:
@@ -533,7 +538,9 @@ class FlowStore:
             raise NotMendable(f"job {job_id} is {view.found.state.value}, and has no records left")
         return view
 
-    async def _change(self, view: FlowView, changes: Sequence[TxnOp], what: str, by: str) -> bool:
+    async def _change(
+        self, view: FlowView, changes: Sequence[TxnOp], what: str, by: str, also: Move = NO_MOVE
+    ) -> bool:
         """Change the journal of a job that has not moved since; with `what`, it also continues."""
         site, found = self._jobs.site, view.found
         move = Move((ops.modified(found.kv.key, "==", found.kv.mod_revision),), ())
@@ -548,7 +555,9 @@ class FlowStore:
         if what:
             move = resumed
             changes = [*changes, FlowKeys(self._places, found.id).noting(act(site, what, by))]
-        return (await send(site.client, site.places, move.compare, (*changes, *move.ops))).succeeded
+        guards = (*move.compare, *also.compare)
+        steps = (*changes, *move.ops, *also.ops)
+        return (await send(site.client, site.places, guards, steps)).succeeded
 
 
 async def suspended_lines(site: Site, jobs: Sequence[JobStatus]) -> dict[JobId, str]:

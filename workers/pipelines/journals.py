@@ -9,7 +9,11 @@ from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.durable import DEAD, FlowKeys, is_interrupted
-from coord.workers.jobs.operations.old_children import all_unfinished_children, check_none_continues
+from coord.workers.jobs.operations.old_children import (
+    OldChild,
+    all_unfinished_children,
+    check_none_continues,
+)
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import group_of
@@ -31,15 +35,16 @@ async def has_journals(site: Site, pipeline: str, stage: str) -> bool:
     return bool(failed and await lost_journals(site, pipeline, stage))
 
 
-async def check_old_children(site: Site, pipeline: str, stages: Sequence[str]) -> None:
-    """Raise Refused if children of these stages would continue while the stages run again."""
+async def check_old_children(site: Site, pipeline: str, stages: Sequence[str]) -> list[OldChild]:
+    """Return the children that a rerun of these stages replaces; raise Refused if any continue."""
     groups = {
         group_of(pipeline, name) for name in stages if await has_journals(site, pipeline, name)
     }
     if groups:
         found = await all_unfinished_children(site)
         children = [child for child in found if child.job and child.job.origins[0] in groups]
-        await check_none_continues(site, children, f"pipeline {pipeline}")
+        return await check_none_continues(site, children, f"pipeline {pipeline}")
+    return []
 
 
 async def lost_journals(site: Site, pipeline: str, stage: str) -> list[JobId]:

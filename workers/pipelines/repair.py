@@ -14,6 +14,7 @@ from coord.workers.gates.run_reads import read_schedule_as
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move
+from coord.workers.jobs.operations.old_children import stopping_children
 from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, record_outcome
 from coord.workers.jobs.site import Site
@@ -47,6 +48,9 @@ async def carry_out(
     run, pipeline, move = retry.run, retry.pipeline, retry.reopening(PipelinePlaces(site.places))
     guards = [*move.compare, *beside.compare]
     steps = [*move.ops, *beside.ops, *record_outcome(site.places, run.info, pipeline, None)]
+    stopping = await stopping_children(site, retry.old_children)
+    guards += stopping.compare
+    steps += stopping.ops
     if run.schedule and not run.may_overlap and not retry.is_live:
         standing = site.places.standing(run.schedule)
         steps.append(ops.put(standing + pipeline.encode()))

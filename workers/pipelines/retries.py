@@ -23,6 +23,7 @@ from coord.workers.gates.run_reads import read_schedule_as
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fleet.functions import last_functions_key
 from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.operations.old_children import OldChild
 from coord.workers.jobs.queries.restarts import Restart, noting_restart
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
@@ -71,7 +72,7 @@ class PreparedRetry:
     """A run with its key, the run after a retry, and its definition, which may be corrected.
 
     `done` has the numbers of the jobs that have succeeded, by stage. `notes` go with the retry, and
-    `remarks` are further warnings.
+    `remarks` are further warnings. Its transaction must stop the `old_children`.
     """
 
     pipeline: str
@@ -84,6 +85,7 @@ class PreparedRetry:
     done: Mapping[str, int] = field(factory=dict)
     notes: Sequence[TxnOp] = ()
     remarks: Sequence[str] = ()
+    old_children: Sequence[OldChild] = ()
 
     @property
     def lines(self) -> list[str]:
@@ -213,12 +215,11 @@ async def prepare_retry(
     notes += await _notes(site, pipeline, spec, run, plan, left)
     if redone:  # not only the durable ones: a deleted function may have left children
         notes += noting_restart(site, pipeline, revision, Restart(tuple(sorted(redone))))
-    if asked.again:
-        await check_old_children(site, pipeline, sorted(redone))
+    children = await check_old_children(site, pipeline, sorted(redone)) if asked.again else []
     options = spec if definition is not None else current.pipeline if current else None
     after = await _with_current_options(site, after, old, options)
     return PreparedRetry(
-        pipeline, kv, run, after, plan, spec, is_corrected, left.done, notes, remarks
+        pipeline, kv, run, after, plan, spec, is_corrected, left.done, notes, remarks, children
     )
 
 

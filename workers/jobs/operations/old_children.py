@@ -6,32 +6,61 @@ revert the work of their successors.
 Every unfinished child that would not be cancelled blocks the new run. A unique key does not exempt
 it, because the new run may use another key. The exception is a child with a recorded owner that is
 not a durable function: somebody has enqueued it too, or has called `keep_children`.
+
+The transaction that starts the new run requires that the checked children are unchanged, and stores
+a cancellation request for each. A worker receives that request with its claim, so the child cannot
+run even if `cancel_replaced`, which ends it afterwards, is never called.
 """
 
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import compress
 
+from attrs import evolve, frozen
+from msgspec.structs import replace
+
+from coord.client import ops
 from coord.errors import Refused
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import UnknownJob
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.owners import ANYONE, LEVEL, owner_of, owners_in
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lifecycle.durable import DEAD, DEAD_ENDING, FlowKeys, job_under
-from coord.workers.jobs.operations.cancellation import WAITING, cancel
+from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move, ask_to_end
+from coord.workers.jobs.operations.cancellation import WAITING, cancel, cancelled
 from coord.workers.jobs.operations.ownership import cancel_unless_shared, keep_child
 from coord.workers.jobs.operations.purge import newest_first
 from coord.workers.jobs.queries.lookup import JobStatus, find, find_moved
 from coord.workers.jobs.queries.queues import queues
 from coord.workers.jobs.queries.search import find_all
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 
 PAGE_CHILDREN = 256
 NAMED_MAX = 5
 REPLACED = "its parent job or stage has restarted"
+STOPPED_MAX = 400  # each needs up to two of the 1,024 conditions of a transaction
+_RECORDED_BYTES_MAX = 1_024  # larger jobs leave shorter endings, so that all fit into one request
+_REQUESTS_PER_LIST = 20  # nested lists share the length limit of the enclosing transaction
+
+
+@frozen
+class OldChild:
+    """A waiting job that a new run replaces, and the conditions that it is still as checked."""
+
+    found: JobStatus
+    unchanged: tuple[Compare, ...]
+
+    def is_below(self, jobs: Collection[JobId]) -> bool:
+        """Tell whether it is one of these jobs, or a descendant of one."""
+        return any(job in jobs for job in _lineage(self.found))
 
 
 async def unfinished_children(site: Site, parent: JobId) -> list[JobId]:
@@ -55,7 +84,7 @@ async def all_unfinished_children(site: Site) -> list[JobStatus]:
 async def unfinished_below(site: Site, jobs: Collection[JobId]) -> list[JobStatus]:
     """Return the unfinished children among these jobs and their descendants."""
     children = await all_unfinished_children(site) if jobs else []
-    return [child for child in children if any(job in jobs for job in (*_parents(child), child.id))]
+    return [child for child in children if any(job in jobs for job in _lineage(child))]
 
 
 async def keep_children(site: Site, job: JobId) -> list[JobId]:
@@ -72,7 +101,8 @@ async def blocking_children(
 
     `redone` is their ancestor, if the new run is a redo of that job.
     """
-    owners = await _owners(site, children)
+    entries = await _unique_entries(site, children)
+    owners = {job: owners_in(entry.value) for job, entry in entries.items()}
     may_cancel_keyed = redone is None and await site.levels.is_reached(LEVEL)
     # `cancel_replaced` reaches a child only through parents that have failed or are unfinished.
     reachable = {
@@ -85,7 +115,7 @@ async def blocking_children(
     reachable.update(await _dead_parents(site, children))
 
     def blocks(child: JobStatus) -> bool:
-        line = (*_parents(child), child.id)
+        line = _lineage(child)
         if any(ANYONE in owners.get(job, ()) for job in line):
             return False
         has_unknown_ancestors = child.job is not None and "" in child.job.origins
@@ -96,15 +126,19 @@ async def blocking_children(
 
 async def check_none_continues(
     site: Site, children: Sequence[JobStatus], what: str, redone: JobStatus | None = None
-) -> None:
+) -> list[OldChild]:
     """Check that no child of an earlier run of `what` blocks a new run.
+
+    Returns:
+        The children to pass to `stopping_children`.
 
     Raises:
         Refused: some do; the message lists them.
     """
+    entries = await _unique_entries(site, children)  # first, so that any later join is detected
     continuing = await blocking_children(site, children, redone)
     if not continuing:
-        return
+        return await _replaced(site, children, entries)
     more = f" and {len(continuing) - NAMED_MAX} more" if continuing[NAMED_MAX:] else ""
     message = (
         f"an earlier run of {what} has unfinished child jobs, which could overwrite the new "
@@ -119,6 +153,62 @@ async def check_none_continues(
             f"`coord job keep-children {redone.id if redone else _parents(keyed[0])[0]}`"
         )
     raise Refused(message)
+
+
+async def _replaced(
+    site: Site, children: Sequence[JobStatus], entries: dict[JobId, KeyValue]
+) -> list[OldChild]:
+    """Return the children that are neither kept nor part of an undo, given that none blocks."""
+    exempt = {job for job, entry in entries.items() if ANYONE in owners_in(entry.value)}
+    functions = {parent for child in children for parent in _parents(child)}
+    functions.update(child.id for child in children if child.job and child.job.is_durable)
+    flows = [FlowKeys(site.places, job) for job in sorted(functions)]
+    undoing = await with_each(flows, partial(is_undoing, site.client))
+    exempt.update(flow.id for flow in compress(flows, undoing))
+    replaced = []
+    for child in children:
+        if exempt.isdisjoint(_lineage(child)):
+            kvs = filter(None, (child.kv, entries.get(child.id)))
+            unchanged = tuple(ops.modified(kv.key, "==", kv.mod_revision) for kv in kvs)
+            replaced.append(OldChild(child, unchanged))
+    return replaced
+
+
+async def stopping_children(site: Site, children: Sequence[OldChild]) -> Move:
+    """Return the part of a rerun's transaction that keeps old children from starting.
+
+    It covers the oldest `STOPPED_MAX`, which would start first, or none if the caller's role may
+    not cancel them. The others depend on `cancel_replaced`. Its operations must come before those
+    that delete a parent.
+    """
+    if not children:
+        return NO_MOVE
+    by_id = {child.found.id: child for child in children}
+    oldest = [by_id[job] for job in newest_first(by_id)[-STOPPED_MAX:]]
+    requests = [await _stopping(site, child.found) for child in oldest]
+    lists = [
+        ops.txn((), requests[first : first + _REQUESTS_PER_LIST])
+        for first in range(0, len(requests), _REQUESTS_PER_LIST)
+    ]
+    with if_permitted():
+        never = ops.modified(oldest[0].found.kv.key, "<", 0)
+        await site.client.txn([never], lists)  # only tests the permission
+        guards = tuple(guard for child in oldest for guard in child.unchanged)
+        return Move(guards, tuple(lists))
+    return NO_MOVE
+
+
+async def _stopping(site: Site, child: JobStatus) -> TxnOp:
+    job = child.job
+    assert job is not None
+    if job.unique:  # it must end now, because the new run may need its key
+        if len(child.kv.value) > _RECORDED_BYTES_MAX:
+            child = evolve(child, job=replace(job, args={}, history=()))
+        move = await cancelled(site, child, REPLACED)
+    else:
+        code = cause_codes.WITHOUT_UNDO if job.is_durable else cause_codes.OTHER
+        move = ask_to_end(site.places, child.id, child.kv, REPLACED, code)
+    return ops.txn((), move.ops)
 
 
 async def _dead_parents(site: Site, children: Sequence[JobStatus]) -> list[JobId]:
@@ -138,15 +228,15 @@ async def _dead_parents(site: Site, children: Sequence[JobStatus]) -> list[JobId
     return reached
 
 
-async def _owners(site: Site, children: Sequence[JobStatus]) -> dict[JobId, list[str]]:
-    """Return the recorded owners of the children that hold a unique key."""
+async def _unique_entries(site: Site, children: Sequence[JobStatus]) -> dict[JobId, KeyValue]:
+    """Return the entries of the children that hold a unique key; these record their owners."""
     keys = {
         child.id: site.places.unique(child.job.unique) + child.id.encode()
         for child in children
         if child.job and child.job.unique
     }
     entries = await read_keys(site.client, list(keys.values()))
-    return {job: owners_in(entry.value) for job, entry in zip(keys, entries, strict=True) if entry}
+    return {job: entry for job, entry in zip(keys, entries, strict=True) if entry}
 
 
 def _is_replaceable(child: JobStatus, owners: list[str]) -> bool:
@@ -166,6 +256,10 @@ def _parents(found: JobStatus) -> list[JobId]:
     """Return the durable functions that a job stems from."""
     origins = found.job.origins if found.job else ()
     return [parent for origin in origins if (parent := job_under(b"", origin.encode()))]
+
+
+def _lineage(found: JobStatus) -> list[JobId]:
+    return [*_parents(found), found.id]
 
 
 async def cancel_replaced(site: Site, children: Iterable[JobId], *, is_redo: bool = False) -> None:

@@ -37,6 +37,7 @@ from coord.workers.jobs.calls.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.fields.encoded import is_encoded
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.operations.old_children import OldChild, stopping_children
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.jobs.site import TRIES_MAX, Site
@@ -202,6 +203,7 @@ class _Decided:
     overlap: bool
     warnings: Sequence[str] = ()
     guards: Sequence[Compare] = ()
+    old_children: Sequence[OldChild] = ()
 
 
 class RepairLine(str):
@@ -298,7 +300,8 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
             retry = await continuing(site, schedule, fire)
     overlap = overlap or (bool(known.standing) and _waits_for_itself(schedule))
     warnings = await repairs.warnings([fire])
-    return _Decided(known, fire, retry, overlap, warnings, guards)
+    children = retry.old_children if retry else repairs.old_children
+    return _Decided(known, fire, retry, overlap, warnings, guards, children)
 
 
 def _bound_to_occurrence(options: RunOptions, series: Series) -> RunOptions:
@@ -373,10 +376,10 @@ async def _start(context: EditContext, decided: _Decided, fire: Interval) -> Sta
             is_additional = fire.is_for_now and not fire.stands_for_unix_ms
             unfilled = [] if is_additional else [no_new_backfill(context.places, known)]
             previous = ops.get(context.places.standing(name), prefix=True, limit=1)
+            stopping = await stopping_children(site, decided.old_children)
+            guards = [*move.compare, *unfilled, *decided.guards, *conditions_of(purge)]
             reply = await context.client.txn(
-                [*move.compare, *unfilled, *decided.guards, *conditions_of(purge)],
-                [*move.ops, *purge],
-                [previous],
+                [*guards, *stopping.compare], [*move.ops, *stopping.ops, *purge], [previous]
             )
     if reply is None:  # the role may edit the schedule, but not write to its queues
         _check_free(known, overlap=overlap)

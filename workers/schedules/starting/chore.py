@@ -33,6 +33,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.events import emit
 from coord.workers.jobs.lifecycle.transitions import Move, ask_to_end
 from coord.workers.jobs.operations.cancellation import WAITING, cancelled, undoing
+from coord.workers.jobs.operations.old_children import stopping_children
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
@@ -270,8 +271,19 @@ class _Scheduler:
                 move,
                 hard=known.schedule.hard_cancel,
             )
-        await self._cancel_left(known.schedule, made, move)
-        return evolve(known, state=state), move
+        had_children = await self._cancel_left(known.schedule, made, move)
+        if had_children and await self._waits_for_children(known.schedule.name, made):
+            return await self._step(known)  # one has started since the first check
+        return evolve(known, state=state), await self._stopping_children(move, retries)
+
+    async def _stopping_children(self, move: Move, retries: Sequence[PreparedRetry]) -> Move:
+        """Return a step that also stops the old children of the stages that it restarts."""
+        if not retries:
+            return move
+        site = Site(self._tenure.client, self._tenure.places, self._timer, self._leases)
+        children = [child for retry in retries for child in retry.old_children]
+        stopping = await stopping_children(site, children)
+        return Move((*move.compare, *stopping.compare), (*move.ops, *stopping.ops))
 
     async def _waits_for_children(self, name: str, made: Plan) -> bool:
         """Return whether old child jobs block a step of a backfill; if so, check again later."""
@@ -287,13 +299,16 @@ class _Scheduler:
             self._check_at(name, self._timer.now_unix_ms() + CHILDREN_CHECK_MS)
         return bool(children)
 
-    async def _cancel_left(self, schedule: Schedule, made: Plan, move: Move) -> None:
-        """Cancel the old children of the due times that a backfill is about to start anew."""
+    async def _cancel_left(self, schedule: Schedule, made: Plan, move: Move) -> bool:
+        """Cancel the old children of the runs that a backfill replaces; tell whether it tried."""
+        has_tried = False
         for fire in (it for it in made.fires if it.is_requested):
             site = Site(self._tenure.client, self._tenure.places, self._timer, self._leases)
             left = await left_children(site, schedule.name, fire)
             if left and (await site.client.txn([self._tenure.guard(), *move.compare])).succeeded:
                 await cancel_left(site, left)
+                has_tried = True
+        return has_tried
 
     async def _with_retries(
         self, schedule: Schedule, made: Plan, now_unix_ms: int

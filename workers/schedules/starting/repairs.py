@@ -27,6 +27,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.jobs.lifecycle.transitions import purge_dead
 from coord.workers.jobs.operations.old_children import (
+    OldChild,
     all_unfinished_children,
     blocking_children,
     cancel_replaced,
@@ -124,6 +125,8 @@ class Repairs:
         self._noted: dict[int, bool] | None = None
         self._is_durable: bool | None = None
         self._children: dict[int, list[JobStatus]] | None = None
+        self.old_children: list[OldChild] = []
+        """The waiting jobs that the requested runs replace."""
         self._repeated: list[IntervalRecord] = []
         self._remarks: dict[str, None] = {}
 
@@ -195,7 +198,7 @@ class Repairs:
             self._children = await _children_by_due(self._site, self._schedule.name)
         if children := self._children.get(due_unix_ms):
             due = iso(due_unix_ms, self._schedule.rule.zone)
-            await check_none_continues(self._site, children, due)
+            self.old_children += await check_none_continues(self._site, children, due)
 
     async def _before_marks(self, last: IntervalRecord) -> tuple[IntervalRecord, Fired | None]:
         """Return the last run that had jobs; marking a due time as done has not finished it."""
@@ -502,6 +505,12 @@ async def _children_by_due(site: Site, schedule: str) -> dict[int, list[JobStatu
         if run is not None and run.schedule == schedule:
             children.setdefault(run.due_unix_ms, []).append(child)
     return children
+
+
+async def replaced_children(site: Site, schedule: str, due_unix_ms: int) -> list[OldChild]:
+    """Return the children that a new run of a due time replaces; raise Refused if any continue."""
+    children = (await _children_by_due(site, schedule)).get(due_unix_ms, [])
+    return await check_none_continues(site, children, iso(due_unix_ms))
 
 
 async def blocking_backfill(site: Site, schedule: str, fires: Sequence[Interval]) -> list[JobId]:

@@ -26,6 +26,7 @@ from coord.recipes.parts.interfaces import next_batch, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.fields.unknown_fields import decode_as
+from coord.workers.jobs.operations.old_children import stopping_children
 from coord.workers.jobs.operations.receipts import Receipts, created_id
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.retries import PreparedRetry
@@ -43,6 +44,7 @@ from coord.workers.schedules.starting.repairs import (
     conditions_of,
     continuing,
     left_children,
+    replaced_children,
     superseding,
 )
 from coord.workers.schedules.starting.stored_form import encode_state
@@ -249,9 +251,13 @@ async def _start(tenure: Tenure, site: Site, name: str, kv: KeyValue) -> None:
     proof += conditions_of(purge)
     scope, prefix = (at.receipts_of(name) + it.encode() for it in (request.scope, request.prefix))
     left = await left_children(site, name, interval)
+    children = await replaced_children(site, name, interval.due_unix_ms) if left else []
+    stopping = await stopping_children(site, children)
+    proof += stopping.compare
+    steps = [*move.ops, *stopping.ops, *purge]
     receipt = await Receipts(site, scope, prefix).once(
         at.firings(name),
-        lambda client: client.txn([tenure.guard(), *proof, *move.compare], [*move.ops, *purge]),
+        lambda client: client.txn([tenure.guard(), *proof, *move.compare], steps),
     )
     # A request that comes twice finds the first one's receipt, and has started nothing.
     if receipt is not None and receipt.mod_revision > kv.mod_revision:
