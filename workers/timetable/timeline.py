@@ -11,6 +11,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.timetable.calendar import Calendar, Gap
 from coord.workers.timetable.intervals import Fired
 from coord.workers.timetable.rules import Rule
 from coord.workers.timetable.times import (
@@ -18,6 +19,7 @@ from coord.workers.timetable.times import (
     interval_start,
     is_due,
     is_in_pause,
+    late_skips,
     previous_due,
     unpaused,
 )
@@ -38,7 +40,7 @@ class Timeline:
         self, rule: Rule, history: Sequence[RuleVersion], firings: Sequence[Fired]
     ) -> None:
         """Take the current rule of a schedule, and its edits and firings, both oldest first."""
-        whole = [each._replace(rule=unpaused(each.rule)) for each in history]
+        whole = [each._replace(rule=unpaused(each.rule)) for each in _with_late_skips(history)]
         self._rules = [*_former_rules(whole, firings), (unpaused(rule), UNIX_MS_MAX)]
         self._paused = {it for it in (rule, *(each.rule for each in history)) if unpaused(it) != it}
         self._recorded = {
@@ -85,6 +87,21 @@ class Timeline:
                 yield due, interval_start(rule, due) if previous is None else previous
                 previous = due
             since = max(since, replaced)
+
+
+def _with_late_skips(history: Sequence[RuleVersion]) -> list[RuleVersion]:
+    """Return the versions as if overdue times had been skipped in advance, and left no holes."""
+    versions = list(history[-1:])
+    skips: list[Gap] = []
+    for new, old in pairwise(reversed(history)):
+        skips = [gap for gap in skips if gap.first_unix_ms <= new.at_unix_ms]
+        skips += late_skips(old.rule, new.rule, new.at_unix_ms)
+        rule = old.rule
+        if skips:
+            calendar = rule.calendar or Calendar()
+            rule = replace(rule, calendar=replace(calendar, gaps=(*calendar.gaps, *skips)))
+        versions.append(old._replace(rule=rule))
+    return versions[::-1]
 
 
 def _former_rules(

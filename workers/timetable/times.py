@@ -28,7 +28,7 @@ from msgspec.structs import replace
 
 from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.fields.zones import newest_zone
-from coord.workers.timetable.calendar import Calendar
+from coord.workers.timetable.calendar import Calendar, Gap
 from coord.workers.timetable.recurrence import local_times
 from coord.workers.timetable.rules import Cron, Every, Once, Recurring, Rule
 
@@ -152,6 +152,19 @@ def unpaused(rule: Rule) -> Rule:
         rule.calendar, gaps=tuple(it for it in rule.calendar.gaps if it.kind != "pause")
     )
     return replace(rule, calendar=None if calendar == Calendar() else calendar)
+
+
+def late_skips(old: Rule, new: Rule, edited_unix_ms: int) -> tuple[Gap, ...]:
+    """Return the skips that an edit added for overdue times; they also apply before the edit."""
+    if new.calendar is None or replace(old, calendar=new.calendar) != new:
+        return ()
+    known = old.calendar.gaps if old.calendar else ()
+    return tuple(
+        gap
+        for gap in new.calendar.gaps
+        if gap.kind == "skip" and gap.last_unix_ms <= edited_unix_ms
+        if not any(other.kind == "skip" and other.covers(gap.first_unix_ms) for other in known)
+    )
 
 
 def is_in_pause(rule: Rule, unix_ms: int) -> bool:

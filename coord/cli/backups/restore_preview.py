@@ -44,9 +44,12 @@ def print_preview(snapshot: Iterable[bytes], *, is_held: bool, prefix: bytes = b
     if len(jobs) > _QUEUES_SHOWN:
         lines.append(f"unfinished jobs in all {len(jobs)} queues: {jobs.total()}")
     if schedules:
+        lines.append(f"schedules at that point: {schedules}; later pauses and edits are undone")
         lines.append(
-            f"schedules at that point: {schedules}; they can repeat the runs since then, and "
-            "later pauses and edits are undone"
+            "scheduled runs since that point, including pushes that were already sent, will run "
+            "again if their schedule catches up on them (by default, for one hour). During a hold, "
+            "list them with `coord schedule day DAY --overdue`, and skip them with "
+            "`coord schedule occurrences skip DAY --overdue`"
         )
     when = (
         "after `coord backup release`" if is_held else "immediately, unless you restore with --hold"

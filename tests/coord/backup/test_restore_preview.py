@@ -30,5 +30,6 @@ def test_a_restore_lists_unfinished_work_and_offers_a_hold(
     assert done.exit_code == 0, done.output
     assert "coord/queue/mail/ at that point: 2" in done.stderr
     assert "schedules at that point: 1" in done.stderr
+    assert "already sent, will run again" in done.stderr
     assert (tmp_path / "n1").exists() == is_restored
     assert ("jobs are held" in done.stdout) == is_held

@@ -328,9 +328,9 @@ class EditContext:
             check_schedule(new)
         if new is not None and spec:
             check_known(spec.value, Schedule, f"schedule {name!r}")
-        if signed.what == "skip" and old and new and before:
-            _check_in_time(old, new, before)
         state = after_edit(old, before, new, now)
+        if signed.what == "skip" and old and new and before:
+            _check_in_time(old, new, state)
         if new is not None:
             _check_still_due(signed.what, old, new, (before, state), now)
         is_as_imported = new and signed.imported and new.says_the_same(signed.imported)
@@ -475,7 +475,7 @@ def _check_due_after(schedule: Schedule, unix_ms: int) -> None:
 
 
 def _check_in_time(old: Schedule, new: Schedule, state: ScheduleState) -> None:
-    """Refuse to skip a due time that the steward has decided since the skip was asked for."""
+    """Refuse to skip a due time that is decided already, by the steward or by this edit."""
     for gap in {*gaps_of(new.rule)} - {*gaps_of(old.rule)}:
         due = next_due(old.rule, gap.first_unix_ms - 1)
         if due and gap.covers(due) and due <= state.settled_unix_ms:

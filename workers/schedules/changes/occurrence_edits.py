@@ -12,7 +12,7 @@ from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses import gaps
 from coord.workers.schedules.schedule import Edit, Occurrence, Schedule
 from coord.workers.timetable.calendar import Gap
-from coord.workers.timetable.times import is_due, is_in_pause, iso
+from coord.workers.timetable.times import is_due, is_in_pause, iso, late_skips, previous_due
 
 MOVES_LEVEL = 4
 
@@ -26,10 +26,37 @@ class OccurrenceEditor:
         self.schedule = series.schedule
 
     def skip(self, found: Occurrence) -> None:
-        """Skip an upcoming occurrence."""
+        """Skip an upcoming or overdue occurrence. Give several in the order of their times."""
+        due = found.due_unix_ms
+        is_skipped = gaps.is_skipped(self.schedule.rule, due)
+        if due <= self._now and not self._series.runs_of(due):
+            if is_skipped:
+                return
+            if self._series.is_undecided(due):
+                self._skip_overdue(due)
+                return
         self._check_upcoming(found)
-        if not gaps.is_skipped(self.schedule.rule, found.due_unix_ms):
-            self._accept(gaps.adding(self.schedule, Gap.skip(found.due_unix_ms), self._now))
+        if not is_skipped:
+            self._accept(gaps.adding(self.schedule, Gap.skip(due), self._now))
+
+    def _skip_overdue(self, due: int) -> None:
+        """Add a skip in the past. Consecutive ones share a gap, as a rule keeps few past gaps."""
+        rule = self.schedule.rule
+        skip = Gap.skip(due)
+        others = list(gaps.gaps_of(rule))
+        previous = previous_due(gaps.without_stops(rule), due)
+        for gap in late_skips(self._series.schedule.rule, rule, self._now):
+            if gap.last_unix_ms == previous:
+                others.remove(gap)
+                skip = replace(gap, last_unix_ms=due)
+        settled = self._series.state.settled_unix_ms
+        if sum(settled < gap.end_unix_ms <= self._now for gap in others) >= gaps.PAST_GAPS_KEPT:
+            raise Refused(
+                f"its schedule already has {gaps.PAST_GAPS_KEPT} separate skips of overdue times; "
+                "consecutive times count as one skip if you select them together"
+            )
+        schedule = replace(self.schedule, rule=gaps.with_gaps(rule, others))
+        self._accept(gaps.adding(schedule, skip, self._now))
 
     def restore(self, found: Occurrence) -> int:
         """Undo the skip of an upcoming occurrence, or else its move; return its time."""
@@ -83,6 +110,13 @@ class OccurrenceEditor:
         stopped_after = _stopped(edits, made.at_unix_ms)
         moved = {record.id: record for record in made.occurrences}
         reasons: list[str] = []
+        before = edits[-2].schedule if len(edits) > 1 else None
+        if (
+            before
+            and made.schedule
+            and late_skips(before.rule, made.schedule.rule, made.at_unix_ms)
+        ):
+            reasons.append("overdue occurrences stay skipped; send them from the list of their day")
         for identity in sorted({*moved, *(stopped_before ^ stopped_after)}):
             found = series.at(series.ledger.due_of(identity))
             due = found.due_unix_ms

@@ -51,6 +51,7 @@ OFTEN = 96  # due times in a day; a schedule with more would bury all others
 OFTEN_ALONE = 10_000  # the same, if it is asked for by name
 OUTCOMES: tuple[Outcome, ...] = tuple(each for part in get_args(Outcome) for each in get_args(part))
 _IN_VAIN = ("failed", "cancelled", "expired")  # a later run of its due time takes its line
+_OVERDUE = "overdue; it can still run unless you skip it"
 _HISTORIES_SINGLY_MAX = 200
 _UNREADABLE = Schedule("", NO_JOB, Once(0), title="(unreadable)")
 
@@ -81,6 +82,7 @@ class DueTime:
         original_unix_ms: when it was first scheduled, if that was another time; otherwise 0.
         moved_to_unix_ms: its new time, if this line shows where it was before; otherwise 0.
         by, why: who skipped, paused, moved or dropped it, and the reason that they gave.
+        is_overdue: whether it is still "planned" although its time has passed, as after a restore.
     """
 
     name: str
@@ -102,6 +104,7 @@ class DueTime:
     moved_to_unix_ms: int = 0
     by: str = ""
     why: str = ""
+    is_overdue: bool = False
 
 
 @frozen
@@ -171,10 +174,11 @@ class DayList:
         shown = nsmallest(limit, rest, key=_place)
         if not needs_all:
             await self._look_up(shown)
+        now_unix_ms = self._site.timer.now_unix_ms()
         return DayPage(
             day=first,
             zone=zone,
-            due_times=tuple(_line(each, known[each.name.encode()]) for each in shown),
+            due_times=tuple(_line(each, known[each.name.encode()], now_unix_ms) for each in shown),
             count=len(found),
             after="/".join(map(str, _place(shown[-1]))) if len(rest) > limit else "",
             frequent=(*frequent,),
@@ -258,12 +262,13 @@ class DayList:
                 entry.outcome = "moved"
 
 
-def _line(entry: Entry, past: Past) -> DueTime:
+def _line(entry: Entry, past: Past, now_unix_ms: int) -> DueTime:
     schedule, run = entry.settings.schedule() or _UNREADABLE, entry.run
     ledger = Ledger(past.versions)
     due = entry.due_unix_ms
     identity = ledger.at(entry.moved_to_unix_ms or due).id
     edit = None if run else _deciding_edit(entry, past, identity, ledger.former_times[identity])
+    is_overdue = entry.outcome == "planned" and due <= now_unix_ms
     return DueTime(
         name=entry.name,
         title=schedule.title,
@@ -273,7 +278,7 @@ def _line(entry: Entry, past: Past) -> DueTime:
         due_unix_ms=run.interval.due_unix_ms if run and not due else due,
         started_unix_ms=run.interval.fired_unix_ms if run else 0,
         outcome=entry.outcome,
-        note=entry.note,
+        note=_OVERDUE if is_overdue else entry.note,
         id=run.id if run and run.id != NO_PIPELINE else None,
         cause=run.interval.cause if run else None,
         is_removed=past.versions[-1].timing is None,
@@ -284,6 +289,7 @@ def _line(entry: Entry, past: Past) -> DueTime:
         moved_to_unix_ms=entry.moved_to_unix_ms,
         by=(edit.by or edit.user) if edit else "",
         why=edit.why if edit else "",
+        is_overdue=is_overdue,
     )
 
 

@@ -5,6 +5,7 @@ other due time follows from the version that applied at that time.
 """
 
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Literal, NamedTuple, TypeAlias
 
 import msgspec
@@ -26,6 +27,7 @@ from coord.workers.schedules.starting.pending_intervals import is_owed
 from coord.workers.timetable.days import first_dues
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.rules import Rule
+from coord.workers.timetable.times import late_skips
 
 Outcome: TypeAlias = Literal["planned", "paused", "skipped", "moved", "missed"] | RunStatus
 _OVERLAPPED = "the previous run had not ended"
@@ -287,6 +289,17 @@ def _settings_of(past: Past, run: Started) -> Settings | None:
     return None
 
 
+def _was_skipped_late(past: Past, due: int) -> bool:
+    for new, old in pairwise(reversed(past.versions)):
+        if new.since_unix_ms < due:
+            break
+        if new.timing and old.timing:
+            skips = late_skips(old.timing.rule, new.timing.rule, new.since_unix_ms)
+            if any(gap.covers(due) for gap in skips):
+                return True
+    return False
+
+
 def _without_run(past: Past, due: int, then: Settings) -> tuple[Settings, Outcome, str]:
     state, now = past.state, past.versions[-1]
     assert then.timing is not None
@@ -295,6 +308,8 @@ def _without_run(past: Past, due: int, then: Settings) -> tuple[Settings, Outcom
     for gap in gaps_of(then.timing.rule):
         if gap.stops(due):
             return then, "skipped" if gap.kind == "skip" else "paused", ""
+    if then is not now and _was_skipped_late(past, due):
+        return then, "skipped", ""
     if due > state.settled_unix_ms and now.timing:
         if now.timing.overlap is Overlap.QUEUE_ALL and now.timing.paused:
             return now, "paused", "it will run when the schedule is resumed"

@@ -170,7 +170,10 @@ class OccurrenceWork:
         editor = OccurrenceEditor(series)
         guards: list[Compare] = [*unchanged(self._context.places, known)]
         guards.append(no_new_backfill(self._context.places, known))
-        for identity in self._outcomes[name]:
+        identities = list(self._outcomes[name])
+        if self._request.action == "skip":
+            identities.sort(key=series.ledger.due_of)
+        for identity in identities:
             with self._rejecting(name, identity):
                 found = self._find(series, identity)
                 if self._request.action == "skip":

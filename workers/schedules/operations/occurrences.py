@@ -33,9 +33,9 @@ class OccurrenceActions(ScheduleReads):
         a move can safely be repeated.
 
         Args:
-            action: "send" starts them now, with the current arguments. "skip" keeps upcoming ones
-                from running. "move" gives them another time. "restore" undoes the skip of each,
-                or else its move.
+            action: "send" starts them now, with the current arguments. "skip" keeps upcoming and
+                overdue ones from running. "move" gives them another time. "restore" undoes the skip
+                of each, or else its move.
             occurrences: up to 20,000 IDs, from the field `occurrence` of the lines of `day`.
             to: for a move, the new time, or a day on which each keeps its local time.
             zone: the time zone of `to`; by default, that of each schedule.

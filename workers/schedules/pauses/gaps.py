@@ -157,6 +157,13 @@ def ending(schedule: Schedule, kind: str, now_unix_ms: int) -> Schedule:
     return replace(schedule, rule=with_gaps(schedule.rule, left))
 
 
+def only_adds_skips(old: Rule, new: Rule, after_unix_ms: int) -> bool:
+    """Tell whether further skips are the only difference between two rules after a time."""
+    changed = {gap for gap in {*gaps_of(old)} ^ {*gaps_of(new)} if gap.end_unix_ms > after_unix_ms}
+    are_new_skips = all(gap.kind == "skip" and gap in gaps_of(new) for gap in changed)
+    return are_new_skips and with_gaps(old, ()) == with_gaps(new, ())
+
+
 def agree_until(old: Rule, new: Rule, after_unix_ms: int, until_unix_ms: int) -> bool:
     """Tell whether two rules differ only in calendars, and not in a period's few due times."""
     if old == new or replace(old, calendar=new.calendar) != new:

@@ -15,7 +15,7 @@ from attrs import evolve, field, frozen
 from coord.errors import Refused
 from coord.old_names.renamed import add_old_names
 from coord.workers.schedules.checks import is_large
-from coord.workers.schedules.pauses.gaps import agree_until, paused_until
+from coord.workers.schedules.pauses.gaps import agree_until, only_adds_skips, paused_until
 from coord.workers.schedules.schedule import (
     Backfill,
     CatchUp,
@@ -200,7 +200,10 @@ def _changes_only_other_days(
     return (
         is_alike
         and not is_pausing
-        and agree_until(old.rule, new.rule, state.settled_unix_ms, now_unix_ms)
+        and (
+            only_adds_skips(old.rule, new.rule, state.settled_unix_ms)
+            or agree_until(old.rule, new.rule, state.settled_unix_ms, now_unix_ms)
+        )
     )
 
 

@@ -32,6 +32,11 @@ def day_filters(command: Callable[..., Any]) -> Callable[..., Any]:
             help="Only scheduled times with this outcome. Can be repeated.",
         ),
         click.option("--name", default="", help="Only this schedule, however often it is due."),
+        click.option(
+            "--overdue",
+            is_flag=True,
+            help="Only planned runs whose time has passed, as after a restore.",
+        ),
     )
     for option in reversed(options):
         command = option(command)
@@ -69,14 +74,16 @@ async def day(store: ScheduleStore, form: Format, day: str, zone: str, **filters
     report_omissions(page)
 
 
-async def read_day(store: ScheduleStore, day: str, zone: str, **filters: Any) -> DayPage:
+async def read_day(
+    store: ScheduleStore, day: str, zone: str, *, overdue: bool = False, **filters: Any
+) -> DayPage:
     """Return all lines of a day as one page."""
     page = await store.day(day, zone, limit=1_000, **filters)
     found = [*page.due_times]
     while page.after:
         page = await store.day(page.day, zone, limit=1_000, after=page.after, **filters)
         found += page.due_times
-    return evolve(page, due_times=tuple(found))
+    return evolve(page, due_times=tuple(line for line in found if line.is_overdue or not overdue))
 
 
 def report_omissions(page: DayPage) -> None:

@@ -38,6 +38,7 @@ async def occurrences(
     text: str,
     outcomes: tuple[str, ...],
     name: str,
+    overdue: bool,
     dry_run: bool,
     yes: bool,
     **options: Any,
@@ -55,10 +56,13 @@ async def occurrences(
         coord schedule occurrences send today --outcome failed --outcome missed --yes
         coord schedule occurrences move 2031-12-25 --to 2031-12-27 --zone Europe/London
         coord schedule occurrences skip tomorrow --name lunch --why "kitchen closed"
+        coord schedule occurrences skip today --overdue --why "sent before the restore"
     """
     ids = [word for word in selection if "/" in word]
     for day in (word for word in selection if "/" not in word):
-        page = await read_day(store, day, zone, text=text, outcomes=outcomes, name=name)
+        page = await read_day(
+            store, day, zone, text=text, outcomes=outcomes, name=name, overdue=overdue
+        )
         report_omissions(page)
         zone = page.zone
         ids += [

@@ -161,7 +161,6 @@ async def test_an_outage_costs_no_interval_under_queue_all(world: ScheduleWorld)
 
 @in_world
 async def test_a_pause_and_resume_before_workers_start_drops_the_overdue_times(world):
-    """The backup manual recommends this, so that a restore does not repeat pushes."""
     await world.schedules.set(minutely(overlap=Overlap.ALLOW))
     await world.advance_to("2026-11-22T10:05:30")
     await world.schedules.act_on_many("pause", ["s"])

@@ -72,6 +72,7 @@ def test_the_occurrences_of_a_day_are_moved_after_a_question(coord):  # noqa: F8
     coord("schedule", "import", "p.csv", "--yes")
     move = ("schedule", "occurrences", "move", "2090-12-25", "--to", "2090-12-27")
     assert "confirm with --yes" in coord(*move, code=2)
+    assert "no occurrence matches" in coord(*move, "--overdue", code=1)
     said = coord(*move, "--yes", "--why", "holiday", code=1)
     assert "a  2090-12-25T12:00:00Z  moved to 2090-12-27T12:00:00Z" in said
     assert "b  2090-12-25T08:00:00Z  rejected: its schedule has another occurrence" in said
