@@ -150,3 +150,8 @@ def stage_of(group: str) -> tuple[str, str] | None:
     """Return the pipeline and stage of a group; None if it does not belong to a pipeline."""
     pipeline, dot, stage = group.removeprefix(PIPELINE_GROUPS).partition(".")
     return (pipeline, stage) if group.startswith(PIPELINE_GROUPS) and dot else None
+
+
+def start_revision(pipeline: str) -> int:
+    """Return the revision at which a pipeline was started, with which its ID begins."""
+    return int(pipeline[:16], 16)

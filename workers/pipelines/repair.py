@@ -19,7 +19,7 @@ from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, record_outcome
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.dependents import outdating
-from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.pipelines.keys import PipelinePlaces, group_of, start_revision
 from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.pipelines.run import Run, StageState
 from coord.workers.timetable.rules import Rule
@@ -162,7 +162,7 @@ async def stages_holding_keys(
     client: KeyStore, places: Places, pipeline: str, stages: set[str], ended_revision: int
 ) -> set[str]:
     """Return those of `stages` that have an ended job whose unique key is still taken."""
-    lifetime = range(int(pipeline[:16], 16), ended_revision + 1)  # its id begins with a revision
+    lifetime = range(start_revision(pipeline), ended_revision + 1)
     found: set[str] = set()
     pages = Pages(client, places.uniques, limit=PAGE_KEYS)
     while found != stages and (page := await anext(pages, None)):

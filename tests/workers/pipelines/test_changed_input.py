@@ -296,6 +296,52 @@ def test_a_renamed_stage_keeps_its_accepted_input_if_its_gate_is_the_same(sales,
     assert sales.outdated() == []
 
 
+@pytest.mark.parametrize("last_name", ["scan", "third"])
+@pytest.mark.parametrize("shops", [1, 2])
+def test_renaming_a_stage_does_not_outdate_a_repaired_run(sales, last_name, shops):
+    sales.send(1, north=10, south=20)
+    sales.kit.advance(hours=4)
+    sales.release(all_done("uploads", shops), name="second")
+    sales.send(1, north=15)
+    sales.rerun()
+    sales.release(name=last_name)
+    sales.rerun()
+    assert sales.published == [(1, 30), (1, 35)]
+    sales.send(1, north=16)
+    assert sales.outdated() == [1]
+
+
+def test_a_reverted_rename_does_not_let_outdated_results_be_approved(sales):
+    sales.send(1, north=10, south=20)
+    sales.kit.advance(hours=4)
+    sales.release(approval=Approval("ok"), name="second")
+    sales.send(1, north=15)
+    sales.rerun()
+    sales.release(approval=Approval("ok"))
+    sales.send(1, north=16)
+    with pytest.raises(Refused, match="outdated"):
+        sales.app.schedules.signal("nightly", "ok", march(1))
+
+
+def test_stages_that_are_renamed_together_keep_their_own_openings(sales):
+    def release(first, second):
+        night = PipelineBuilder("nightly")
+        scan = sales.app.job_type("scan")
+        night.stage(scan, first, gate=all_done("uploads", 2))()
+        night.stage(scan, second, gate=Signal("export"))()
+        sales.app.schedule("nightly", "30 23 * * *", night.build())
+
+    release("a", "b")
+    sales.send(1, north=10, south=20)
+    sales.kit.advance(hours=4)
+    sales.app.schedules.signal("nightly", "export", march(1))
+    sales.kit.run()
+    release("c", "d")
+    assert sales.outdated() == []
+    sales.send(1, north=15)
+    assert sales.outdated() == [1]
+
+
 def test_accepted_input_does_not_satisfy_a_count_of_failures(sales):
     sales.release(AnyOf((all_done("uploads", 2), QueueSize("uploads", 1, "dead"))))
     sales.send(1, north=10, south=20)

@@ -12,7 +12,7 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import partition_records
 from coord.workers.pipelines import cause_codes
-from coord.workers.pipelines.gating.run_gates import _gate_digest
+from coord.workers.pipelines.gating.run_gates import gate_digest
 from coord.workers.pipelines.run import Run, StageRun
 from coord.workers.pipelines.spec import JobTemplate
 
@@ -25,7 +25,7 @@ VALUES = (
     DAILY,
     Stage("s", (JobTemplate("f", partition="{day}"),), gate=Approval("ok"), partition_days_ago=1),
     Run("night", {"s": STAGE}, 5, cause_code=cause_codes.STAGE_FAILED),
-    Opening(5, is_open=True, was_skipped=True, has_signals=True, gate_digest=_gate_digest(SCAN)),
+    Opening(5, is_open=True, was_skipped=True, has_signals=True, gate_digest=gate_digest(SCAN)),
 )
 
 

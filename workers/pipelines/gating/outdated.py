@@ -25,6 +25,7 @@ from coord.workers.gates.run_reads import AwaitedRun, RuleVersions, RunHistory, 
 from coord.workers.gates.run_states import due_of
 from coord.workers.gates.windows import Opening, decode_opening, opening_key
 from coord.workers.jobs.fields.unknown_fields import decode_as
+from coord.workers.jobs.keys import is_pipeline_id
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.role_fallback import if_permitted
@@ -32,8 +33,8 @@ from coord.workers.jobs.run_info import RunInfo, RunOutcome
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.data_flow import takers
 from coord.workers.pipelines.gating.legacy_counts import has_further_success
-from coord.workers.pipelines.gating.run_gates import signal_prefixes
-from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.gating.run_gates import gate_digest, signal_prefixes
+from coord.workers.pipelines.keys import PipelinePlaces, start_revision
 from coord.workers.pipelines.run import STAGE_ENDED_WELL, STALE, Run, decode_run
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.timetable.intervals import NO_PIPELINE, Fired, last_runs, read_fired
@@ -260,6 +261,7 @@ class _ScheduleInputs:
             if not run.firing.is_for_now:
                 self._last.setdefault(run.firing.due_unix_ms, {})[run.firing.stage] = run
         self._gated = {stage.name: stage for stage in schedule.pipeline.stages if stage.gate}
+        self._digests = {name: gate_digest(stage) for name, stage in self._gated.items()}
         self._histories = {
             leaf.schedule: RunHistory(site.client, site.places, leaf.schedule, rules)
             for leaf in schedule.pipeline.store_leaves
@@ -289,10 +291,8 @@ class _ScheduleInputs:
         if outcome and outcome.stale_stage:
             run.note(outcome.stale_stage, f"stage {outcome.stale_stage}: {STALE}")
         run.note(WHOLE_RUN, await self._left_by_lone_stages(due_unix_ms))
-        # A stage without an opening may have had one under its former name.
-        former = [name for name in openings if name not in self._pipeline.positions]
         for stage in self._gated.values():
-            run.opened_as[stage.name] = [stage.name] if stage.name in openings else former
+            run.opened_as[stage.name] = self._opened_as(stage, openings, fired)
             for name in run.opened_as[stage.name]:
                 if change := await self._change_since(run, stage, name, signals):
                     run.note(stage.name, f"{change} after stage {stage.name} began")
@@ -301,6 +301,26 @@ class _ScheduleInputs:
             run.note(WHOLE_RUN, change and f"{change} after it was marked as done")
         run.unchecked.reverse()  # the earliest one is checked first, and becomes the origin
         return run
+
+    def _opened_as(self, stage: Stage, openings: Mapping[str, Opening], fired: Fired) -> list[str]:
+        """Return the names under which a stage may have last opened for a due time.
+
+        A pipeline keeps the stage names with which it started, but earlier pipelines for the same
+        due time may have left openings under other names, including the current one.
+        """
+        digest = self._digests[stage.name]
+        other_gates = set(self._digests.values()) - {digest}
+        names = [
+            name
+            for name, opening in openings.items()
+            if name == stage.name
+            or (name not in self._pipeline.positions and opening.gate_digest not in other_gates)
+        ]
+        started = start_revision(fired.job_id) if is_pipeline_id(fired.job_id) else 0
+        names = [name for name in names if openings[name].opened_revision >= started] or names
+        if stage.name in names:
+            return [stage.name]
+        return [name for name in names if openings[name].gate_digest == digest] or names
 
     async def _change_since(
         self, run: _CheckedRun, stage: Stage, opened_as: str, signals: Sequence[KeyValue]

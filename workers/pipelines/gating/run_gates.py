@@ -194,7 +194,7 @@ class RunGates:
                 now_unix_ms,
                 is_open=True,
                 has_signals=_has_signals(run, stage, found),
-                gate_digest=_gate_digest(stage),
+                gate_digest=gate_digest(stage),
             )
             if stage.name in legacy:
                 counted, mark = legacy[stage.name]
@@ -287,13 +287,14 @@ def _accepted(run: Run, stage: Stage, openings: Mapping[str, Opening]) -> Openin
         former = (
             candidate
             for name, candidate in openings.items()
-            if name not in run.stages and candidate.gate_digest == _gate_digest(stage)
+            if name not in run.stages and candidate.gate_digest == gate_digest(stage)
         )
         opening = max(former, key=lambda candidate: candidate.opened_revision, default=None)
     return None if opening is None or opening.was_skipped else opening
 
 
-def _gate_digest(stage: Stage) -> str:
+def gate_digest(stage: Stage) -> str:
+    """Return what identifies the gate of a stage in its `Opening`."""
     encoded = msgspec.json.encode((stage.gate, stage.partition_days_ago))
     return hashlib.sha256(encoded).hexdigest()[:16]
 
