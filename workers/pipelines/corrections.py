@@ -41,6 +41,11 @@ class Correction:
     outworn: tuple[str, ...] = ()
     names: Mapping[str, str] = field(factory=dict)
 
+    @property
+    def has_newly_outworn_stage(self) -> bool:
+        """Whether a stage keeps its original jobs, and the run has not recorded that yet."""
+        return any(not self.run.stages[name].is_outworn for name in self.outworn)
+
 
 def corrected(
     old: Pipeline,

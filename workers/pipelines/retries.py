@@ -183,7 +183,8 @@ async def prepare_retry(
             if asked.scope == "alone":
                 stage = fit.names.get(asked.stage, asked.stage)
                 fit = Correction(with_stage_of(old, fit.spec, stage), run, names=fit.names)
-            request = _by_correction(asked, fit, is_given=is_given, is_redefined=fit.spec != old)
+            is_redefined = fit.spec != old or fit.has_newly_outworn_stage
+            request = _by_correction(asked, fit, is_given=is_given, is_redefined=is_redefined)
         plan = plan_retry(fit.spec, fit.run, request, left)
         redone = {it.stage for it in plan if it.action == "redo"}
         if is_given or redone <= renewed:

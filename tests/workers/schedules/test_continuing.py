@@ -139,6 +139,24 @@ def test_changed_jobs_repeat_nothing_and_the_run_says_so(kit: Kit, stages: Any) 
     assert "with an earlier definition" in app.schedules.runs("s")[-1].error
 
 
+@pytest.mark.parametrize("name", ["audit", "rebate"])
+def test_repairing_a_waiting_run_reports_a_finished_stage_with_a_new_function(kit, name):
+    release(stage("audit"), stage("post", after=("audit",), gate=Signal("go")))
+    kit.advance(hours=2)
+    changed = Stage(name, listed(mail.call("audit")))
+    release(changed, stage("post", after=(name,), gate=Signal("go")))
+    warnings = []
+    pipeline = app.schedules.run("s", due=DAY, warn=warnings.append)
+    kit.run()
+    assert ran == ["audit 1"]
+    assert f"--stage {name} --again" in warnings[0]
+    assert "with an earlier definition" in app.pipelines.status(pipeline).lacks[0]
+    app.pipelines.retry(pipeline, name, again=True)
+    kit.run()
+    assert ran == ["audit 1", "audit 1"]
+    assert app.pipelines.status(pipeline).lacks == ()
+
+
 def test_a_stage_with_other_arguments_is_not_taken_for_a_removed_one(kit: Kit) -> None:
     made = fail(kit, stage("north"))
     release(stage("scan"), stage("west"), last_day=DAY)
