@@ -153,7 +153,7 @@ def plan_retry(
         outdated = spec.later_than(*(name for name in request.outdated if name in stages))
         changed = dict.fromkeys(sorted(outdated), "the input of the run has changed") | changed
     is_adopting = request.is_redefined and run.state is not RunState.DONE
-    if not (going_on or changed or is_adopting or request.scope == "done"):
+    if not (going_on or changed or is_adopting or _was_abandoned(run) or request.scope == "done"):
         raise _nothing_to_retry(run, request)
 
     giving_up = {request.given_up[0]} if request.given_up else set()
@@ -182,6 +182,12 @@ def plan_retry(
     _check_journals(() if may_restart else going_on.difference(anew), left)
 
     return tuple(_decided(each, stages[each.name], changes, left) for each in spec.stages)
+
+
+def _was_abandoned(run: Run) -> bool:
+    """Tell whether a steward that could not read the definition left stages unfinished."""
+    has_unfinished = any(stage.state not in STAGE_ENDED for stage in run.stages.values())
+    return run.state is RunState.FAILED and has_unfinished
 
 
 def _decided(stage: Stage, at: StageRun, changes: _Changes, left: Leftovers) -> StageRetry:

@@ -236,3 +236,17 @@ async def test_a_pipeline_whose_spec_is_unreadable_fails_and_holds_up_nobody() -
     async with world.steward():
         assert (await world.store.wait(broken)).cause == "its definition is unreadable"
         assert (await world.work(whole)).state is RunState.DONE
+
+
+@in_loop
+async def test_a_pipeline_continues_once_its_definition_is_readable():
+    world = PipelineWorld()
+    pipeline = await world.store.start(ONE)
+    (stored,) = (await world.client.get(f"coord/pipeline/spec/{pipeline}")).kvs
+    await world.client.put(stored.key, "a newer format")
+    async with world.steward():
+        assert (await world.store.wait(pipeline)).state is RunState.FAILED
+    await world.client.put(stored.key, stored.value)
+    await world.store.retry(pipeline)
+    async with world.steward():
+        assert (await world.work(pipeline)).state is RunState.DONE
