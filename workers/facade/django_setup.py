@@ -192,7 +192,9 @@ def _ending_transactions(what: str) -> Iterator[None]:
 def _refuse_open(what: str, left: list[str]) -> None:
     if left:
         detail = f"the {what} has left a transaction of the database {left[0]!r} open"
-        raise Misuse(f"{detail}, which is now rolled back", ErrorCode.INVALID_OPTION)
+        detail += ", which is now rolled back. Its writes were discarded; use "
+        detail += "`with transaction.atomic():` so that the transaction always ends"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
 def _roll_back(connection: Any, depth: int) -> bool:

@@ -405,7 +405,8 @@ def _check_request(spec: Pipeline, run: Run, request: RetryRequest) -> None:
     if request.scope == "done":
         at = run.stages.get(request.stage)
         if at is None:
-            raise error_from(ErrorCode.INVALID_OPTION, f"name one of {', '.join(names)}")
+            detail = f"specify the stage to mark as done; the stages are {', '.join(names)}"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
         if at.state not in _ENDED_BADLY and (
             at.state is not StageState.WAITING or at.opened_unix_ms
         ):
@@ -531,6 +532,7 @@ def _check_feeds(spec: Pipeline, opened: Collection[str], anew: Collection[str])
     for each in feeding:
         if each.name not in anew and (shared := cleared.intersection(each.feeds)):
             raise Refused(
-                f"stage {min(shared)} would lose the jobs that {each.name} added to it: run again "
-                "from a stage before all that feed it, or start a new pipeline"
+                f"stage {min(shared)} would lose the jobs that {each.name} added to it, because "
+                f"{each.name} would not run again. Retry from an earlier stage, so that every "
+                f"stage that adds jobs to {min(shared)} runs again, or start a new pipeline"
             )

@@ -38,7 +38,7 @@ def search(place: Path, words: tuple[str, ...], limit: int, form: str) -> int:
 
     For each file, prints the path and the best matching line with its number. The best file comes
     first. Case, accents and full-width forms are ignored. Words in quotes must be adjacent. The
-    exit code is 1 if nothing was found.
+    exit code is 1 if nothing was found. In the examples, DIR is the folder `found`.
 
     \b
     Example:

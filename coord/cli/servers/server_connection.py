@@ -105,9 +105,11 @@ def _client_addresses(machine: Machine, user: str) -> tuple[str, ...]:
         click.echo(f"coord: only the addresses in {file} are included: {error}", err=True)
         return known
     if addresses is None:
+        roles = " ".join(f"--role {role}" for role in USERS[user])
         raise Refused(
             f"the password in {file} is no longer valid. Set a new one with `coord user passwd "
-            f"{user}`, or if the user was removed, with `coord user add {user}`",
+            f"{user}`, or if the user was removed, with `coord user add {user} {roles}`. "
+            "Run the command as root on this server, so that it also updates the file",
             ErrorCode.LOG_IN_FAILED,
         )
     return addresses

@@ -65,7 +65,9 @@ class OccurrenceEditor:
             self._accept(gaps.unskipping(self.schedule, found.due_unix_ms, self._now))
             return found.due_unix_ms
         if found.slot_unix_ms == found.due_unix_ms:
-            raise Refused("it is neither skipped nor moved")
+            raise Refused(
+                "this occurrence is neither skipped nor moved, so there is nothing to restore"
+            )
         self.move(found, found.slot_unix_ms)
         return found.slot_unix_ms
 
@@ -73,7 +75,10 @@ class OccurrenceEditor:
         """Let an occurrence run at a time in the future, even if it was skipped."""
         rule = self.schedule.rule
         if to_unix_ms <= self._now:
-            raise Refused(f"{iso(to_unix_ms, rule.zone)} has passed")
+            raise Refused(
+                f"{iso(to_unix_ms, rule.zone)} has passed; "
+                "an occurrence can only be moved to a time in the future"
+            )
         if self.schedule.paused or is_in_pause(rule, to_unix_ms):
             raise Refused("its schedule is paused at that time; resume the schedule first")
         self.place(found, to_unix_ms)
@@ -142,13 +147,17 @@ class OccurrenceEditor:
             if was == move.slot_unix_ms:  # it follows the rule again, which may have changed
                 was = found.slot_unix_ms
             if was <= self._now:
-                raise Refused("its earlier time has passed")
+                raise Refused(
+                    "its earlier time has passed, so this occurrence cannot be moved back"
+                )
         self.place(found, was)
         return was
 
     def _check_upcoming(self, found: Occurrence) -> None:
         if found.due_unix_ms <= self._now:
-            raise Refused("its time has passed")
+            raise Refused(
+                "its time has passed, so this occurrence can no longer be skipped or restored"
+            )
         if ran := self._series.spent_gaps.get(Gap.skip(found.due_unix_ms)):
             raise Refused(f"it has already run at {iso(ran, self.schedule.rule.zone)}")
         if found.status == "dropped":

@@ -184,7 +184,10 @@ class OccurrenceWork:
                     status = await read_status(self._site, series, found.due_unix_ms)
                     status.check_open()
                     if is_in_backfill(known, found.due_unix_ms):
-                        raise Refused("a backfill will run it; cancel the backfill first")
+                        raise Refused(
+                            "a backfill will run this occurrence, so it cannot be moved; "
+                            "cancel the backfill first"
+                        )
                     zone = series.schedule.rule.zone
                     to = self._request.target(found.due_unix_ms, zone, series.now_unix_ms)
                     editor.move(found, to)

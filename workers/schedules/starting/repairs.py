@@ -442,7 +442,10 @@ async def continuing(
     if retry.is_live:
         raise PipelineRuns
     if record.stage and retry.run.state is not RunState.DONE:
-        raise Refused(f"its run {record.continues} has to be repaired first")
+        raise Refused(
+            f"stage {record.stage} cannot run by itself, because pipeline {record.continues} has "
+            f"not succeeded; repair it first with `coord pipeline retry {record.continues}`"
+        )
     if not record.stage and retry.run.state is RunState.DONE:
         raise NothingToRetry
     return retry
@@ -470,7 +473,10 @@ async def superseding(site: Site, schedule: str, fire: Interval) -> list[TxnOp]:
     if (await site.client.get(PipelinePlaces(site.places).run(failed), count_only=True)).count:
         raise PipelineRuns
     if await found_steps(site, failed):
-        raise Refused("it was retried meanwhile, and has recorded steps since")
+        raise Refused(
+            f"no new run was started: pipeline {failed} was retried in the meantime, and recorded "
+            f"steps that a new run would repeat; check it with `coord pipeline show {failed}`"
+        )
     return []
 
 
