@@ -203,6 +203,9 @@ def test_examples_run_on_a_schedule(line, kit, shop, shell):
     if "--outcome failed" in line:
         shell("schedule set failing --cron '1 0 * * *' --job broken")
         kit.advance(minutes=30)
+    if "--overdue" in line:  # time passes while no steward runs
+        kit._world.timer.advance(4 * 3_600_000)
+        shell.work = lambda: None
     if "--cancel" in line:
         shell("queue pause default", "schedule backfill nightly --from 2026-11-01")
     shell(line)

@@ -228,4 +228,4 @@ def test_users_are_set_up_from_a_folder_of_passwords_again_and_again(tmp_path: P
         (folder / "root").write_text("wrong")
         assert "does not match root's current password" in set_up().stderr
         (folder / "ann").write_text("fourth")
-        assert "has ann, root, worker" in set_up().stderr
+        assert "found ann, root, worker" in set_up().stderr
