@@ -243,7 +243,7 @@ class Office:
         is_upcoming = reminder.time > self.now
         can_return = reminder.is_pinned and reminder.slot > self.now
         is_possible = {
-            "skip": is_upcoming,
+            "skip": is_upcoming or reminder.outcome(self.now) == "skipped",  # safe to repeat
             "restore": is_upcoming and (reminder.is_skipped or can_return),
         }.get(action, not reminder.sent)
         await self.world.advance(1000)
@@ -325,7 +325,7 @@ async def play(seed):
         await world.close()
 
 
-@pytest.mark.parametrize("seed", [*range(40), 149, 299, 548])
+@pytest.mark.parametrize("seed", [*range(40), 147, 149, 299, 548])
 def test_each_occurrence_succeeds_at_most_once_and_stays_listed(seed):
     asyncio.run(play(seed))
 
