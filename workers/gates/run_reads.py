@@ -20,6 +20,7 @@ from coord.workers.gates.conditions import Condition, RunDone, leaves
 from coord.workers.gates.upstream_times import DAY_MS_MAX, DUES_MAX, awaited_dues
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fields.unknown_fields import decode_as
+from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
 from coord.workers.steward.bulk_reads import read_neighbours
@@ -99,6 +100,16 @@ class _Backfill(msgspec.Struct, frozen=True):
         in_period = (it for it in dues if self.after_unix_ms < it <= self.until_unix_ms)
         others = {it.due_unix_ms for it in self.intervals if not _runs_stage(it, stage)}
         return set(dues).intersection(in_period if self.only is None else self.only) - others
+
+    def repairs_by_due(self) -> dict[int, Interval]:
+        """Return the intervals for which it only continues or replaces a failed run."""
+        if wrapped := self.newer or self.repairs:
+            return wrapped.repairs_by_due()
+        return {
+            interval.due_unix_ms: interval
+            for interval in self.intervals
+            if (interval.continues or interval.replaces) and not interval.stage
+        }
 
 
 @frozen
@@ -256,6 +267,8 @@ class RunHistory:
             return found
         backfill = decode_as(kv.value, _Backfill) if kv else None
         owed = backfill.owed([it.due_unix_ms for it in found], leaf.stage) if backfill else set()
+        if backfill:
+            owed -= await self._already_repaired(backfill, found)
         is_unhindered = is_own and backfill is not None and backfill.starts_all_at_once
         if owed and not is_unhindered and await self._waits_for(own.schedule):
             owed.clear()  # that backfill may stand behind a run which waits for the own schedule
@@ -270,6 +283,24 @@ class RunHistory:
             else await self._with_lone_stage(it, last.get(it.due_unix_ms, ()))
             for it in found
         ]
+
+    async def _already_repaired(self, backfill: _Backfill, found: Sequence[AwaitedRun]) -> set[int]:
+        """Return the due times that a backfill will skip, because they have succeeded meanwhile.
+
+        The backfill notices that only at its turn, which can be days away.
+        """
+        repairs = backfill.repairs_by_due()
+        repaired = set()
+        for awaited in found:
+            repair = repairs.get(awaited.due_unix_ms)
+            run = awaited.run
+            if repair is None or run is None or not awaited.is_done:
+                continue
+            is_retried_job = isinstance(run.job_id, JobId) and run.job_id == repair.replaces
+            # `awaited` may be about one stage, which the repair of a later stage can restart.
+            if (repair.continues or is_retried_job) and (await self.outcome(run)).state == "done":
+                repaired.add(awaited.due_unix_ms)
+        return repaired
 
     async def _waits_for(self, other: str) -> bool:
         """Tell whether the schedule waits for runs of another, also by way of third ones."""

@@ -101,6 +101,31 @@ def test_runs_that_have_timed_out_behind_a_failure_are_repaired_by_one_backfill(
     assert states() == ["done"] * 4
 
 
+@pytest.mark.parametrize("upstream", ["job", "pipeline", "stage"])
+def test_a_run_does_not_wait_for_a_repair_that_a_retry_has_already_made(kit, upstream):
+    if upstream == "job":
+        app.schedule("cycle", "0 */6 * * *", work.call("model"), overlap="queue_all")
+    else:
+        release()
+    report = PipelineBuilder("report")
+    gate = RunDone("cycle", stage="model" if upstream == "stage" else "", same_day=False)
+    report.stage(work, gate=gate)("report")
+    app.schedule("report", "0 1 * * *", report.build())
+    broken.add("model 00")
+    kit.advance(hours=2)
+    broken.clear()
+    app.schedules.start_backfill("cycle", DAY, failed=True)
+    app.schedules.pause_backfill("cycle")
+    retry = app.jobs.replay if upstream == "job" else app.pipelines.retry
+    retry(app.schedules.runs("cycle")[0].id)
+    kit.advance(hours=9)
+    assert ran.count("report 01") == 1
+    app.schedules.resume_backfill("cycle")
+    kit.advance(hours=9)
+    assert app.schedules.get_backfill("cycle") is None
+    assert ran.count("model 00") == 1
+
+
 @pytest.mark.parametrize("limit", [{"gate_timeout": "5h"}, {"whole": {"timeout": "5h"}}])
 def test_a_run_of_a_backfill_times_out_from_its_turn_on(kit, limit):
     release(gate=PREVIOUS)
