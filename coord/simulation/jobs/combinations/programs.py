@@ -139,7 +139,7 @@ class User:
 
     def _meddling(self) -> list[Act]:
         features = self._plan.features
-        runs = RunRequests(self._schedules, self._pipelines, self._luck)
+        runs = RunRequests(self._schedules, self._pipelines, self._luck, self._record)
         acts: dict[JobFeature, list[Act]] = {
             JobFeature.CANCELS: [self._cancel, self._cancel, self._cancel],
             JobFeature.PAUSE: [self._pause, self._pause],

@@ -9,13 +9,19 @@ from random import Random
 from attrs import frozen
 
 from coord.errors import Refused
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.combinations.record import Record
 from coord.workers.errors import NoBackfill, StillFilling, UnknownSchedule
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lifecycle.durable import job_under
 from coord.workers.pipelines.keys import is_pipeline_id
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.times import iso
 
 SCHEDULE = "regular"
+_REPEATED_WORK = re.compile("another run|was run again|repeat steps|repeat its finished jobs")
+_UNFINISHED_CHILDREN = re.compile(r"has unfinished child jobs, .*?: (.*?)( and \d+ more)?\. ")
 
 
 @frozen
@@ -25,11 +31,12 @@ class RunRequests:
     schedules: ScheduleStore
     pipelines: PipelineStore
     luck: Random
+    record: Record
 
     async def backfill(self) -> None:
         """Start a backfill of the last seconds."""
         luck = self.luck
-        with suppress(StillFilling, UnknownSchedule), _unless_work_would_repeat():
+        with suppress(StillFilling, UnknownSchedule), self._unless_work_would_repeat():
             first = iso(self.schedules.timer.now_unix_ms() - luck.randrange(500, 3_000))
             failed, missing = luck.random() < 0.2, luck.random() < 0.2
             await self.schedules.start_backfill(
@@ -55,17 +62,26 @@ class RunRequests:
             else:
                 for run in await self.schedules.runs(SCHEDULE):
                     if is_pipeline_id(run.id) and run.state in ("failed", "cancelled"):
-                        with _unless_work_would_repeat():
+                        with self._unless_work_would_repeat():
                             await self.pipelines.retry(run.id, removed=())
 
+    @contextmanager
+    def _unless_work_would_repeat(self) -> Iterator[None]:
+        """Accept the refusals that keep a due time from doing its work twice."""
+        asked_revision = self.record.revision
+        try:
+            yield
+        except Refused as error:
+            if listed := _UNFINISHED_CHILDREN.search(str(error)):
+                for job in listed[1].split(", "):
+                    self._check_unfinished_child(JobId.parse(job), asked_revision)
+            elif not _REPEATED_WORK.search(str(error)):
+                raise
 
-@contextmanager
-def _unless_work_would_repeat() -> Iterator[None]:
-    """Accept the refusals that keep a due time from doing its finished work twice."""
-    try:
-        yield
-    except Refused as error:
-        if not re.search(
-            "another run|was run again|repeat steps|repeat its finished jobs", str(error)
-        ):
-            raise
+    def _check_unfinished_child(self, job: JobId, asked_revision: int) -> None:
+        """Check that a durable function's descendant was unfinished during the request."""
+        trail = self.record.history.trails[job]
+        revisions = range(asked_revision, self.record.revision + 1)
+        has_parent = any(job_under(b"", origin.encode()) for origin in trail.first.job.origins)
+        if not has_parent or not any(map(trail.is_open_at, revisions)):
+            raise Violation(f"{job} blocked a rerun, but it is not an unfinished child job")

@@ -64,6 +64,7 @@ class ScheduleLog:
         self._backfill: Backfill | None = None
         self._backfill_revision = 0
         self._to_fill: list[int] = []
+        self._to_continue: set[str] = set()
         self._deadlines: dict[bytes, Deadline] = {}
         self._withdrawn: set[bytes] = set()
         self._late: list[_Run] = []
@@ -129,7 +130,7 @@ class ScheduleLog:
         due, is_backfill = fired.firing.due_unix_ms, fired.firing.cause is Cause.BACKFILL
         max_running = 0 if self._schedule.overlap is Overlap.ALLOW else 1
         if is_backfill:
-            self._pass_over_replayed(due)
+            self._skip_retried(due)
             if self._backfill is None or self._backfill.paused or self._to_fill[:1] != [due]:
                 raise Violation(f"{fired} is not next of {self._to_fill} in {self._backfill}")
             del self._to_fill[0]
@@ -209,25 +210,31 @@ class ScheduleLog:
                 if info is None or (info.number, info.due_unix_ms) not in own:
                     raise Violation(f"{trail.id} belongs to {run}, and is told {info!r}")
 
-    def _pass_over_replayed(self, until_due: int | None = None) -> None:
-        """Let a backfill leave out the due times whose dead jobs were replayed since its start."""
-        trails, since = self._record.history.trails, self._backfill_revision
-        replayed = {
-            run.due_unix_ms
-            for run in self._runs
-            if isinstance(run.id, JobId) and trails[run.id].replayed(self._revision) > since
-        } - {until_due}
-        while self._to_fill and self._to_fill[0] in replayed:
+    def _skip_retried(self, until_due: int | None = None) -> None:
+        """Let a backfill skip the due times whose failed runs were retried since its start."""
+        retried = {run.due_unix_ms for run in self._runs if self._was_retried(run)} - {until_due}
+        while self._to_fill and self._to_fill[0] in retried:
             del self._to_fill[0]
+
+    def _was_retried(self, run: _Run) -> bool:
+        if isinstance(run.id, JobId):
+            trail = self._record.history.trails[run.id]
+            return trail.replayed(self._revision) > self._backfill_revision
+        return run.id in self._to_continue and any(
+            self._state(run, revision) in ("running", "done")
+            for revision in range(self._backfill_revision, self._revision)
+        )
 
     def _change_backfill(self, new: Backfill | None) -> None:
         old, self._backfill = self._backfill, new
         if new is None:
-            self._pass_over_replayed()
+            self._skip_retried()
         if old is None and new is not None:
             assert new.rule is not None
             self._backfill_revision = self._revision
             self._to_fill = list(new.only or dues(new.rule, new.after_unix_ms, new.until_unix_ms))
+            repairs = (interval for interval in new.intervals if not interval.stage)
+            self._to_continue = {repair.continues for repair in repairs}
         # A cancel pauses it first.
         elif new is None and self._to_fill and self._schedule and old and not old.paused:
             raise Violation(f"{old} has ended without {self._to_fill}")

@@ -14,6 +14,7 @@ from coord.simulation.jobs.combinations.coverage import pair_name, table, uncove
 from coord.simulation.jobs.combinations.features import REFUSED, JobFeature, Pair, check_refused
 from coord.simulation.jobs.combinations.plan import draw_plan
 from coord.simulation.jobs.combinations.run import run_seed
+from coord.workers.jobs.operations import old_children
 from coord.workers.worker.claiming.claimer import JobClaimer
 
 
@@ -34,6 +35,17 @@ def test_a_few_seeds_keep_every_promise() -> None:
 )
 def test_rare_outcomes_that_are_right_pass_the_checks(seed: int) -> None:
     assert run_seed(seed).failure == ""
+
+
+def test_a_rerun_may_be_rejected_only_for_an_unfinished_child(monkeypatch):
+    seed = 778676099
+    assert run_seed(seed).failure == ""
+
+    async def blames_parents(site, children, redone):
+        return [old_children._parents(child)[0] for child in children]
+
+    monkeypatch.setattr(old_children, "blocking_children", blames_parents)
+    assert "it is not an unfinished child job" in run_seed(seed).failure
 
 
 def test_only_features_that_have_acted_are_counted() -> None:
