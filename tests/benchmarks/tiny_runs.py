@@ -92,7 +92,7 @@ RUNS = (
         "console.console_browser --jobs 10 --clients 2 --edits 1", '"edit heard": {"p50_ms": #',
         {"OPENED": 1}, BROWSER,
     ),
-    Run("console.console_days --schedules 20 --rows 5", "import of 5 rows: # s; processor # s"),
+    Run("console.console_days --schedules 20 --rows 5", "import of 5 rows: # s; CPU # s"),
     Run(
         "console.console_large history --ended 400",
         "the oldest job: # s; console # MB", needs=BROWSER,
@@ -191,7 +191,7 @@ RUNS = (
         needs=("import psycopg", "postgresql"),
     ),
     Run(
-        "outbox.outbox_commits --rounds 1", "psycopg, this: # .* processor #",
+        "outbox.outbox_commits --rounds 1", "psycopg, this: # .* CPU #",
         needs=("import django", "import psycopg", "import sqlalchemy", "postgresql"),
     ),
     Run("backup.restore_memory 8", "# MiB restored in # MiB"),
