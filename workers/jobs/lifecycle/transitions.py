@@ -33,6 +33,7 @@ from coord.workers.jobs.job import (
     Job,
     JobId,
     JobOutcome,
+    decode_job,
     encode_ending,
     encode_job,
     encode_record,
@@ -883,7 +884,7 @@ def end_waiting(
         places: the keys of the space.
         job_id: the id of the job.
         kv: its key, as read.
-        job: its decoded value.
+        job: its decoded value, without the parts that its records should omit.
         ending: the ending to store.
         lease: the lease for stored data, which is kept for `job.kept_ms`.
         keeps_copy: whether its group keeps the job, without which no repair can run it again.
@@ -892,7 +893,9 @@ def end_waiting(
     steps: list[TxnOp] = [ops.delete(kv.key)]
     if kv.key.startswith(places.queue(job_id.queue).later):
         steps.append(due_delete(places, job.due_unix_ms, job_id, DueKind.RUN))
-        steps += without_entry(places, job_id, job, State.LATER)
+        # The key of the entry depends on the history, which `job` may lack.
+        stored = decode_job(kv.value) or job
+        steps += without_entry(places, job_id, stored, State.LATER)
     steps += [ops.delete(places.waiting(limit) + name) for limit in job.limits]
     steps += forget_left(places, job_id, kv, job)
     steps.append(ops.delete(places.cancel(job_id)))

@@ -5,9 +5,11 @@ import hashlib
 import pytest
 
 from coord.client import ops
+from coord.errors import ErrorCode, Unavailable
 from coord.workers import App, Kit, State
 from coord.workers.jobs.job import Attempt, Backoff, Job
 from coord.workers.jobs.lifecycle.error_kinds import kind_of
+from coord.workers.jobs.operations import purge
 from coord.workers.jobs.queries.error_groups import (
     checked_groups,
     counts_between,
@@ -75,6 +77,20 @@ def test_the_error_of_a_single_job_is_shown_whole(shop):
         assert found == {"TimeoutError: order 0": dead, "KeyError: 10": dead}
         kit.advance(minutes=2)
     assert "KeyError: #" in counted(app)  # the overview reads no jobs for it
+
+
+def test_a_purge_in_a_full_store_removes_the_errors_of_its_jobs(shop, monkeypatch):
+    app, _, ids = shop
+    drop_at_once = purge._drop_at_once
+
+    async def without_space_for_records(site, chunk, *, is_bare):
+        if not is_bare:
+            raise Unavailable("the store is full", ErrorCode.NO_SPACE)
+        return await drop_at_once(site, chunk, is_bare=is_bare)
+
+    monkeypatch.setattr(purge, "_drop_at_once", without_space_for_records)
+    assert app.jobs.purge("default", State.LATER) == len(ids)
+    assert counted(app) == {}
 
 
 def test_the_counts_follow_the_jobs(shop):
