@@ -15,7 +15,7 @@ from unittest import mock
 from coord.errors import CoordError, Unavailable
 from coord.protocol.model import KeyValue
 from coord.recipes.build import Build
-from coord.recipes.builds import status
+from coord.recipes.builds import server_reports, status
 from coord.recipes.election import Leadership
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.recipes.actor import Actor
@@ -38,6 +38,22 @@ def quickened() -> Iterator[None]:
     with (
         mock.patch.object(status, "PAUSE_S", _PAUSE_S),
         mock.patch.object(logging.getLogger("coord"), "disabled", new=True),
+    ):
+        yield
+
+
+@contextmanager
+def reproducible_reports() -> Iterator[None]:
+    """Keep the real machine and its process IDs out of the keys that views write."""
+
+    def last_report_key(prefix: bytes, view_id: bytes) -> bytes:
+        return prefix + status.LAST_REPORTS + b"simulated-0-" + view_id
+
+    with mock.patch.multiple(
+        server_reports,
+        last_report_key=last_report_key,
+        machine_prefix=lambda prefix: prefix + status.LAST_REPORTS + b"simulated-",
+        has_exited=lambda _key: False,
     ):
         yield
 
