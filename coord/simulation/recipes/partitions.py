@@ -43,8 +43,11 @@ async def change(actor: Actor) -> None:
 async def belong(actor: Actor) -> None:
     """Be a member. Now and then leave and return, until the division is final."""
     with actor.at_work(_MEMBERS):
-        while not actor.is_over():
+        # A process that restarts after the end joins too, because it may be the only one left.
+        while True:
             await _membership(actor, f"{actor.name}-{actor.luck.randrange(1 << 30)}")
+            if actor.is_over():
+                return
 
 
 async def _membership(actor: Actor, name: str) -> None:

@@ -63,6 +63,13 @@ def _traces(hash_seed: int) -> list[str]:
     return told.stdout.splitlines()
 
 
+@pytest.mark.campaign
+def test_items_are_divided_even_if_all_members_were_killed_just_before_the_end():
+    outcome = run_seed(810363665)
+    assert outcome.failure == ""
+    assert outcome.counts["divisions complete"] == 1
+
+
 def test_what_never_happened_is_named() -> None:
     assert never_happened(Counter({"kills": 3, "builds": 0})) == ["builds"]
 
