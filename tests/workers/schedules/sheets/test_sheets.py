@@ -1,6 +1,7 @@
 """Schedules from and to spreadsheets, and edits of many."""
 
 import csv
+import importlib.util
 import io
 import re
 import runpy
@@ -62,8 +63,12 @@ def test_the_example_retries_a_push_for_ten_minutes(outage_minutes, outcome):
         if is_down:
             raise OSError("503")
 
-    example = runpy.run_path(str(EXAMPLE / "pushes.py"), {"print": provider})
-    with Kit(example["app"], start=START) as kit:
+    # Not with runpy: Python 3.15 warns when it formats a traceback of a module without a loader.
+    spec = importlib.util.spec_from_file_location("pushes", EXAMPLE / "pushes.py")
+    example = importlib.util.module_from_spec(spec)
+    example.print = provider
+    spec.loader.exec_module(example)
+    with Kit(example.app, start=START) as kit:
         imported(kit, HEAD + "a,push,daily,00:01,hello")
         kit.advance(minutes=1 + outage_minutes)
         is_down = False
