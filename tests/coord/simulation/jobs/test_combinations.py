@@ -37,6 +37,7 @@ def test_rare_outcomes_that_are_right_pass_the_checks(seed: int) -> None:
     assert run_seed(seed).failure == ""
 
 
+@pytest.mark.long
 def test_a_rerun_may_be_rejected_only_for_an_unfinished_child(monkeypatch):
     seed = 778676099
     assert run_seed(seed).failure == ""

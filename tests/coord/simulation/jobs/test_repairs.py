@@ -49,6 +49,7 @@ def test_a_night_whose_upload_was_taken_for_a_straggler_still_runs(seed: int) ->
     assert run_gated(seed).failure == ""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [778675964, 778675996])
 def test_a_report_runs_if_a_retry_has_overtaken_the_upstream_backfill(seed):
     assert run_gated(seed).failure == ""
