@@ -126,6 +126,29 @@ def test_a_run_does_not_wait_for_a_repair_that_a_retry_has_already_made(kit, ups
     assert ran.count("model 00") == 1
 
 
+@pytest.mark.parametrize("backfill", [{"failed": True}, {"stage": "model"}])
+def test_a_run_waits_for_a_backfill_that_can_still_restart_its_finished_stage(kit, backfill):
+    cycle = PipelineBuilder("cycle")
+    cycle.stage(work, "model")("model")
+    cycle.stage(work, "publish")("publish")
+    schedule(cycle)
+    report = PipelineBuilder("report")
+    report.stage(work, gate=RunDone("cycle", stage="model", same_day=False))("report")
+    app.schedule("report", "0 5 * * *", report.build())
+    if "failed" in backfill:
+        broken.add("publish 00")
+    kit.advance(hours=5)
+    assert "model 00" in ran
+    broken.clear()
+    app.schedules.start_backfill("cycle", DAY, **backfill)
+    app.schedules.pause_backfill("cycle")
+    kit.advance(hours=6)
+    assert "report 05" not in ran
+    app.schedules.resume_backfill("cycle")
+    kit.advance(hours=9)
+    assert ran.count("report 05") == 1
+
+
 @pytest.mark.parametrize("limit", [{"gate_timeout": "5h"}, {"whole": {"timeout": "5h"}}])
 def test_a_run_of_a_backfill_times_out_from_its_turn_on(kit, limit):
     release(gate=PREVIOUS)
