@@ -235,7 +235,7 @@ class Spawned(msgspec.Struct, frozen=True, array_like=True):
     wait_max_ms: int = 0
     unique: str = ""
     """The hash of its unique key, as in `value`."""
-    has_partition: bool = False
+    needs_newest_level: bool = False
 
 
 class Finished(msgspec.Struct, frozen=True, array_like=True, tag=13):

@@ -17,7 +17,7 @@ from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.workers.flows.records import Kind, decode_record
-from coord.workers.jobs.calls.order import DEBOUNCE_LINE_LEVEL, holding_debounce
+from coord.workers.jobs.calls.order import holding_debounce
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS
 from coord.workers.jobs.job import DAY_MS, Job, JobId, JobOutcome
@@ -164,7 +164,7 @@ async def _plan_waiting(site: Site, found: JobStatus, job: Job, *, force: bool) 
     limit = await site.client.get(site.places.queue(found.id.queue).limit)
     move = put_back(site.places, found.id, job, now_unix_ms, queue_limited=bool(limit.kvs))
     steps = [*key.ops, *move.ops]
-    if job.is_durable and is_debounced(job) and await site.levels.is_reached(DEBOUNCE_LINE_LEVEL):
+    if job.is_durable and is_debounced(job):
         steps.append(holding_debounce(site.places, found.id, job))
     return Move((*guards, *key.compare, *move.compare), tuple(steps))
 

@@ -3,7 +3,6 @@
 import re
 from collections.abc import Iterable, Sequence
 from enum import Enum
-from typing import Annotated
 
 import msgspec
 from attrs import frozen
@@ -15,7 +14,6 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
 from coord.version import VERSION
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fleet.functions import (
     KnownFunctions,
     Wanted,
@@ -27,7 +25,7 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.queue_patterns import is_served
 
-OLDEST_PEER = (0, 7)  # the oldest release whose workers can run beside this one
+OLDEST_PEER = (0, 8)  # the oldest release whose workers can run beside this one
 JOBS_LISTED_MAX = 50
 _SLOTS = "slots="
 KINDS_MAX = 16  # kinds of left jobs in the first read of a queue
@@ -46,7 +44,7 @@ class CurrentJob(msgspec.Struct, frozen=True):
     """When it was started; 0 while it waits for a child process."""
     progressed_unix_ms: int = 0
     """The second of its last report of progress, checkpoint or durable call; 0 for none."""
-    progress_code: Annotated[str, Since(4, is_optional=True)] = ""
+    progress_code: str = ""
     """What the message of its last progress report means; see `cause_codes`."""
 
 

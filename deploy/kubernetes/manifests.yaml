@@ -10,8 +10,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.8.0
-    helm.sh/chart: coord-0.8.0
+    app.kubernetes.io/version: 0.9.0
+    helm.sh/chart: coord-0.9.0
 spec:
   podSelector:
     matchLabels:
@@ -41,8 +41,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.8.0
-    helm.sh/chart: coord-0.8.0
+    app.kubernetes.io/version: 0.9.0
+    helm.sh/chart: coord-0.9.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -64,8 +64,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.8.0
-    helm.sh/chart: coord-0.8.0
+    app.kubernetes.io/version: 0.9.0
+    helm.sh/chart: coord-0.9.0
 spec:
   selector:
     app.kubernetes.io/name: coord
@@ -87,8 +87,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.8.0
-    helm.sh/chart: coord-0.8.0
+    app.kubernetes.io/version: 0.9.0
+    helm.sh/chart: coord-0.9.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -112,8 +112,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.8.0
-    helm.sh/chart: coord-0.8.0
+    app.kubernetes.io/version: 0.9.0
+    helm.sh/chart: coord-0.9.0
 spec:
   selector:
     app.kubernetes.io/name: coord
@@ -133,8 +133,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.8.0
-    helm.sh/chart: coord-0.8.0
+    app.kubernetes.io/version: 0.9.0
+    helm.sh/chart: coord-0.9.0
 spec:
   replicas: 1
   selector:
@@ -162,7 +162,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: console
-          image: "coord:0.8.0"
+          image: "coord:0.9.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -206,8 +206,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.8.0
-    helm.sh/chart: coord-0.8.0
+    app.kubernetes.io/version: 0.9.0
+    helm.sh/chart: coord-0.9.0
 spec:
   selector:
     matchLabels:
@@ -234,7 +234,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: steward
-          image: "coord:0.8.0"
+          image: "coord:0.9.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -286,8 +286,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.8.0
-    helm.sh/chart: coord-0.8.0
+    app.kubernetes.io/version: 0.9.0
+    helm.sh/chart: coord-0.9.0
   annotations:
     coord/pod-checksum: "e3c86ec0e6c662398e517774af4add8ceee07910e45069467e54edef04c94081"
 spec:
@@ -340,7 +340,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: member
-          image: "coord:0.8.0"
+          image: "coord:0.9.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:

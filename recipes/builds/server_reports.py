@@ -53,7 +53,7 @@ async def report_server(versions: Versions, describe: Callable[[], Server], unti
                     return  # the outcome is unknown, so the key is written again
 
     async def report_problem(key: bytes) -> None:
-        """Write the key that the doctor of 0.7.0 reads, and that older roles permit."""
+        """Write the key that roles from before 0.8.0 permit."""
         await until(lambda: versions.is_listed and bool(describe().problem))
         server = describe()
         await versions.enlist()

@@ -12,8 +12,8 @@ from pathlib import Path
 from coord.testing.local_cluster import stop
 
 ROOT = Path(__file__).resolve().parents[2]
-PREVIOUS_COMMIT = "7b43b19d"
-PREVIOUS = ROOT / "tests/golden/releases/0.7.0"
+PREVIOUS_COMMIT = "d6fa73a1"
+PREVIOUS = ROOT / "tests/golden/releases/0.8.0"
 PATIENCE_S = 200
 _WITH_CHEAP_HASHES = """
 import runpy, coord.auth.scram
@@ -67,7 +67,7 @@ class ShopSite:
             stop(process)
 
     def worker(self, code: Path, name: str, *options: str):
-        queues = "default,batch,mail,load,shelves"
+        queues = "default,batch,mail,load,shelves,sales"
         words = ("worker", "start", "-A", "shop", "-Q", queues, "-c", "1")
         return self.running(code, *words, "-n", name, "--ttl", "60", *options, user="worker")
 

@@ -184,24 +184,6 @@ async def test_the_stored_form_of_a_receipt_stays_readable():
         await job_recovery.check_first_recovery(store.site, job_id, 2000)
 
 
-@pytest.mark.parametrize("state", [State.READY, State.DEAD])
-@in_loop
-async def test_a_partitioned_job_is_not_brought_back_while_an_older_worker_runs(state):
-    store, job_id, backup = await enqueued(JOBS["partitioned"])
-    if state is State.DEAD:
-        worker, held = await claim(store)
-        await worker.bury(held, "ValueError: bad")
-    saved = backup.get(job_id)
-    await store.purge("mail", state)
-    await store.client.put(store.places.workers + b"older", b"{}")
-    site = JobStore(store.client).site  # has not cached the level
-    with pytest.raises(Refused, match="format level 4"):
-        await job_recovery.restore(site, saved, force=True)
-    if state is State.READY:
-        with pytest.raises(Refused, match="format level 4"):
-            await job_recovery.uncancel(site, job_id, force=True)
-
-
 @in_loop
 async def test_undoing_a_purge_neither_repeats_nor_loses_a_job_of_another_queue():
     app = App()

@@ -45,7 +45,7 @@ async def test_a_worker_is_on_the_roll_for_as_long_as_its_session_lasts() -> Non
     assert await living_workers(client, PLACES) == []
 
 
-@pytest.mark.parametrize(("version", "waits"), [("0.6.0", True), ("0.7.0", False), ("1.0", False)])
+@pytest.mark.parametrize(("version", "waits"), [("0.7.0", True), ("0.8.0", False), ("1.0", False)])
 @in_loop
 async def test_a_worker_takes_no_jobs_beside_one_that_is_too_old(version: str, waits: bool) -> None:
     client = LocalCluster().client()

@@ -46,8 +46,6 @@ class BuildAttempt:
             StorageUnavailable: the result could not be stored.
         """
         own = ElectedAttempt(context.stored_id, cast("Linked", context._running).claim_token)
-        if not own.claim_token:
-            raise NoRetry("this worker was started with coord 0.7.0; restart it to run builds")
         guards, token = await until_answered(partial(_elect, versions, own))
         # In this order, every rollback is either seen now or makes the publication fail.
         before = await until_answered(versions.newest)

@@ -2,7 +2,6 @@
 
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Annotated
 
 import msgspec
 
@@ -12,7 +11,6 @@ from coord.recipes.builds.publications import Publication
 from coord.recipes.builds.status import decoded
 from coord.recipes.builds.versions import Versions
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 
@@ -30,9 +28,8 @@ class ElectedAttempt(msgspec.Struct, frozen=True):
         claim_token: the token of its claim.
     """
 
-    # Workers of 0.7.0 cannot run the job and never read this key, so any level may write it.
-    job: Annotated[str, Since(4, is_optional=True)]
-    claim_token: Annotated[int, Since(4, is_optional=True)]
+    job: str
+    claim_token: int
 
     async def is_running(self, jobs: JobStore) -> bool:
         """Tell whether its claim still exists."""

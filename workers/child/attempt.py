@@ -70,6 +70,7 @@ from coord.workers.jobs.errors import KeyClash
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.fillings import clashes, template_hash
 from coord.workers.jobs.fields.headers import trace_id_of
+from coord.workers.jobs.fields.stored_fields import newer_parts
 from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import (
     NOT_INLINE,
@@ -376,10 +377,9 @@ class JobContext:
         if self._spawned_bytes > SPAWNED_BYTES_MAX:
             detail = f"jobs of more than {SPAWNED_BYTES_MAX} bytes"
             raise _too_much(detail, ErrorCode.REQUEST_TOO_LARGE)
+        needs_newest_level = any(newer_parts(job))
         self.spawned.append(
-            Spawned(
-                queue, priority, value, when_taken, wait_max_ms, job.unique, bool(job.partition)
-            )
+            Spawned(queue, priority, value, when_taken, wait_max_ms, job.unique, needs_newest_level)
         )
 
     def close(self) -> None:

@@ -327,8 +327,6 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         separately: in a loop, past iterations get False and future ones get True. If several places
         must agree, call it once and keep the result in a variable. Do not await it.
 
-        While a worker older than 0.8.0 is running, it suspends the job.
-
         Args:
             name: identifies the change. Use a new name for each change to a function.
 

@@ -9,7 +9,6 @@ from enum import IntEnum
 import msgspec
 
 from coord.workers.flows.records import Record
-from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.job import Attempt, JournalLine
 from coord.workers.jobs.lifecycle.durable import Mark
 
@@ -118,10 +117,6 @@ class Limit(msgspec.Struct, frozen=True, array_like=True, tag=7):
     failure: Write = Write()
 
 
-class ReadLevel(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """Ask for the format level of the space."""
-
-
 class StepStarted(msgspec.Struct, frozen=True, array_like=True, tag=9):
     """A step with this record starts, or has made a checkpoint; see `running_steps`. No answer."""
 
@@ -166,7 +161,7 @@ class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 Request = (
-    Write | Append | Load | Peek | Enqueue | Collect | CancelChildren | ReadLevel | Limit
+    Write | Append | Load | Peek | Enqueue | Collect | CancelChildren | Limit
     | StepStarted | Leave
 )  # fmt: skip
 
@@ -189,7 +184,6 @@ class Answer(msgspec.Struct, frozen=True, array_like=True):
         taken_by: for Enqueue, the job that has the unique key of a child.
         cancel: the reason, once the cancellation of the job was requested.
         refusal: why the request was not carried out; the run must end.
-        level: for Load and ReadLevel, the format level of the space.
     """
 
     number: int
@@ -198,7 +192,6 @@ class Answer(msgspec.Struct, frozen=True, array_like=True):
     taken_by: str = ""
     cancel: str | None = None
     refusal: str = ""
-    level: int = NEWEST_LEVEL
 
 
 UNKNOWN, NOT_KEPT = b"unknown", b"not kept"  # in place of the ending of a job

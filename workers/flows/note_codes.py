@@ -2,8 +2,7 @@
 
 A note is a message for people; code reads `Record.code` instead. Releases before 0.8.0 stored no
 code, so this module is the one place that has their texts. Do not change these when a message
-changes. While 0.7.0 can run alongside, the notes with the codes UNREADABLE_RESULT, UNSTORED_RESULT
-and SHARED_CRASH must also keep their prefixes, because that release matches on them.
+changes.
 """
 
 UNREADABLE_RESULT = "unreadable_result"

@@ -44,7 +44,6 @@ from coord.workers.flows.messages import (
     Load,
     Peek,
     Question,
-    ReadLevel,
     Sleep,
     StepStarted,
     Write,
@@ -56,8 +55,7 @@ from coord.workers.flows.running_steps import RunningSteps
 from coord.workers.flows.suspensions import indexing
 from coord.workers.jobs.admission.quota_guard import accepted_work
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
-from coord.workers.jobs.calls.order import DEBOUNCE_LINE_LEVEL, holding_debounce
-from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
+from coord.workers.jobs.calls.order import holding_debounce
 from coord.workers.jobs.fields.tracebacks import failure_fields
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, encode_job
 from coord.workers.jobs.job import encode_ending as encode_whole
@@ -94,10 +92,6 @@ CAUSE_CHARS_MAX = 2_000
 FAILED_STEP_BYTES = 64 * 1024  # the room that a job needs to name the error of a step
 CHILD_TTL_MS = 60_000  # for the ending of a child that keeps none, because its end must be seen
 LOST = "its claim was lost"
-_MAY_OVERLAP = (
-    "while a debounced function waits, the next one of its key may start; "
-    "to keep them apart, upgrade all workers to coord 0.8.0 or later"
-)
 
 log = structlog.get_logger("workers")
 
@@ -207,8 +201,6 @@ class Recorder:
         self._check_lease = check_lease
         self._ready: dict[Held, None] = {}
         """The jobs with writes, none of which is under way."""
-        self._level = 0  # as last read; every run begins with that
-        self._warned: set[str] = set()
         self._under_way = 0
         self._is_scheduled = False
         self._answered = asyncio.Event()
@@ -265,10 +257,6 @@ class Recorder:
             conduct.is_mark_unstored |= job is not held.job
             held.job = job
             _note_failed_step(held, request.sleep)
-            may_overlap = is_debounced(job) and self._level < DEBOUNCE_LINE_LEVEL
-            if request.sleep and may_overlap and job.name not in self._warned:
-                self._warned.add(job.name)
-                log.warning(_MAY_OVERLAP, job=str(held.id), name=job.name)
         elif isinstance(request, Limit):
             self._limit(held, question.mark, request)
         else:
@@ -345,7 +333,7 @@ class Recorder:
                 self._queue(held, rewriting)
             else:
                 writing.ops = [*rewriting.ops, *writing.ops]
-        if not conduct.holds_debounce and is_debounced(job) and self._level >= DEBOUNCE_LINE_LEVEL:
+        if not conduct.holds_debounce and is_debounced(job):
             conduct.holds_debounce = True
             # Nested, so that it is not sent together with the ending, which deletes the same key.
             holding = ops.txn((), [holding_debounce(self._places, held.id, job)])
@@ -490,8 +478,6 @@ class Recorder:
                 work = partial(self._enqueue, held, request)
             case Peek():
                 work = partial(self._peek, keys, request)
-            case ReadLevel():
-                work = self._read_level
             case Collect():
                 work = partial(self._collect, keys, request)
             case _:
@@ -508,22 +494,14 @@ class Recorder:
         conduct = self.conduct(held)
         prefix = conduct.keys.prefix
         start = ops.key_after(prefix + load.after.encode())
-        (page, _), undo, answer = await asyncio.gather(
+        (page, _), undo = await asyncio.gather(
             read_page(self._client, start, ops.prefix_end(prefix), PAGE_KEYS),
             self._client.get(conduct.keys.undo),
-            self._read_level(),
         )
         if (kv := only(undo)) is not None:
             act = decode_act(kv.value)
             conduct.cancel = act.what if act else ""
-        return replace(answer, found=_named(prefix, page.kvs), more=page.more)
-
-    async def _read_level(self) -> Answer:
-        level = NEWEST_LEVEL
-        while not await self._store.site.levels.is_reached(level):
-            level -= 1
-        self._level = level
-        return Answer(0, level=level)
+        return Answer(0, found=_named(prefix, page.kvs), more=page.more)
 
     async def _peek(self, keys: FlowKeys, peek: Peek) -> Answer:
         prefix = keys.signals_named(peek.name)

@@ -7,13 +7,11 @@ record belongs to is decided by its fields, in `replay.matching`.
 """
 
 from enum import IntEnum
-from typing import Annotated
 
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.flows import note_codes
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JournalLine
 
@@ -57,7 +55,7 @@ class Kind(IntEnum):
     RANDOM = 15  #: a UUID or a random number, in version 0.4.0
     REMOVAL = 16  #: `flow.removed`, in a job that has never made that call
     ARGUMENTS = 17
-    PATCH = 18  #: a pass of `flow.patch`; needs format level 4
+    PATCH = 18  #: a pass of `flow.patch`
 
 
 class Status(IntEnum):
@@ -152,10 +150,10 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     is_mistake: bool = False
     attempts_max: int = 0
     retry_until_unix_ms: int = 0
-    is_added: Annotated[bool | None, Since(4, is_optional=True)] = None
-    diverged_order: Annotated[int, Since(4, is_optional=True)] = 0
-    idle_order: Annotated[int, Since(4, is_optional=True)] = 0
-    note_code: Annotated[str, Since(4, is_optional=True)] = ""
+    is_added: bool | None = None
+    diverged_order: int = 0
+    idle_order: int = 0
+    note_code: str = ""
 
     @property
     def code(self) -> str:

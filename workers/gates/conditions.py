@@ -189,7 +189,7 @@ class Approval(msgspec.Struct, frozen=True, tag="approval", forbid_unknown_field
     when one of them runs again, and a new run for the same day needs its own approval.
     """
 
-    since: ClassVar[int] = 4
+    since: ClassVar[int] = 4  # a released name
     name: str
 
 

@@ -10,15 +10,12 @@ from collections.abc import Callable, Collection
 import structlog
 from attrs import define, field
 
-from coord.client import ops
-from coord.errors import ErrorCode, Unavailable
 from coord.protocol.model import Event, EventKind
 from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.partition_reads import read_tally
 from coord.workers.gates.partition_retention import expire_oldest
 from coord.workers.gates.partitions import PartitionTally, Window
-from coord.workers.jobs.fleet.holds import older_workers_hold
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.run_info import local_time
@@ -97,28 +94,14 @@ class PartitionCache:
                 for event in (await next_batch(watch)).events:
                     self._apply(event)
                     queue = event.kv.key.removeprefix(prefix).partition(b"/")[0]
-                    # A leased key is a declaration from below format level 4.
+                    # A leased key is a temporary declaration, not a record.
                     if event.kind is EventKind.PUT and not event.kv.lease:
                         if writes[queue] % RECORDS_PER_RETENTION_CHECK == 0:
                             to_check.add(queue)
                         writes[queue] += 1
-                if to_check:
-                    await self._hold_older_workers()
                 for queue in sorted(to_check):
                     today = local_time(timer.now_unix_ms(), "UTC").date()
                     await expire_oldest(tenure, PartitionKeys(prefix + queue + b"/"), today)
-
-    async def _hold_older_workers(self) -> None:
-        """Cover the partitions that no worker has declared; a producer may not write a hold."""
-        hold = older_workers_hold(self._places)
-        if (await self._client.get(hold)).kvs:
-            return
-        try:
-            await self._client.txn(success=[ops.put(hold)])
-        except Unavailable as error:
-            if error.code is not ErrorCode.NO_SPACE:
-                raise
-            log.warning("the store is full, so workers older than 0.8.0 are not yet kept out")
 
     def _apply(self, event: Event) -> None:
         for pipeline, own in self._pipelines.items():

@@ -9,7 +9,7 @@ so every ended job counts for one opening.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import Annotated, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 from attrs import field, frozen
@@ -23,7 +23,6 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import ask
 from coord.workers.gates.conditions import Condition, Leaf, LeafState, NoneDead, QueueSize, leaves
 from coord.workers.gates.counts import counting, ended_since, read_totals
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
@@ -86,9 +85,9 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
     is_overtaken: bool = False
     used: dict[str, int] = {}
     unsure_unix_ms: int = 0
-    was_skipped: Annotated[bool, Since(4, is_optional=True)] = False
-    has_signals: Annotated[bool, Since(4, is_optional=True)] = False
-    gate_digest: Annotated[str, Since(4, is_optional=True)] = ""
+    was_skipped: bool = False
+    has_signals: bool = False
+    gate_digest: str = ""
 
     def put(self, key: bytes) -> TxnOp:
         """Return the operation that stores it."""

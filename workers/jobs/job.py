@@ -7,7 +7,7 @@ msgpack if they contain bytes; the first byte distinguishes them.
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
-from typing import TYPE_CHECKING, Annotated, Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -17,7 +17,6 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.fields.bad_arguments import not_kept
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.states import State
 
@@ -172,7 +171,7 @@ class Attempt(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     started_unix_ms: int = 0
     ended_unix_ms: int = 0
     log: str = ""
-    cause_code: Annotated[str, Since(4, is_optional=True)] = ""
+    cause_code: str = ""
 
 
 class JournalLine(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -283,7 +282,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     first_id: str = ""
     key_filling: str = ""
     origins: tuple[str, ...] = ()
-    partition: Annotated[str, Since(4)] = ""
+    partition: str = ""
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         retry_for: Duration = ALIAS
@@ -400,8 +399,8 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     unconsumed_signals: tuple[str, ...] = ()
     skipped: str = ""
     moved_to: str = ""
-    saved_job: Annotated[bytes | None, Since(4, is_optional=True)] = None
-    cause_code: Annotated[str, Since(4, is_optional=True)] = ""
+    saved_job: bytes | None = None
+    cause_code: str = ""
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield (name, value) pairs, so that `dict(outcome)` can be serialized as JSON."""

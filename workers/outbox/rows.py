@@ -234,12 +234,13 @@ def _marks(count: int) -> str:
 
 
 class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The text of a row. Exactly one of the last three fields has the stored job.
+    """The text of a row. Exactly one of the last four fields has the stored job.
 
     Attributes:
         job: the job, if it is JSON.
         packed: the job in Base64, if it is not JSON.
-        level_4: the job in Base64, if it needs that format level. The writer of a row cannot ask
+        level_4: the same, as 0.8.0 writes a job with a partition.
+        level_5: the job in Base64, if it needs that format level. The writer of a row cannot ask
             the cluster for its level, and an older relay would enqueue the job without checking.
             Such a relay does not know this field, so it finds no job and sets the row aside.
     """
@@ -250,7 +251,8 @@ class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
     wait_max_ms: int = 0
     job: str = ""
     packed: str = ""
-    level_4: Annotated[str, Since(4)] = ""
+    level_4: str = ""
+    level_5: Annotated[str, Since(5)] = ""
 
 
 def encode_row(new: NewJob, space: bytes) -> str:
@@ -258,7 +260,7 @@ def encode_row(new: NewJob, space: bytes) -> str:
     value = encode_job(new.job)
     row = _Row(new.queue, new.priority, new.when_taken, new.wait_max_ms)
     if any(newer_parts(new.job)):
-        row = replace(row, level_4=base64.b64encode(value).decode())
+        row = replace(row, level_5=base64.b64encode(value).decode())
     elif value[:1] == b"{":
         row = replace(row, job=value.decode())
     else:
@@ -271,7 +273,8 @@ def decode_row(text: str) -> NewJob | None:
     """Return the job of a row; None if it has none."""
     try:
         row = msgspec.json.decode(text, type=_Row)
-        job = decode_job(row.job.encode() or base64.b64decode(row.packed or row.level_4))
+        packed = row.packed or row.level_4 or row.level_5
+        job = decode_job(row.job.encode() or base64.b64decode(packed))
     except (ValueError, TypeError, *UNREADABLE):
         return None
     if job is None:

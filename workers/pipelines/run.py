@@ -11,14 +11,13 @@ from enum import Enum
 from functools import cached_property
 from itertools import compress
 from operator import is_not
-from typing import Annotated, Any
+from typing import Any
 
 import msgspec
 from attrs import define, evolve
 
 from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten, decode_as
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo, RunOutcome
@@ -134,9 +133,9 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     is_outworn: bool = False
     has_run_before: bool = False
     is_stale: bool = False
-    cause_code: Annotated[str, Since(4, is_optional=True)] = ""
-    gate_override: Annotated[str, Since(4)] = ""
-    needs_approval: Annotated[bool, Since(4)] = False
+    cause_code: str = ""
+    gate_override: str = ""
+    needs_approval: bool = False
 
     @property
     def is_skipped_at_timeout(self) -> bool:
@@ -217,7 +216,7 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
     declared: dict[str, str] = {}
     is_partial: bool = False
     has_own_definition: bool = False
-    cause_code: Annotated[str, Since(4, is_optional=True)] = ""
+    cause_code: str = ""
 
     @property
     def title(self) -> str:

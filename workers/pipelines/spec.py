@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 from functools import cached_property
 from itertools import chain
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -35,7 +35,6 @@ from coord.workers.jobs.calls.options import STORED, stored_job
 from coord.workers.jobs.calls.order import Order, skips_dead, split_order, with_order
 from coord.workers.jobs.fields.headers import tags_apart, tags_with
 from coord.workers.jobs.fields.partition_names import partition_name
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
 
@@ -73,7 +72,7 @@ class JobTemplate(
     total_limit_ms: int = 0
     order: Order | None = None
     retry_for_ms: int = 0
-    partition: Annotated[str, Since(4)] = ""
+    partition: str = ""
     if TYPE_CHECKING:
         retry_for: Duration = ALIAS
         max_attempts: int = ALIAS
@@ -250,7 +249,7 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     gate_timeout: Timeout = 0
     on_timeout: Literal["fail", "skip"] = "fail"
     removes: tuple[str, ...] | None = None
-    partition_days_ago: Annotated[int, Since(4)] = 0
+    partition_days_ago: int = 0
 
     def __post_init__(self) -> None:
         as_seconds(self, "gate_timeout")

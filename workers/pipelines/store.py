@@ -423,8 +423,8 @@ class PipelineStore:
             removed: as for `retry`.
 
         Raises:
-            Refused: the stage has started or has no gate to open, a worker older than 0.8.0 is
-                running, or as for `retry`. Nothing was changed.
+            Refused: the stage has started or has no gate to open, or as for `retry`.
+                Nothing was changed.
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: there is no such stage, or no reason.
         """
@@ -465,8 +465,6 @@ class PipelineStore:
     async def _prepare_retry(
         self, pipeline: str, request: RetryRequest, definition: Pipeline | None
     ) -> PreparedRetry:
-        if request.scope == "open":
-            await self.site.levels.require(4, "opening the gate of a stage")
         hook = self._before_start
         if definition is not None and hook is not None:
             definition = hook(definition)

@@ -9,7 +9,7 @@ if arguments contain bytes. The first byte distinguishes the two, as for jobs.
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias, TypeVar
 
 import msgspec
 
@@ -17,7 +17,6 @@ from coord.aliases import ALIAS, AliasedMeta, Aliases, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.calls.new_job import NewJob
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, is_json
 from coord.workers.jobs.run_info import RunOutcome
@@ -387,8 +386,6 @@ class Occurrence(msgspec.Struct, frozen=True, omit_defaults=True):
             it. In both cases it does not run by itself.
     """
 
-    since: ClassVar[int] = 4
-
     id: int
     slot_unix_ms: int
     due_unix_ms: int
@@ -432,11 +429,11 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     action: str = ""
     until_unix_ms: int = 0
     withdraws: tuple[int, ...] = ()
-    is_import: Annotated[bool, Since(4, is_optional=True)] = False
-    imported: Annotated[Schedule | None, Since(4, is_optional=True)] = None
-    is_declared: Annotated[bool | None, Since(4, is_optional=True)] = None
-    occurrences: Annotated[tuple[Occurrence, ...], Since(4, is_optional=True)] = ()
-    rolls_back: Annotated[str, Since(4, is_optional=True)] = ""
+    is_import: bool = False
+    imported: Schedule | None = None
+    is_declared: bool | None = None
+    occurrences: tuple[Occurrence, ...] = ()
+    rolls_back: str = ""
 
 
 # --- encoding -------------------------------------------------------------------------------------

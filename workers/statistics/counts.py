@@ -2,11 +2,8 @@
 
 import math
 from collections.abc import Iterable
-from typing import Annotated
 
 import msgspec
-
-from coord.workers.jobs.fields.stored_fields import Since
 
 PERIOD_MS = 300_000
 KEPT_MS = 86_400_000
@@ -45,7 +42,7 @@ class Counts(msgspec.Struct, array_like=True):
     dead: int = 0
     waits: Times = {}
     runs: Times = {}
-    new_failures_unix_ms: Annotated[tuple[int, ...], Since(4, is_optional=True)] = ()
+    new_failures_unix_ms: tuple[int, ...] = ()
     """The earliest and the latest time at which a job failed for the first time and was retried."""
 
     def note_new_failure(self, unix_ms: int) -> None:
@@ -78,7 +75,7 @@ class LastSuccess(msgspec.Struct, frozen=True, omit_defaults=True):
 
     unix_ms: int
     longest_ms: int
-    waited_ms: Annotated[int | None, Since(4, is_optional=True)] = None
+    waited_ms: int | None = None
     """How long that job waited in its queue before it started."""
 
 

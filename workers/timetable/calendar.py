@@ -9,12 +9,11 @@ import warnings
 import zlib
 from datetime import date, timedelta
 from functools import lru_cache
-from typing import Annotated, Literal, Self
+from typing import Literal, Self
 
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Rewritten
 
 EXCLUDED_MAX = 1_000
@@ -35,7 +34,7 @@ class Gap(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     kind: Literal["skip", "pause", "move"]
     first_unix_ms: int
     last_unix_ms: int
-    to_unix_ms: Annotated[int, Since(4)] = 0
+    to_unix_ms: int = 0
 
     @classmethod
     def skip(cls, due_unix_ms: int) -> Self:

@@ -7,7 +7,7 @@ the list of holes and the conditions that wait for another schedule all read it 
 
 from collections.abc import Iterable
 from enum import Enum
-from typing import Annotated, Any, TypeAlias
+from typing import Any, TypeAlias
 
 import msgspec
 from attrs import frozen
@@ -16,7 +16,6 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.keys import Places, is_pipeline_id
@@ -68,7 +67,7 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     replaces: str = ""
     without_steps: bool = False
     stage: str = ""
-    stands_for_unix_ms: Annotated[int, Since(4, is_optional=True)] = 0
+    stands_for_unix_ms: int = 0
 
     @property
     def is_requested(self) -> bool:

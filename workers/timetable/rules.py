@@ -84,7 +84,7 @@ class Recurring(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, tag=
         calendar: the days on which it may be due; None for all.
     """
 
-    since: ClassVar[int] = 4
+    since: ClassVar[int] = 4  # a released name
     interval: int
     unit: CalendarUnit
     start: str

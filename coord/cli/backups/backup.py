@@ -37,7 +37,7 @@ from coord.node.report import Report
 from coord.node.server.logging import echo, make_log, report_to
 from coord.process.clock import SystemClock
 from coord.recipes.errors import StorageMisconfigured, StorageUnavailable
-from coord.workers.jobs.fleet.holds import RESTORE, hold_text, holds_read, older_workers_hold
+from coord.workers.jobs.fleet.holds import RESTORE, hold_text, holds_read
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
 
 _RETRY_MS = 1_000
@@ -420,8 +420,6 @@ def release(client: coord.Client, space: bytes, force: bool) -> None:
         raise coord.NotDone(f"the space is still held: {why}, or release it anyway with --force")
     name = space.decode(errors="replace")
     click.echo(f"released {name}" if deleted else f"{name} is not held")
-    if client.get(older_workers_hold(places)).kvs:  # their log recommends this command
-        click.echo(f"{name} uses partitions, so workers older than 0.8.0 take no jobs there")
 
 
 def _print(fields: Mapping[str, object], text: str, form: Format) -> None:

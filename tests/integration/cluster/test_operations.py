@@ -26,7 +26,7 @@ __all__ = ["site"]
 
 pytestmark = pytest.mark.integration
 
-LAST_RELEASE = "7b43b19d"
+LAST_RELEASE = "d6fa73a1"
 
 
 def test_a_majority_lost_for_good_costs_nothing_that_the_survivor_held(site: Site) -> None:
@@ -191,7 +191,7 @@ def test_members_are_updated_one_by_one_under_load(site: Site, last_release: Pat
             second.run("sh", "replace-disk.sh", COORD_ENDPOINTS=clients(machines))
 
             third.run("sh", "upgrade.sh", PACKAGE="old", COORD_ENDPOINTS=clients(machines))
-            assert client.status(third.client).version == "0.7.0"
+            assert client.status(third.client).version == "0.8.0"
         assert written.errors == []
         written.check(client)
     site.check(machines)

@@ -55,12 +55,3 @@ def test_an_import_is_rejected_if_its_only_change_has_become_a_conflict(browser)
     seen = browser.post(f"{CHANGES}/import/preview", file=file)["fingerprint"]
     browser.post("/api/v1/schedules/b/edit", settings={"args": {"text": "Saft"}})
     browser.post(f"{CHANGES}/import", 409, file=file, fingerprint=seen)
-
-
-def test_a_recurring_row_is_rejected_alongside_older_workers(browser, monkeypatch):
-    async def is_reached(self, level):
-        return level < 4
-
-    monkeypatch.setattr("coord.workers.jobs.fleet.format_level.FormatLevel.is_reached", is_reached)
-    file = base64.b64encode(b"name,job,every,date,time\na,push,2 weeks,2098-03-01,9:00").decode()
-    assert "format level 4" in browser.post(f"{CHANGES}/import", 422, file=file)["error"]

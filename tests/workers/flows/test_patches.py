@@ -3,7 +3,6 @@
 import pytest
 
 from coord.workers import State
-from coord.workers.jobs.fleet.format_level import FormatLevel
 
 MONTHS = """
 for month in range(4):
@@ -115,19 +114,6 @@ def test_a_retry_need_not_pass_the_patch_in_an_error_handler_again(releases):
     releases.app.jobs.replay(releases.handle.id)
     releases.kit.run()
     assert (releases.state, releases.effects) == (State.DONE, ["alert", "paid"])
-
-
-def test_a_patch_suspends_the_job_while_older_workers_run(releases, monkeypatch):
-    async def is_reached(self, level):
-        return level <= 3
-
-    with monkeypatch.context() as older_workers:
-        older_workers.setattr(FormatLevel, "is_reached", is_reached)
-        bill_a_month_with_each(releases, PATCHED)
-        assert "needs format level 4" in releases.suspension
-        assert not [name for name in releases.records if "@patch" in name]
-    releases.deploy(PATCHED)
-    assert releases.effects == ["fee 0", "bill 0"]
 
 
 @pytest.mark.parametrize(

@@ -1,10 +1,8 @@
 """Durable functions that meet at a unique key."""
 
 import pytest
-from structlog.testing import capture_logs
 
 from coord.workers import App, Context, Flow, Kit, NoRetry, State, Unique
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.operations.ownership import last_call
 
 app = App()
@@ -172,14 +170,3 @@ def test_a_debounced_function_does_not_overlap_itself_while_it_waits(end):
         kit.run()
         assert second.status().state is State.DONE
         assert not kit.client.get("coord/limit/", prefix=True).kvs
-
-
-def test_a_debounced_function_warns_once_while_older_workers_run(monkeypatch):
-    async def is_reached(self, level):
-        return level <= 3
-
-    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
-    with Kit(app) as kit, capture_logs() as lines:
-        reindex.enqueue()
-        kit.advance(minutes=1)
-    assert [each["name"] for each in lines if "debounced" in each["event"]] == ["reindex"]

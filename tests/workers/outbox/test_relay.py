@@ -403,18 +403,11 @@ def test_stored_rows_and_reports_stay_readable(kit, db, url):
     assert (Relay(outbox, url).run_once(), orders(kit)) == (1, [1])
 
 
-def test_a_relay_of_the_previous_release_finds_no_job_in_a_row_with_a_partition():
+def test_a_row_with_a_partition_from_0_8_is_read():
     golden = Path(__file__).parents[2] / "golden"
     new = NewJob("default", Job("ship", {"order": 1}, partition="2026-03-02/north"), 4)
-    text = encode_row(new, b"shop/")
-    old_fields = (golden / "releases/0.7.0/stored-fields.txt").read_text().split()
-    known = {
-        key: value for key, value in json.loads(text).items() if f"outbox._Row.{key}" in old_fields
-    }
-    assert known["queue"] == "default"
-    assert decode_row(json.dumps(known)) is None
-    assert decode_row(text) == new
-    assert text == (golden / "outbox-row-level-4.json").read_text().strip()
+    assert decode_row((golden / "outbox-row-level-4.json").read_text()) == new
+    assert decode_row(encode_row(new, b"shop/")) == new
 
 
 def test_a_call_whose_key_other_values_could_give_keeps_its_formats(kit):

@@ -6,11 +6,8 @@ from contextlib import closing
 import pytest
 from structlog.testing import capture_logs
 
-from coord.errors import Refused
 from coord.workers import (
-    Approval,
     Context,
-    JobFailed,
     Limit,
     NoRetry,
     Outbox,
@@ -20,7 +17,6 @@ from coord.workers import (
     all_done,
 )
 from coord.workers.gates import partition_cache, partition_retention
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.schedules.keys import FIRINGS_KEPT
 from tests.workers.pipelines.sales import BAD, march
 
@@ -225,24 +221,6 @@ def test_a_count_without_partitions_warns_once(sales):
     with capture_logs() as logs:
         sales.kit.advance(days=2)
     assert [log["queue"] for log in logs if "no partition" in log["event"]] == ["plain"]
-
-
-def test_partitions_are_rejected_while_an_older_worker_runs(sales, monkeypatch):
-    async def is_reached(_, level):
-        return level < 4
-
-    @sales.app.job(name="parent", max_attempts=1)
-    def parent(ctx: Context) -> None:
-        ctx.spawn(sales.upload.call(march(1), "north", 1))
-
-    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
-    with pytest.raises(Refused, match=r"partition.*format level 4"):
-        sales.send(1, north=1)
-    with pytest.raises(JobFailed, match=r"partition.*format level 4"):
-        parent.enqueue().result()
-    with pytest.raises(Refused, match="Approval needs format level 4"):
-        sales.release(approval=Approval("release"))
-    assert sales.files == {}
 
 
 @pytest.mark.parametrize(("day", "is_late"), [(1, True), (2, False)])

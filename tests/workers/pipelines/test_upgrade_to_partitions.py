@@ -1,115 +1,37 @@
-"""Partitions and approvals during an upgrade: rejected at format level 3, and adopted later."""
+"""An application that counted jobs moves to partitions."""
 
 import re
-import sqlite3
-from contextlib import closing
 from datetime import date
 from pathlib import Path
 
 import pytest
 
-from coord.errors import Refused
 from coord.workers import (
     App,
-    Approval,
     Context,
-    Flow,
-    JobFailed,
     Kit,
-    Outbox,
-    Pipeline,
     PipelineBuilder,
-    Stage,
     all_done,
-    listed,
 )
-from coord.workers.jobs.fleet.format_level import FormatLevel
-from coord.workers.jobs.fleet.holds import read_holds
 from coord.workers.jobs.keys import Places
 from tests.workers.pipelines.sales import Sales, march
 
-UPGRADING = Path(__file__).parents[3] / "docs/operations/upgrading.md"
+UPGRADING = Path(__file__).parents[3] / "docs/operations/earlier-upgrades.md"
 
 
-@pytest.fixture
-def level_3(monkeypatch):
-    async def is_reached(_, level):
-        return level < 4
-
-    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
-
-
-def test_every_call_rejects_the_new_features_at_level_3(level_3, sales):
-    app = sales.app
-    upload = sales.upload.call(march(1), "north", 1)
-    plain = app.job_type("count").call(1)
-    approved = Pipeline("nightly", (Stage("count", listed(plain), gate=Approval("ok")),))
-    sales.kit.advance(hours=4)
-    for request in (
-        lambda: app.enqueue_many([plain, plain, upload]),
-        lambda: app.schedule("uploads", "0 1 * * *", upload),
-        lambda: app.pipelines.start(Pipeline("fetch", (Stage("upload", listed(upload)),))),
-        lambda: app.pipelines.start(approved),
-        lambda: app.pipelines.retry(sales.last_run.id, definition=approved),
-        lambda: app.pipelines.open_gate(sales.last_run.id, "scan", "closed"),
-        lambda: sales.release(partition_days_ago=1),
-    ):
-        with pytest.raises(Refused, match="format level 4"):
-            request()
-
-
-def test_a_declared_approval_is_rejected_at_level_3(level_3):
-    app, _ = example("-", {}, [])
-    stage = Stage("count", listed(app.job_type("report").call()), gate=Approval("ok"))
-    app.periodic("0 1 * * *", Pipeline("approved", (stage,)))
-    with pytest.raises(Refused, match="format level 4"), Kit(app):
-        pass
-
-
-@pytest.mark.parametrize("is_too_early", [False, True])
-def test_a_declaration_marks_its_queue_permanently_only_at_level_4(request, is_too_early):
-    if is_too_early:
-        request.getfixturevalue("level_3")
+def test_a_declaration_marks_its_queue_permanently():
     with Sales().kit as kit:
         kit.run()
         marks = kit.client.get(Places().partitions, prefix=True).kvs
-        holds = kit.client.get(Places().holds, prefix=True).kvs
-    assert len(marks) == len(holds) == (0 if is_too_early else 1)  # the kit's worker has stopped
+    assert len(marks) == 1  # although the kit's worker has stopped
 
 
-def test_a_partition_without_a_declaration_keeps_older_workers_out_too():
-    app, upload = example("-", {}, [])
+def test_the_hold_that_0_8_stored_for_older_workers_holds_no_job():
+    app, upload = example("-", files := {}, [])
     with Kit(app) as kit:
+        kit.client.put("coord/hold/@level-4", "")
         upload.enqueue(march(1), "north", 1).result()
-        assert not kit.client.get(Places().holds, prefix=True).kvs
-        upload.options(partition="{day}", delay=60).enqueue(march(1), "north", 1)
-        kit.advance(minutes=2)
-        assert kit.client.get(Places().holds, prefix=True).kvs
-        assert app.wait(read_holds(app.wait(app.store()).client, Places())) == ()
-
-
-def test_a_durable_function_starts_no_partitioned_child_at_level_3(level_3, sales):
-    @sales.app.job(name="fetch", max_attempts=1)
-    def fetch(flow: Flow) -> None:
-        flow.fan_out([sales.upload.call(march(1), "north", 1)], concurrency=1)
-
-    with pytest.raises(JobFailed, match="format level 4"):
-        fetch.enqueue().result(timeout=3600)
-    assert sales.files == {}
-
-
-def test_an_outbox_keeps_a_partitioned_row_until_level_4(level_3, sales, tmp_path, monkeypatch):
-    outbox = Outbox(sales.app, database=f"sqlite:///{tmp_path}/db")
-    with closing(sqlite3.connect(tmp_path / "db")) as db:
-        with db:
-            outbox.create_table(db)
-            outbox.add(db, sales.upload.call(march(1), "north", 4))
-        sales.kit.run()
-        assert "format level 4" in "".join(db.iterdump())
-    assert sales.files == {}
-    monkeypatch.undo()
-    sales.kit.advance(hours=2)
-    assert sales.files == {(march(1), "north"): 4}
+    assert files == {march(1): {"north": 1}}
 
 
 def example(sign, files, reports):

@@ -14,7 +14,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.app.context import Declaration, Link, NoRetry, Snooze
 from coord.workers.errors import BadArguments
 from coord.workers.flows.errors import Suspended
-from coord.workers.flows.messages import Answer, Change, Edit, Leave, Load, ReadLevel, Write
+from coord.workers.flows.messages import Answer, Change, Edit, Leave, Load, Write
 from coord.workers.flows.ordered_sets import with_stable_sets
 from coord.workers.flows.records import (
     ARGUMENTS,
@@ -82,11 +82,8 @@ class Replay:
         """Read the journal; if the job was dead, forget what has ended it."""
         after, was_dead, more = "", False, self.run.link.job.is_durable
         unreadable: list[str] = []
-        if not more:
-            self.run.level = (yield ReadLevel()).level
         while more:
             page: Answer = yield Load(after)
-            self.run.level = page.level
             for after, value in page.found:
                 was_dead |= after == DEAD
                 if not self._restore(after, value):
@@ -153,7 +150,6 @@ class Replay:
         """Return a run that replays the records of this one, and does no new work."""
         other = Replay(self.run.link, self.run.declared, self._timer, self.run.log)
         other.run.mark, other.run.body = self.run.mark, self.run.body
-        other.run.level = self.run.level
         for name, record in self.run.journal.records.items():
             other.run.journal.restore(name, record)
         other._start(Phase.FROZEN)

@@ -15,15 +15,12 @@ parallel branch there may be no later call, so the journal also records when all
 
 import sys
 
-from coord.workers.flows.errors import Suspended, misuse
+from coord.workers.flows.errors import misuse
 from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.records import DETACHED, UNDOING, Kind, Record, Status
 from coord.workers.flows.replay.calls import PATCH_LABEL, Call, Strand
 from coord.workers.flows.replay.run import Run
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.fields.stored_fields import RELEASES
-
-LEVEL = 4
 
 
 class Patches:
@@ -69,13 +66,6 @@ class Patches:
         run = self._run
         if marker := run.journal.records.get(call.name):
             return marker
-        if run.level < LEVEL:
-            note = (
-                f"flow.patch at {call.line} needs format level {LEVEL}. Upgrade all workers to "
-                f"coord {RELEASES[LEVEL]} or later, without --format-level, and the job continues"
-            )
-            run.suspend_for_fix(call.line, note)
-            raise Suspended
         status = Status.ABANDONED if self._was_passed_before(strand) else Status.DONE
         run.has_unflushed_marker = True
         return run.journal.keep(call.name, call.new_record(status, run.now_unix_ms()), is_lazy=True)

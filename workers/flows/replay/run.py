@@ -67,7 +67,6 @@ from coord.workers.flows.steps import BadValue, encode_value, message_of
 from coord.workers.flows.values import UNREADABLE_VALUE, Values
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.fields.names import FLOW_GROUPS
-from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
 from coord.workers.jobs.job import JOURNAL_FORMAT, Attempt
 from coord.workers.jobs.lifecycle.durable import mark_of
 from coord.workers.jobs.states import State
@@ -132,7 +131,6 @@ class Run:
         self.hasher = Hasher()
         self.body: CodeType | None = None
         self.is_dry = False
-        self.level = OLDEST_LEVEL
         self.mark = replace(mark_of(link.job, declared.version), format=JOURNAL_FORMAT)
         self.main = Strand()
         self.cancel: str | None = None

@@ -8,7 +8,7 @@ job stays in line until it is replayed or deleted, unless it is to be skipped.
 The children of `flow.fan_out` share an order key with a width: so many jobs at the start of its
 line are admitted. A steward of 0.3.0 admits one.
 
-From format level 4, the limit of a debounce key has a line too. A durable function is in it from
+The limit of a debounce key has a line too. A durable function is in it from
 its start to its end, and meanwhile no job outside the line is admitted.
 """
 
@@ -35,7 +35,6 @@ from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS, OR
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 
-DEBOUNCE_LINE_LEVEL = 4
 WIDTH_MAX = 1_000_000
 FAN_OUT_KEYS = "@fan_out."
 _FAN_OUT = re.compile(re.escape(ORDER_LIMITS + FAN_OUT_KEYS) + r"([1-9][0-9]{0,6})\.[0-9a-f]{32}")

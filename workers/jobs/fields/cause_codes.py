@@ -2,8 +2,7 @@
 
 A cause is a message for people, and can be a user's own text. Code that needs to know what happened
 calls `code_of`. Releases before 0.8.0 stored no code, so this module is the one place that
-recognises their messages. Do not change `_OLD_PREFIXES` when a message changes. While 0.7.0 can
-run alongside, the messages must also keep these prefixes, because that release matches on them.
+recognises their messages. Do not change `_OLD_PREFIXES` when a message changes.
 """
 
 import re

@@ -4,9 +4,6 @@ The entry is a list of fields separated by spaces: "[REVISION] [DIGEST] [owners=
 a durable function that has enqueued or joined the job, named by the hash in the groups of its
 children. Other jobs have no owners, and neither do the children that version 0.7.0 has enqueued.
 
-`owners` is an optional field of format level 4: it is written at any level, because 0.7.0 ignores
-it. A listed owner always protects the job. Only from `LEVEL` on is the list taken to be complete.
-
 The list is a field of the entry instead of a separate key, so that whichever version ends
 the job also deletes it, and a caller reads it without another request.
 """
@@ -15,7 +12,6 @@ from collections.abc import Sequence
 
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 
-LEVEL = 4  # below this format level, some workers join a job without recording that
 ANYONE = "*"  # a caller that never gives the job up, such as a web request
 OWNERS_MAX = 32  # further ones count as ANYONE
 _FIELD = b" owners="

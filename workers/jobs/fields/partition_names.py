@@ -13,7 +13,6 @@ from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.limit_names import limit_name, name_of_text
 from coord.workers.jobs.fields.templates import filled, named_arguments
 
-LEVEL = 4  # the format level from which workers keep the records of partitions
 NAME_BYTES_MAX = 400
 DATE_CHARS = len("2026-03-01")
 _DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")

@@ -9,7 +9,7 @@ from typing import Annotated, Any, get_args, get_origin
 import msgspec
 from attrs import frozen
 
-RELEASES = {3: "0.7.0", 4: "0.8.0"}
+RELEASES = {4: "0.8.0", 5: "0.9.0"}
 """The first release of each level that can run beside this one."""
 OLDEST_LEVEL, NEWEST_LEVEL = min(RELEASES), max(RELEASES)
 
@@ -44,7 +44,7 @@ def newer_parts(value: object) -> Iterator[tuple[int, str]]:
             yield from newer_parts(each)
     elif isinstance(value, msgspec.Struct):
         kind = type(value)
-        if level := getattr(kind, "since", None):
+        if (level := getattr(kind, "since", None)) and level > OLDEST_LEVEL:
             yield level, kind.__name__
         for name, level, default in _fields_to_look_at(kind):
             if (found := getattr(value, name)) != default:

@@ -4,9 +4,8 @@ A worker registers only if there is no hold, and a hold is set only if no worker
 are conditions of a transaction, so one of the two always gives way. A hold has no lease: it stays
 when the command that set it is killed.
 
-A space that uses partitions also has a permanent hold for workers below format level 4. They would
-not record partitions, and their steward would open gates by counting jobs. Such a worker obeys
-every key under the prefix. This release obeys only the keys that sort after the one of its level.
+Version 0.8.0 stores a permanent hold for older workers in a space that uses partitions. This
+release obeys only the keys that sort after that one.
 """
 
 from msgspec.structs import replace

@@ -29,7 +29,7 @@ from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.fields import cause_codes
-from coord.workers.jobs.fields.owners import ANYONE, LEVEL, owner_of, owners_in
+from coord.workers.jobs.fields.owners import ANYONE, owner_of, owners_in
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lifecycle.durable import DEAD, DEAD_ENDING, FlowKeys, job_under
 from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move, ask_to_end
@@ -103,7 +103,7 @@ async def blocking_children(
     """
     entries = await _unique_entries(site, children)
     owners = {job: owners_in(entry.value) for job, entry in entries.items()}
-    may_cancel_keyed = redone is None and await site.levels.is_reached(LEVEL)
+    may_cancel_keyed = redone is None
     # `cancel_replaced` reaches a child only through parents that have failed or are unfinished.
     reachable = {
         child.id

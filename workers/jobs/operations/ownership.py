@@ -10,7 +10,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.fields.owners import ANYONE, LEVEL, joined, owner_of, owners_in, with_owners
+from coord.workers.jobs.fields.owners import ANYONE, joined, owner_of, owners_in, with_owners
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.operations.cancellation import try_cancel
@@ -129,7 +129,7 @@ async def give_up_child(site: Site, parent: FlowKeys, child: JobId, reason: str)
 
 async def cancel_unless_shared(site: Site, child: JobStatus, reason: str) -> None:
     """Cancel a child if its parent is its only recorded owner, and it has not changed meanwhile."""
-    if child.job is None or not await site.levels.is_reached(LEVEL):
+    if child.job is None:
         return
     entry = only(await site.client.get(site.places.unique(child.job.unique) + child.id.encode()))
     if entry and owners_in(entry.value) == [owner_of(child.job.group)]:

@@ -35,7 +35,6 @@ from coord.workers.pipelines.gating.run_gates import counting_for
 from coord.workers.pipelines.start import check_gates
 from coord.workers.schedules.changes.history import pauses_in_force, read_history, read_last_edits
 from coord.workers.schedules.changes.long_waits import long_waits
-from coord.workers.schedules.changes.occurrence_edits import MOVES_LEVEL
 from coord.workers.schedules.changes.occurrence_status import read_series
 from coord.workers.schedules.changes.send_once import sends_once_by_default
 from coord.workers.schedules.checks import as_editor, check_schedule, decode_schedule
@@ -235,8 +234,7 @@ class EditContext:
             return Rescheduled(new)
         site = site_of(self)
         series = await read_series(site, old, state)
-        can_move = next_period and await site.levels.is_reached(MOVES_LEVEL)
-        return reschedule(series, new, next_period=next_period, can_move=can_move)
+        return reschedule(series, new, next_period=next_period)
 
     async def denied(self, names: Sequence[str]) -> set[str]:
         """Return the schedules that a role for some may not edit. One that only reads gets none."""

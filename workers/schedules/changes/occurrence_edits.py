@@ -14,8 +14,6 @@ from coord.workers.schedules.schedule import Edit, Occurrence, Schedule
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.times import is_due, is_in_pause, iso, late_skips, previous_due
 
-MOVES_LEVEL = 4
-
 
 class OccurrenceEditor:
     """Collects changes in `schedule`. A method that raises has changed nothing."""

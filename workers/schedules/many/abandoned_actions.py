@@ -44,7 +44,6 @@ async def settle(context: EditContext, planner: Planner, action: str, since: int
     state: ActionState = "interrupted"
     steps: list[TxnOp] = [ops.delete(at.action_mark(action))]
     if since is not None:
-        # Imports of 0.7.0 recognise a rollback by this reason.
         author = EditAuthor("undo", why=f"action {action} has failed", rolls_back=action)
         work = ActionWork(context, author, None)
         decide = partial(planner.roll_back, action=action, since_revision=since)

@@ -19,7 +19,7 @@ from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.changes import manual_runs
 from coord.workers.schedules.changes.edits import site_of
 from coord.workers.schedules.changes.manual_runs import Day, RunOptions, known_schedule, span
-from coord.workers.schedules.changes.occurrence_edits import MOVES_LEVEL, OccurrenceEditor
+from coord.workers.schedules.changes.occurrence_edits import OccurrenceEditor
 from coord.workers.schedules.changes.occurrence_status import (
     is_in_backfill,
     read_series,
@@ -136,8 +136,6 @@ class OccurrenceWork:
 
     async def run(self) -> OccurrenceResult:
         """Carry out the request, or only decide it."""
-        if self._request.action == "move":
-            await self._site.levels.require(MOVES_LEVEL, "moving an occurrence")
         denied = await self._context.denied([*self._outcomes])
         for name in denied:
             self._reject_all(name, not_permitted(name))
@@ -247,7 +245,6 @@ class OccurrenceWork:
 
         If the process dies before it starts the run, the list shows the occurrence as missed.
         """
-        await self._site.levels.require(MOVES_LEVEL, "sending an occurrence early")
         rule = known.schedule.rule
         due = series.now_unix_ms
         if count_dues(rule, series.state.settled_unix_ms, due):

@@ -89,16 +89,13 @@ def changes_times(old: Rule, new: Rule) -> bool:
     return old != new and gaps.without_stops(old) != gaps.without_stops(new)
 
 
-def reschedule(
-    series: Series, new: Schedule, *, next_period: bool, can_move: bool = True
-) -> Rescheduled:
+def reschedule(series: Series, new: Schedule, *, next_period: bool) -> Rescheduled:
     """Return the effect of replacing a schedule. Giving it its own result changes nothing more.
 
     Args:
         series: the schedule before the edit.
         new: the schedule that was asked for.
         next_period: whether an occurrence that has run is kept from running at its new time.
-        can_move: whether all workers know moves; otherwise a skip prevents that run.
     """
     spent_gaps = tuple(series.spent_gaps) if next_period else ()
     for gap in spent_gaps:
@@ -106,12 +103,12 @@ def reschedule(
             new = gaps.adding(new, gap, series.now_unix_ms)
     paired = pairs(series, new.rule)
     if pattern_of(series.schedule.rule) != pattern_of(new.rule):
-        new = _with_carried_gaps(series, new, paired, next_period=next_period, can_move=can_move)
+        new = _with_carried_gaps(series, new, paired, next_period=next_period)
     return evolve(_Comparison(series, new).result(paired), spent_gaps=spent_gaps)
 
 
 def _with_carried_gaps(
-    series: Series, new: Schedule, paired: Sequence[Pair], *, next_period: bool, can_move: bool
+    series: Series, new: Schedule, paired: Sequence[Pair], *, next_period: bool
 ) -> Schedule:
     """Return a schedule whose skips and moves are at the new slots of their occurrences."""
     old = series.schedule.rule
@@ -142,7 +139,7 @@ def _with_carried_gaps(
             continue
         if has_started:
             if next_period:
-                added.append(Gap.move(slot, due) if can_move else Gap.skip(slot))
+                added.append(Gap.move(slot, due))
         elif is_moved:
             added.append(Gap.move(slot, due))
         elif is_skipped:

@@ -73,7 +73,7 @@ class Series:
     def spent_gaps(self) -> dict[Gap, int]:
         """The gaps at upcoming slots whose occurrences have already run, with their due times.
 
-        These are moves into the past. Below format level 4, edits write skips instead.
+        These are moves into the past. Edits below format level 4 wrote skips instead.
         """
         possible = {Gap.move(slot, due): due for slot, due in self.moves.items()}
         for record in self.ledger.latest.values():

@@ -45,7 +45,6 @@ class OccurrenceActions(ScheduleReads):
 
         Raises:
             Misuse: an ID or an option is invalid; nothing was changed.
-            Refused: it is a move, and workers of 0.7.0 are running; nothing was changed.
         """
         ids = [occurrences] if isinstance(occurrences, str) else occurrences
         request = OccurrenceRequest(action, to, zone, again, dry_run)

@@ -16,7 +16,8 @@ from coord.workers.child_protocol import (
     Stopped,
 )
 from coord.workers.flows.recorder import Recorder
-from coord.workers.jobs.fields import cause_codes, partition_names
+from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.states import State
@@ -81,7 +82,7 @@ class Outcomes:
                 verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
                 if outcome.spawned:
                     self._runaways.add(held, outcome.spawned)
-                    if any(spawned.has_partition for spawned in outcome.spawned):
+                    if any(spawned.needs_newest_level for spawned in outcome.spawned):
                         held.verdict = verdict
                         self._context.spawn(self._check_level_and_settle(held, outcome, verdict))
                         continue
@@ -102,10 +103,10 @@ class Outcomes:
     async def _check_level_and_settle(
         self, held: HeldJob, outcome: Finished, verdict: Verdict
     ) -> None:
-        """Fail an attempt that spawns partitions while a worker would not record their ends."""
-        what = "spawning a job with a partition"
+        """Fail an attempt that spawns a job which an older running worker would misread."""
+        what = "spawning a job with a new option"
         try:
-            await until_answered(partial(self._levels.require, partition_names.LEVEL, what))
+            await until_answered(partial(self._levels.require, NEWEST_LEVEL, what))
         except Refused as error:
             failure = Failed(outcome.run, outcome.took_us, str(error), log=outcome.log)
             verdict = judge(held, failure, self._name, self._timer.now_unix_ms(), self._draw)

@@ -20,7 +20,7 @@ from coord.recipes.parts.waits import until_gone, while_kept
 from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.fleet.format_level import FormatLevel, announcing
 from coord.workers.jobs.fleet.functions import KnownFunctions, encode_functions, last_functions_key
-from coord.workers.jobs.fleet.holds import hold_text, holds_read, not_held, older_workers_hold
+from coord.workers.jobs.fleet.holds import hold_text, holds_read, not_held
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.partition_records import declare_queues
 from coord.workers.worker.claiming.losses import mark_recording
@@ -68,7 +68,6 @@ class Registration:
         """
         self._resize = resize
         self._format_level = format_level
-        self._is_newest_level = False
         self._client = client
         self._session = session
         self._current_entry = look
@@ -112,7 +111,6 @@ class Registration:
 
     async def _outlive_old_workers(self) -> None:
         if await FormatLevel(self._client, self._places).is_reached(NEWEST_LEVEL):  # it is cheap
-            self._is_newest_level = self._format_level == NEWEST_LEVEL
             return
         found, revision = await read_all(self._client, self._places.workers, prefix=True)
         for kv in found.values():
@@ -209,12 +207,7 @@ class Registration:
         puts: list[TxnOp] = [ops.put(key, value, lease=self._session.lease)]
         if self._application and any(each.options for each in known.functions.values()):
             puts.append(ops.put(last_functions_key(self._places, self._application), value))
-        # Partitioned jobs are rejected at a lower level, so such a release may well be reverted.
-        is_permanent = self._is_newest_level and self._application
-        marks = declare_queues(self._places, known, 0 if is_permanent else self._session.lease)
-        puts += marks
-        if marks and is_permanent:
-            puts.append(ops.put(older_workers_hold(self._places)))
+        puts += declare_queues(self._places, known, 0 if self._application else self._session.lease)
         return key, puts
 
     async def follow_commands(self) -> None:

@@ -291,19 +291,6 @@ async def test_a_run_between_the_plan_and_its_edit_is_not_repeated(world):
     assert await world.dues() == ["2026-11-22T12:00:00Z"]
 
 
-@in_world
-async def test_an_older_worker_prevents_moves_but_no_run_is_repeated(world):
-    await world.steward()
-    await world.schedules.set(NOON)
-    await world.client.put(PLACES.workers + b"old", b"")
-    with pytest.raises(Refused, match="format level 4"):
-        await world.schedules.act_on_occurrences("move", "s/2026-11-22T12:00Z", to="tomorrow")
-    await world.advance_to("2026-11-22T12:01")
-    await world.schedules.edit("s", cron="0 13 * * *", next_period=True)
-    rule = (await world.schedules.find("s")).schedule.rule
-    assert gaps_of(rule) == (Gap.skip(parse_time("2026-11-22T13:00")),)
-
-
 def test_a_skipped_period_of_the_previous_release_follows_its_occurrence(kit):
     whole_day = Gap("skip", parse_time("2031-03-04"), parse_time("2031-03-05") - 1)
     kit.schedules.edit("s", calendar=Calendar(gaps=(whole_day,)))

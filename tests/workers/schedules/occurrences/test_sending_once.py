@@ -6,10 +6,9 @@ import pytest
 
 from coord.errors import Refused
 from coord.simulation.jobs.harness.schedule_world import PLACES, in_world
-from coord.workers import App, Context, Cron, Job, Kit, Pipeline, Recurring, Schedule, Stage, listed
+from coord.workers import App, Context, Cron, Job, Kit, Pipeline, Schedule, Stage, listed
 from coord.workers.errors import Repetition
 from coord.workers.jobs.errors import NotReplayable
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.schedules.pauses.gaps import gaps_of
 from coord.workers.schedules.schedule import Overlap
 
@@ -175,7 +174,7 @@ async def test_an_edit_sends_once_while_an_older_worker_runs(world):
         await store.set(daily(f"0 {hour} * * *"))
     await store.unskip("s")
     assert (await store.act_on_occurrences("restore", "s/2026-11-22T14:00Z")).rejected
-    assert [gap.kind for gap in gaps_of((await store.find("s")).schedule.rule)] == ["skip"]
+    assert [gap.kind for gap in gaps_of((await store.find("s")).schedule.rule)] == ["move"]
     await world.advance_to("2026-11-22T14:01")
     assert (await store.act_on_occurrences("send", "s/2026-11-22T14:00Z")).rejected
     await world.advance_to("2026-11-23T14:01")
@@ -255,25 +254,3 @@ def test_a_backfill_does_not_guess_about_a_run_that_the_history_has_dropped(kit,
     kit.advance(hours=1)
     assert sent.count("03 09:00") == 1
     assert "the history no longer shows" in caplog.text
-
-
-def test_each_entrance_rejects_what_older_workers_cannot_read(kit, monkeypatch):
-    async def is_reached(self, level):
-        return level < 4
-
-    store = kit.schedules
-    rule = Recurring(2, "weeks", "2031-03-04T18:00")
-    fortnightly = Schedule("s", Job("push"), rule)
-    app.schedule("s", "0 9 * * *", push.call())
-    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
-    for request in (
-        lambda: app.schedule("s", rule, push.call()),
-        lambda: store.set(fortnightly),
-        lambda: store.update("s", lambda _: fortnightly),  # as the command and the console do
-        lambda: store.update_many({"s": lambda _: fortnightly}),
-    ):
-        with pytest.raises(Refused, match="format level 4"):
-            request()
-    (early,) = store.act_on_occurrences("send", "s/2031-03-03T09:00Z").rejected
-    assert "format level 4" in early.reason
-    assert len(store.history("s")) == 1

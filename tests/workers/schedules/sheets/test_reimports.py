@@ -5,9 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.errors import Misuse, Refused
+from coord.errors import Misuse
 from coord.workers import App, Cron, Every, Job, Kit, Recurring, Schedule
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.schedules.changes.history import Version
 from coord.workers.schedules.schedule import Edit, decode, encode
 from coord.workers.views.schedule_text import version_json
@@ -197,26 +196,6 @@ def test_the_history_does_not_show_the_recorded_row(store):
     store.edit("a", args={"text": "fixed"}, by="bob")
     load(store, SHEET.replace("9:00", "10:00"))
     assert "old a" not in str(version_json(store.history("a")[-1]))
-
-
-def test_alongside_older_workers_imports_work_but_recurring_rules_are_rejected(store, monkeypatch):
-    async def is_reached(self, level):
-        return level < 4
-
-    store.edit("b", repeat="2 weeks", start="2031-03-04T18:00")
-    store.edit("b", cron="0 9 * * *")
-    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
-    with pytest.raises(Refused, match="format level 4"):
-        store.edit("a", repeat="2 weeks", start="2031-03-04T18:00")
-    with pytest.raises(Refused, match="format level 4"):
-        store.undo("b")
-    cells = {"every": "2 weeks", "date": "2031-03-04", "time": "18:00"}
-    with pytest.raises(Misuse, match="format level 4"):
-        store.apply_plan(store.plan_edit(["a"], cells))
-    with pytest.raises(Misuse, match="format level 4"):
-        load(store, "name,job,every,date,time\nc,push,2 weeks,2031-03-04,18:00")
-    load(store, SHEET.replace("old", "new"))
-    assert texts(store) == {"a": "new a", "b": "new b"}
 
 
 @pytest.mark.parametrize("options", [{"choices": {"a": "file"}}, {"overwrite": True}])

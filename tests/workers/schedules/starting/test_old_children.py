@@ -9,7 +9,6 @@ import pytest
 from coord.errors import ErrorCode, Refused
 from coord.workers import App, Flow, Kit, NoRetry, Pipeline, Stage, Unique, listed
 from coord.workers.errors import NotEnded
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.schedules.changes import manual_runs
 
 app = App()
@@ -232,15 +231,3 @@ def test_a_started_child_with_a_unique_key_cannot_overwrite_its_correction(kit, 
     correct()
     kit.advance(hours=3)
     assert delivered(kit) == [100]
-
-
-def test_owners_are_not_trusted_while_older_workers_run(kit, monkeypatch):
-    async def is_reached(self, level):
-        return level <= 3
-
-    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
-    broken.add(1)
-    app.schedule("s", "0 1 * * *", bill_with_key.call("unshared"))
-    kit.advance(minutes=90)
-    with pytest.raises(Refused, match="unfinished child jobs"):
-        app.schedules.run("s", due=DAY, again=True)

@@ -14,7 +14,6 @@ from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import settle
 from coord.workers import Approval, Cron, Schedule, ScheduleStore, Signal
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from tests.coord.cli.jobs.conftest import JobCommands
@@ -296,23 +295,6 @@ def test_a_list_that_is_cut_says_where_to_go_on(coord_command: JobCommands, spec
     cut = coord_command("pipeline", "list", "--limit", "1")
     assert (second in cut.stdout, f"--after {first}" in cut.stderr) == (False, True)
     assert not coord_command("pipeline", "list", "--limit", "2").stderr
-
-
-def test_commands_reject_partitions_and_approvals_at_level_3(coord_command, spec, monkeypatch):
-    async def is_reached(_, level):
-        return level < 4
-
-    monkeypatch.setattr(FormatLevel, "is_reached", is_reached)
-    made = coord_command("pipeline", "start", spec).stdout.strip()
-    Path(spec).write_text(json.dumps(SPEC).replace("signal", "approval"))
-    for words in (
-        ("pipeline", "start", spec),
-        ("pipeline", "open-gate", made, "send", "--reason", "closed"),
-        ("job", "submit", "load", "--partition", "2026-03-01"),
-    ):
-        result = coord_command(*words)
-        assert result.exit_code != 0
-        assert "needs format level 4" in result.output
 
 
 @pytest.mark.parametrize("group", ["pipeline", "schedule"])
