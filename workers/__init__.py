@@ -64,7 +64,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.app.publications": "StreamItem",
         "coord.workers.jobs.quota": "Quota QuotaView",
         "coord.workers.quotas.store": "QuotaStore",
-        "coord.workers.jobs.run_info": "RunInfo",
+        "coord.workers.jobs.run_info": "Period RunInfo",
         "coord.workers.jobs.states": "State",
         "coord.workers.jobs.store": "JobStore",
         "coord.workers.limits.rule": "Limit",

@@ -116,6 +116,7 @@ from coord.workers.jobs.queries.lookup import Found as Found
 from coord.workers.jobs.queries.lookup import JobStatus as JobStatus
 from coord.workers.jobs.quota import Quota as Quota
 from coord.workers.jobs.quota import QuotaView as QuotaView
+from coord.workers.jobs.run_info import Period as Period
 from coord.workers.jobs.run_info import RunInfo as RunInfo
 from coord.workers.jobs.states import State as State
 from coord.workers.jobs.store import JobStore as JobStore

@@ -57,7 +57,10 @@ class Window:
 
     @classmethod
     def of(cls, run: RunInfo, days_ago: int = 0) -> "Window":
-        """Return the window of a run; `days_ago` is the stage's `partition_days_ago`."""
+        """Return the window of a run. A stage's `days_ago` applies only if it has no period."""
+        if period := run.covered:
+            start = period.start.astimezone(UTC)
+            return cls(period.first_day, period.last_day, start, period.end.astimezone(UTC))
         start, end = run.interval
         first_day = min(start.date() + _ONE_DAY, run.day) - timedelta(days_ago)
         last_day = run.day - timedelta(days_ago)

@@ -17,13 +17,19 @@ from coord.protocol.requests import SortOrder, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages, ask, read_keys
 from coord.workers.gates.conditions import Condition, RunDone, leaves
-from coord.workers.gates.upstream_times import DAY_MS_MAX, DUES_MAX, awaited_dues
-from coord.workers.jobs.calls.checks import UNIX_MS_MAX
+from coord.workers.gates.upstream_times import (
+    DAY_MS_MAX,
+    DUES_MAX,
+    awaited_dues,
+    overlapping_periods,
+    redundant_dues,
+)
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.run_info import RunInfo, RunOutcome
+from coord.workers.jobs.run_info import Period, RunInfo, RunOutcome
 from coord.workers.steward.bulk_reads import read_neighbours
+from coord.workers.timetable.coverage import CoverageHistory
 from coord.workers.timetable.intervals import (
     PAGE_RUNS,
     Cause,
@@ -57,6 +63,7 @@ class _Stages(msgspec.Struct, frozen=True, omit_defaults=True):
 class _Schedule(msgspec.Struct, frozen=True):
     rule: Rule
     overlap: str = ""
+    covers: str = ""
 
 
 class _Edit(msgspec.Struct, frozen=True):
@@ -121,7 +128,7 @@ class AwaitedRun:
         state: that of its last run, or of the awaited stage. Without a run, "coming" if the
             schedule may yet start one, "missing" if it has gone on, "early" if it did not exist,
             and "unknown" if its history no longer tells. "owed" if a backfill is awaited that
-            has yet to start it.
+            has yet to start it. "undeclared" stands for all runs of a schedule that lacks `covers`.
         run: that run.
         error: why it did not succeed.
         revision: when its outcome was stored; 0 if it has none.
@@ -170,7 +177,10 @@ class RuleVersions:
                 revision,
                 [
                     RuleVersion(
-                        edit.schedule.rule, edit.at_unix_ms, edit.schedule.overlap == "queue_all"
+                        edit.schedule.rule,
+                        edit.at_unix_ms,
+                        edit.schedule.overlap == "queue_all",
+                        edit.schedule.covers,
                     )
                     async for page in Pages(self._client, prefix, limit=PAGE_EDITS)
                     for kv in page.kvs
@@ -188,6 +198,7 @@ class _Index:
     timeline: Timeline
     last_runs: dict[int, Fired]
     decided_unix_ms: int
+    periods: dict[int, Period]
 
     @classmethod
     def of(
@@ -195,7 +206,8 @@ class _Index:
     ) -> "_Index":
         timeline = Timeline(versions[-1].rule, versions, [*oldest, *runs])
         regular = (run.firing.due_unix_ms for run in runs if not run.firing.is_requested)
-        return cls(len(runs), timeline, last_runs(runs), max(regular, default=0))
+        periods = {run.firing.due_unix_ms: run.firing.covered for run in runs if run.firing.covered}
+        return cls(len(runs), timeline, last_runs(runs), max(regular, default=0), periods)
 
 
 class RunHistory:
@@ -229,15 +241,12 @@ class RunHistory:
         kv = only(await self._client.get(self._prefix, prefix=True, limit=1))
         oldest = [fired] if kv and (fired := decode_fired(self._prefix, kv)) else []
         is_own = own.schedule == self._schedule
-        dues_in = partial(awaited_dues, own, is_own=is_own, same_day=same_day)
-        by_rules = dues_in(Timeline(versions[-1].rule, versions, oldest))
-        firings = await self._fired_since(min(own.previous_unix_ms, *by_rules, UNIX_MS_MAX))
-        if self._index is None or self._index.count != len(firings):
-            self._index = _Index.of(versions, oldest, firings)
-        dues = dues_in(self._index.timeline)
+        if own.covered and not is_own and not versions[-1].covers:
+            return [AwaitedRun(own.due_unix_ms, "undeclared")]
+        dues, index = await self._matching_dues(own, versions, oldest, same_day=same_day)
         created_unix_ms = versions[0].at_unix_ms
         forgotten = max((it.firing.fired_unix_ms for it in oldest if it.number > 1), default=0)
-        decided = self._index.decided_unix_ms
+        decided = index.decided_unix_ms
 
         def without_run(due: int) -> AwaitedRun:
             # A schedule does not start a run for the very moment of its creation.
@@ -246,15 +255,45 @@ class RunHistory:
             state = "unknown" if due < forgotten else "missing" if due < decided else "coming"
             return AwaitedRun(due, state)
 
-        last = self._index.last_runs
+        last = index.last_runs
         runs = await self._read([last[due] for due in dues if due in last], stage, is_own=is_own)
         found = [runs.get(due) or without_run(due) for due in dues]
         if is_own and own.cause == "backfill":
-            found = [await self._with_lone_stage(each, firings) for each in found]
+            found = [await self._with_lone_stage(each, self._newest_first[::-1]) for each in found]
         # What was due before the schedule existed is awaited only by a backfill of that time.
         since_creation = [each for each in found if each.state != "early"]
         is_backfill = own.due_unix_ms < created_unix_ms
         return since_creation if is_own or (since_creation and not is_backfill) else found
+
+    async def _matching_dues(
+        self,
+        own: RunInfo,
+        versions: Sequence[RuleVersion],
+        oldest: Sequence[Fired],
+        *,
+        same_day: bool,
+    ) -> tuple[list[int], _Index]:
+        """Return the due times that a run depends on, and an index that includes their runs."""
+        is_own = own.schedule == self._schedule
+        if own.covered and not is_own:
+            coverage = CoverageHistory(versions)
+            since = own.covered.start_unix_ms - coverage.reach_ms
+            index = await self._index_since(since, versions, oldest)
+            periods = overlapping_periods(own.covered, index.timeline, coverage, index.periods)
+            ignored = redundant_dues(own.covered, own.due_unix_ms, periods) - index.last_runs.keys()
+            return [due for due in periods if due not in ignored], index
+        dues_in = partial(awaited_dues, own, is_own=is_own, same_day=same_day)
+        by_rules = dues_in(Timeline(versions[-1].rule, versions, oldest))
+        index = await self._index_since(min([own.previous_unix_ms, *by_rules]), versions, oldest)
+        return dues_in(index.timeline), index
+
+    async def _index_since(
+        self, unix_ms: int, versions: Sequence[RuleVersion], oldest: Sequence[Fired]
+    ) -> _Index:
+        firings = await self.fired_since(unix_ms)
+        if self._index is None or self._index.count != len(firings):
+            self._index = _Index.of(versions, oldest, firings)
+        return self._index
 
     async def awaited_at_gate(self, own: RunInfo, leaf: RunDone) -> list[AwaitedRun] | None:
         """Like `awaited`, but also wait for the runs that a backfill is about to replace."""
@@ -326,7 +365,7 @@ class RunHistory:
         """Return when the schedule was first set; 0 if that is not known."""
         return next((each.at_unix_ms for each in await self._rules.of(self._schedule)), 0)
 
-    async def _fired_since(self, unix_ms: int) -> list[Fired]:
+    async def fired_since(self, unix_ms: int) -> list[Fired]:
         """Return all runs that may be for a time or a later one, oldest first."""
         known = self._newest_first
         while not known or known[-1].firing.fired_unix_ms >= unix_ms - DAY_MS_MAX:
@@ -368,7 +407,7 @@ class RunHistory:
     async def has_stage_run_since(self, run: Fired, stage: str, revision: int) -> bool:
         """Tell whether a stage (any for "") has succeeded by itself for the due time of a run."""
         due = run.firing.due_unix_ms
-        await self._fired_since(due)
+        await self.fired_since(due)
         keys = [
             self._places.run_outcome(self._schedule, lone.number)
             for lone in self._lone_stages.get(due, ())

@@ -22,6 +22,8 @@ def run_state(
     if not awaited:
         if own.schedule == leaf.schedule:
             return LeafState(1, 1, by="this is its first scheduled time"), False
+        if own.covered:
+            return LeafState(1, 1, by=f"none of its runs covers {own.covered}"), False
         return LeafState(0, 1, by=f"it has no scheduled time up to {own}"), True
     left = [each for each in awaited if not each.is_done]
     lost = [each for each in left if _is_lost(leaf, own, each)]
@@ -38,7 +40,7 @@ def due_of(own: RunInfo, due_unix_ms: int) -> str:
 
 
 def _is_lost(leaf: RunDone, own: RunInfo, run: AwaitedRun) -> bool:
-    if run.stages or (run.state == "unknown" and run.run is None):
+    if run.stages or (run.state in ("unknown", "undeclared") and run.run is None):
         return True
     if run.state == "early":  # whoever asks for an old day can backfill the other schedule too
         return own.cause in ("due", "buffered")
@@ -47,6 +49,8 @@ def _is_lost(leaf: RunDone, own: RunInfo, run: AwaitedRun) -> bool:
 
 def _text(leaf: RunDone, own: RunInfo, run: AwaitedRun) -> str:
     due = due_of(own, run.due_unix_ms)
+    if run.state == "undeclared":
+        return "it does not declare which dates its runs cover; set covers on that schedule"
     if run.state == "owed":
         return f"a backfill has yet to run {due}"
     if run.run is None:

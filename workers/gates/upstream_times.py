@@ -1,8 +1,10 @@
 """Decides which due times of a schedule a run waits for. No I/O and no clock."""
 
+from collections.abc import Mapping
 from datetime import datetime, time, timedelta
 
-from coord.workers.jobs.run_info import RunInfo
+from coord.workers.jobs.run_info import Period, RunInfo
+from coord.workers.timetable.coverage import CoverageHistory
 from coord.workers.timetable.timeline import Timeline
 from coord.workers.timetable.times import find_zone, first_shown
 
@@ -12,11 +14,49 @@ DAY_MS_MAX = 26 * 3_600_000
 WEEK_MS_MIN = 6 * 24 * 3_600_000
 
 
+def overlapping_periods(
+    own: Period, upstream: Timeline, coverage: CoverageHistory, recorded: Mapping[int, Period]
+) -> dict[int, Period]:
+    """Return the upstream periods that overlap a run's own, in the order of their due times.
+
+    `recorded` has the periods of the upstream runs that have started. The search stops once it has
+    more than DUES_MAX results.
+    """
+    after = max(own.start_unix_ms - coverage.reach_ms, 0)
+    until = own.end_unix_ms + coverage.reach_ms
+    periods: dict[int, Period] = {}
+    while len(periods) <= DUES_MAX:
+        dues = upstream.interval_starts(after, until, DUES_MAX)
+        for due in dues:
+            period = recorded.get(due) or coverage.period_of(due)
+            if period.overlaps(own):
+                periods[due] = period
+        if len(dues) < DUES_MAX:
+            break
+        after = max(dues)
+    return periods
+
+
+def redundant_dues(own: Period, due_unix_ms: int, upstream: Mapping[int, Period]) -> set[int]:
+    """Return the later upstream runs that only process the dates of a run again.
+
+    If a load covers the previous three days, a daily report must not wait for all three loads.
+    """
+    redundant = set()
+    covered_until = own.start_unix_ms
+    for due, period in upstream.items():
+        if due > due_unix_ms and covered_until >= own.end_unix_ms:
+            redundant.add(due)
+        covered_until = max(covered_until, period.end_unix_ms)
+    return redundant
+
+
 def awaited_dues(
     own: RunInfo, other: Timeline, *, is_own: bool, same_day: bool = True
 ) -> list[int]:
     """Return up to DUES_MAX + 1 due times of `other`, which `is_own` if it is the run's schedule.
 
+    This is the rule for runs without a period, and for a run that waits for its own schedule.
     They are those in the run's interval, or else the last one before it. For the own schedule it is
     the previous one, and between two schedules with one run a day that of the `same_day`.
     """

@@ -6,7 +6,7 @@ Like the context of a trace, the run travels in a header, from a job to the jobs
 import hashlib
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
-from typing import Any, Literal, TypeAlias, TypeVar
+from typing import Annotated, Any, ClassVar, Literal, TypeAlias, TypeVar
 
 import msgspec
 
@@ -15,6 +15,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import TxnOp
 from coord.workers.jobs.fields.headers import RUN, SCHEDULE_RULE
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.fields.zones import in_zone
@@ -33,6 +34,70 @@ RunStatus: TypeAlias = Literal[
 ]
 
 
+class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The dates or hours whose data a run processes, as declared by the schedule's `covers`.
+
+    Attributes:
+        start_unix_ms, end_unix_ms: see `start` and `end`.
+        zone: the time zone of the schedule.
+    """
+
+    since: ClassVar[int] = 5
+
+    start_unix_ms: int
+    end_unix_ms: int
+    zone: str
+
+    @property
+    def start(self) -> datetime:
+        """The first moment of the period."""
+        return local_time(self.start_unix_ms, self.zone)
+
+    @property
+    def end(self) -> datetime:
+        """The first moment after the period."""
+        return local_time(self.end_unix_ms, self.zone)
+
+    @property
+    def first_day(self) -> date:
+        """The first date of the period."""
+        return self.start.date()
+
+    @property
+    def last_day(self) -> date:
+        """The last date that belongs to the period."""
+        return local_time(self.end_unix_ms - 1, self.zone).date()
+
+    @property
+    def days(self) -> tuple[date, ...]:
+        """All dates of the period, in order."""
+        ordinals = range(self.first_day.toordinal(), self.last_day.toordinal() + 1)
+        return tuple(map(date.fromordinal, ordinals))
+
+    @property
+    def day(self) -> date:
+        """The only date of the period.
+
+        Raises:
+            Misuse: the period has several dates.
+        """
+        if self.first_day != self.last_day:
+            detail = f"the period {self} has several dates; use days, first_day or last_day"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        return self.first_day
+
+    def overlaps(self, other: "Period") -> bool:
+        """Tell whether two periods have any time in common."""
+        return self.start_unix_ms < other.end_unix_ms and other.start_unix_ms < self.end_unix_ms
+
+    def __str__(self) -> str:
+        if self.start.hour or self.end.hour:
+            return f"{due_text(self.start)} to {due_text(self.end)}"
+        if self.first_day == self.last_day:
+            return str(self.first_day)
+        return f"{self.first_day} to {self.last_day}"
+
+
 class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """The due time and parameters of a schedule or pipeline run, shared by all its jobs.
 
@@ -45,6 +110,7 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         number: the position among the runs of the schedule, from 1.
         cause: "due", "buffered" (it had to wait for the previous run), "run" (on request) or
             "backfill".
+        covered: like `period`, but None if the schedule has no `covers`.
     """
 
     due_unix_ms: int
@@ -54,6 +120,22 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     schedule: str = ""
     number: int = 0
     cause: str = "run"
+    covered: Annotated[Period | None, Since(5)] = None
+
+    @property
+    def period(self) -> Period:
+        """The dates or hours whose data the run processes.
+
+        Raises:
+            Misuse: the run was started without `covers`.
+        """
+        if self.covered is None:
+            raise Misuse(
+                f'the run of {self} has no period. Add covers="previous day" or similar to its '
+                "schedule, and start a new run with `coord schedule run --due DAY --again`",
+                ErrorCode.INVALID_OPTION,
+            )
+        return self.covered
 
     @property
     def due(self) -> datetime:

@@ -62,8 +62,8 @@ class ManifestStore:
         self, source: str, definitions: Sequence[Definition[Any]], **settings: Any
     ) -> list[Definition[Any]]:
         """Return a source's definitions in the order of applying, followed by its removals."""
-        names = {entry.name for entry in definitions if entry.kind.name == ScheduleKind.name}
-        schedules = evolve(self.schedules, declared_names=frozenset(names))
+        declared = (entry.value for entry in definitions if entry.kind.name == ScheduleKind.name)
+        schedules = evolve(self.schedules, stored_together=tuple(filter(None, declared)))
         kinds = [schedules if kind is self.schedules else kind for kind in self.kinds]
         return await self.reconciler.with_removals(source, definitions, kinds, **settings)
 

@@ -55,6 +55,11 @@ async def outdating(
     return warnings
 
 
+def upstream_schedules(pipeline: Pipeline) -> set[str]:
+    """Return the schedules that the gates of a pipeline wait for."""
+    return {leaf.schedule for leaf in pipeline.store_leaves if isinstance(leaf, RunDone)}
+
+
 async def with_downstream(site: Site, schedule: str) -> list[str]:
     """Return a schedule and all that wait for it, each after the schedules that it waits for."""
     waiters = await _waiters(site)
@@ -103,9 +108,11 @@ async def _first_use(
     ]
     first, last = min(dues), max(dues)
     for due, run in last_runs(await read_fired(client, places, name) if gated else ()).items():
-        if due < first - DAY_MS_MAX:
+        if due < first - DAY_MS_MAX and not run.firing.covered:
             continue
-        own = RunInfo(due, run.firing.previous_unix_ms or due, zone, schedule=name)
+        own = RunInfo(
+            due, run.firing.previous_unix_ms or due, zone, schedule=name, covered=run.firing.covered
+        )
         awaited = {
             same_day: {it.due_unix_ms for it in await history.awaited(own, same_day=same_day) or ()}
             for same_day in {same_day for _, same_day in gated}

@@ -26,6 +26,7 @@ from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.operations.old_children import OldChild
 from coord.workers.jobs.queries.restarts import Restart, noting_restart
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines import start
 from coord.workers.pipelines.checks import check
@@ -64,7 +65,9 @@ from coord.workers.pipelines.run import (
     encode_run,
 )
 from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.timetable.coverage import parse_covers
 from coord.workers.timetable.intervals import read_fired
+from coord.workers.timetable.rules import Rule
 
 
 @frozen
@@ -207,8 +210,8 @@ async def prepare_retry(
     remarks += await _standing_signals(site, pipeline, spec, after, redone)
     if is_corrected:
         after = with_new_jobs(after, spec, hooked=hooked)
-    if current and after.info:  # a stage that was added may need a parameter that came with it
-        after = replace(after, info=replace(after.info, params=current.params | after.info.params))
+    if current and after.info:
+        after = replace(after, info=current.complete(after.info))
     after = _with_traces(after, plan, fit, left, has_definition=definition is not None)
     is_adopted = definition is not None and asked.scope != "alone"
     is_own = bool(run.schedule) and is_given if is_adopted else run.has_own_definition
@@ -411,8 +414,17 @@ async def _leftovers(site: Site, pipeline: str, run: Run) -> Leftovers:
 
 
 class _Scheduled(msgspec.Struct, frozen=True):
+    rule: Rule
     pipeline: Pipeline | None = None
     params: dict[str, Any] = {}
+    covers: str = ""
+
+    def complete(self, run: RunInfo) -> RunInfo:
+        """Add the parameters and the period that the current jobs need and an older run lacks."""
+        if self.covers and run.covered is None:
+            period = parse_covers(self.covers).period_of(self.rule, run.due_unix_ms)
+            run = replace(run, covered=period)
+        return replace(run, params=self.params | run.params)
 
 
 async def _current(site: Site, run: Run, revision: int) -> _Scheduled | None:

@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, error_from
+from coord.workers.gates.conditions import RunDone, leaves
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX, YEAR_MS, check_job, check_types
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import encode_job, rank
@@ -37,6 +38,7 @@ from coord.workers.schedules.schedule import (
     decode,
 )
 from coord.workers.timetable.calendar import as_stored, check_calendar
+from coord.workers.timetable.coverage import parse_covers
 from coord.workers.timetable.intervals import KEPT_RUNS_MAX
 from coord.workers.timetable.recurrence import check_start
 from coord.workers.timetable.relative_time import parse_relative
@@ -118,6 +120,26 @@ def _check_values(schedule: Schedule) -> None:
         _check_job(schedule)
     else:
         _check_pipeline(schedule, schedule.pipeline)
+    if schedule.covers:
+        _check_covers(schedule)
+
+
+def _check_covers(schedule: Schedule) -> None:
+    """Reject an invalid `covers`, and older options that contradict it."""
+    coverage = parse_covers(schedule.covers)
+    ends_yesterday = coverage.start == -1 and coverage.unit != "hour"
+    for stage in schedule.pipeline.stages if schedule.pipeline else ():
+        if stage.partition_days_ago > (1 if ends_yesterday else 0):
+            option = f"partition_days_ago={stage.partition_days_ago}"
+        elif any(isinstance(leaf, RunDone) and not leaf.same_day for leaf in leaves(stage.gate)):
+            option = "same_day=False"
+        else:
+            continue
+        raise Misuse(
+            f'stage {stage.name} has {option}, but covers="{schedule.covers}" already decides '
+            f"which input it waits for. Remove {option}",
+            ErrorCode.INVALID_OPTION,
+        )
 
 
 def check_rule(rule: Rule) -> None:

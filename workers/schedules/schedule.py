@@ -9,7 +9,7 @@ if arguments contain bytes. The first byte distinguishes the two, as for jobs.
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias, TypeVar
 
 import msgspec
 
@@ -17,6 +17,7 @@ from coord.aliases import ALIAS, AliasedMeta, Aliases, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, is_json
 from coord.workers.jobs.run_info import RunOutcome
@@ -135,6 +136,8 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
         description: a longer text for people.
         forget_after_ms: this long after its last run has succeeded, the schedule is
             deleted with its history; 0 for never.
+        covers: the period whose data each run processes, such as "same day", "previous month" or
+            "previous 7 days"; "" for none. Jobs read it from `ctx.run.period`.
     """
 
     name: str
@@ -161,6 +164,7 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
     title: str = ""
     description: str = ""
     forget_after_ms: int = 0
+    covers: Annotated[str, Since(5)] = ""
     if TYPE_CHECKING:
         forget_after: Duration = ALIAS
         catch_up_window: Duration = ALIAS

@@ -56,6 +56,7 @@ class ScheduleSettings(TypedDict, total=False):
     description: str
     forget_after: Duration
     forget_after_ms: int
+    covers: str
     calendar: Calendar | Mapping[str, object] | None
     note: str
     expires_ms: int

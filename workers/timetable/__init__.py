@@ -7,6 +7,7 @@ times             its due times
 recurrence        the local times of rules such as "every two weeks"
 days              the days of a time zone, and the due times in them
 timeline          the due times of a schedule whose rule was edited
+coverage          the period whose data a run processes
 relative_time     times that count from the due time of a run
 intervals         the stored record of one interval; the only module here with I/O
 """

@@ -7,7 +7,7 @@ the list of holes and the conditions that wait for another schedule all read it 
 
 from collections.abc import Iterable
 from enum import Enum
-from typing import Any, TypeAlias
+from typing import Annotated, Any, TypeAlias
 
 import msgspec
 from attrs import frozen
@@ -16,9 +16,11 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.keys import Places, is_pipeline_id
+from coord.workers.jobs.run_info import Period
 
 PAGE_RUNS = 256
 KEPT_RUNS_MAX = 10_000  # in a history; so many has that of a schedule that stages wait for
@@ -55,6 +57,7 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
             time, it says nothing about that due time.
         stands_for_unix_ms: the scheduled time of the occurrence that it sends, if that is not its
             due time: for a run for "now", or for a time of a rule that did not apply then.
+        covered: the period of its run; None before it starts, or if the schedule has no `covers`.
     """
 
     due_unix_ms: int
@@ -68,6 +71,7 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     without_steps: bool = False
     stage: str = ""
     stands_for_unix_ms: int = 0
+    covered: Annotated[Period | None, Since(5)] = None
 
     @property
     def is_requested(self) -> bool:

@@ -31,6 +31,7 @@ class RuleVersion(NamedTuple):
     rule: Rule
     at_unix_ms: int
     owes_all: bool
+    covers: str = ""
 
 
 class Timeline:

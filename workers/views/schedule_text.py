@@ -144,6 +144,11 @@ def as_json(
     }
 
 
+def _data_lines(schedule: Schedule) -> Iterator[str]:
+    if schedule.covers:
+        yield f"covers    {schedule.covers}"
+
+
 def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Iterator[str]:
     """Yield the details of a schedule, line by line."""
     schedule, state = listed.schedule, listed.state
@@ -164,6 +169,7 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
     yield f"next      {next_text(listed)}"
     for skip_unix_ms in listed.skips_unix_ms:
         yield f"skips     {iso(skip_unix_ms, zone)}"
+    yield from _data_lines(schedule)
     if schedule.forget_after_ms:
         yield (
             f"cleanup   deleted {span_text(schedule.forget_after_ms)} after its last run has"

@@ -37,6 +37,7 @@ from coord.workers.pipelines.gating.run_gates import gate_digest, signal_prefixe
 from coord.workers.pipelines.keys import PipelinePlaces, start_revision
 from coord.workers.pipelines.run import STAGE_ENDED_WELL, STALE, Run, decode_run
 from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.timetable.coverage import parse_covers
 from coord.workers.timetable.intervals import NO_PIPELINE, Fired, last_runs, read_fired
 from coord.workers.timetable.rules import Rule
 from coord.workers.timetable.times import interval_start
@@ -66,6 +67,7 @@ class _Scheduled(msgspec.Struct, frozen=True):
     name: str
     rule: Rule
     pipeline: Pipeline
+    covers: str = ""
 
 
 @frozen
@@ -115,6 +117,16 @@ class _CheckedRun:
         )
         if has_reopened and not dependency.awaited.is_done:
             self.note(dependency.stage, f"{name} is being recomputed with newer input")
+
+
+def describe_run(schedule: str, rule: Rule, covers: str, fired: Fired) -> RunInfo:
+    """Return the times of a recorded run. One from before `covers` gets the period of a rerun."""
+    due_unix_ms = fired.firing.due_unix_ms
+    start_unix_ms = fired.firing.previous_unix_ms or interval_start(rule, due_unix_ms)
+    period = None
+    if covers:
+        period = fired.firing.covered or parse_covers(covers).period_of(rule, due_unix_ms)
+    return RunInfo(due_unix_ms, start_unix_ms, rule.zone, schedule=schedule, covered=period)
 
 
 async def why_outdated(site: Site, pipeline: str) -> str:
@@ -252,6 +264,7 @@ class _ScheduleInputs:
         self._site = site
         self._schedule = schedule.name
         self._rule = schedule.rule
+        self._covers = schedule.covers
         self._pipeline = schedule.pipeline
         self._partitioned = partitioned
         self._decisive = last_runs(firings)
@@ -273,8 +286,7 @@ class _ScheduleInputs:
         fired = self._decisive.get(due_unix_ms)
         if fired is None:
             return None
-        start_unix_ms = fired.firing.previous_unix_ms or interval_start(self._rule, due_unix_ms)
-        info = RunInfo(due_unix_ms, start_unix_ms, self._rule.zone, schedule=self._schedule)
+        info = describe_run(self._schedule, self._rule, self._covers, fired)
         places = self._site.places
         end_key = places.run_outcome(self._schedule, fired.number)
         prefixes = (

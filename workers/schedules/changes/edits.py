@@ -33,6 +33,10 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.gating.run_gates import counting_for
 from coord.workers.pipelines.start import check_gates
+from coord.workers.schedules.changes.coverage_checks import (
+    check_upstream_coverage,
+    coverage_warnings,
+)
 from coord.workers.schedules.changes.history import pauses_in_force, read_history, read_last_edits
 from coord.workers.schedules.changes.long_waits import long_waits
 from coord.workers.schedules.changes.occurrence_status import read_series
@@ -181,21 +185,23 @@ class EditContext:
         old: Schedule | None,
         new: Schedule,
         warn: Callable[[str], object] | None = None,
-        declared_names: Collection[str] = (),
+        declared: Collection[Schedule] = (),
     ) -> None:
         """Check a valid schedule against the clock and the cluster; `warn` replaces the log.
 
-        The schedules in `declared_names` count as existing, because they are stored with it.
+        The schedules in `declared` count as existing, because they are stored with it.
 
         Raises:
-            Misuse: its rule is new, and never due.
+            Misuse: its rule is new and never due, or `covers` contradicts an upstream schedule.
             Refused: it is above the format level of the space.
         """
         if _has_new_times(old, new):
             self.check_ever_due(_without_gaps(new, keeps_pause=old is not None))
         await FormatLevel(self.client, self.places.space).check(new)
         if new.pipeline is not None:
-            names = {new.name, *declared_names}
+            by_name = {schedule.name: schedule for schedule in declared}
+            await check_upstream_coverage(site_of(self), old, new, by_name)
+            names = {new.name, *by_name}
             await check_gates(self.client, self.places.space, new.pipeline, names)
         tell(new.name, await self.warnings(old, new), warn)
 
@@ -204,6 +210,7 @@ class EditContext:
         late = [_COUNTED_LATE] if await self._is_counted_late(old, new) else []
         if old is None or (old.rule, old.pipeline) != (new.rule, new.pipeline):
             late += await long_waits(self.client, self.places.space, new, self.timer.now_unix_ms())
+        late += coverage_warnings(old, new, self.timer.now_unix_ms())
         if old is None:
             return late
         if not old.starts_the_same(new) and await unended_runs(site_of(self), old.name):

@@ -44,7 +44,7 @@ class ScheduleKind(Kind[Schedule]):
     untold: ClassVar[frozenset[str]] = frozenset({"gaps"})
     context: EditContext
     catalog: Catalog = Factory(Catalog)
-    declared_names: frozenset[str] = frozenset()  # the schedules that are being stored together
+    stored_together: tuple[Schedule, ...] = field(default=(), eq=False)
     declared_pause: bool | None = None  # see `recording_switches`
 
     def definition(
@@ -165,7 +165,7 @@ class ScheduleKind(Kind[Schedule]):
     ) -> Move:
         """See Kind."""
         if new is not None:
-            await self.context.check_storable(old, new, declared_names=self.declared_names)
+            await self.context.check_storable(old, new, declared=self.stored_together)
         if old is not None and new is not None:
             tell(name, (await self.context.reschedule(old, new)).warnings, None)
         author = EditAuthor("set" if new else "remove", by, why, is_declared=True, next_period=None)

@@ -24,7 +24,7 @@ async def long_waits(
     client: KeyStore, places: Places, schedule: Schedule, now_unix_ms: int
 ) -> list[str]:
     """Return a warning for each schedule whose awaited run is due over half a day later."""
-    leaves = schedule.pipeline.store_leaves if schedule.pipeline else ()
+    leaves = schedule.pipeline.store_leaves if schedule.pipeline and not schedule.covers else ()
     names = sorted(
         {it.schedule for it in leaves if isinstance(it, RunDone) and it.same_day} - {schedule.name}
     )

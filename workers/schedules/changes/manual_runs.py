@@ -83,6 +83,7 @@ from coord.workers.schedules.starting.intervals import (
 from coord.workers.schedules.starting.misses import Missed, decode_missed
 from coord.workers.schedules.starting.outdated import with_outdated
 from coord.workers.schedules.starting.pending_intervals import requested
+from coord.workers.schedules.starting.periods import with_period
 from coord.workers.schedules.starting.repairs import (
     UNDER_WAY,
     Repairs,
@@ -365,6 +366,7 @@ async def _start(context: EditContext, decided: _Decided, fire: Interval) -> Sta
     known, overlap, site = decided.known, decided.overlap, site_of(context)
     name, now = known.schedule.name, context.timer.now_unix_ms()
     now, reply = fire.due_unix_ms if fire.is_for_now else now, None
+    fire = await with_period(site, known.schedule, fire)
     left = await left_children(site, name, fire)
     needs_own_rights = fire.stage or (fire.continues and not fire.without_steps)
     with nullcontext() if needs_own_rights else if_permitted():

@@ -6,6 +6,7 @@ incomplete_actions               keeps the edits of a killed import from taking 
 stored_form                      the state of a schedule as it is stored and shown
 runs, intervals                  the history of runs, and the record of each interval
 repairs, outdated                how an interval runs again; the runs that a repair has outdated
+periods                          the period that a new run covers
 misses                           the due times that are lost, until they are run
 deadlines, expiry                reports late runs; deletes a schedule after its last run
 unfinished_runs                  finds and cancels unfinished runs

@@ -61,6 +61,7 @@ from coord.workers.schedules.starting.incomplete_actions import (
     undecided,
     without_half_done,
 )
+from coord.workers.schedules.starting.periods import with_period
 from coord.workers.schedules.starting.plan import Plan, plan, wake_unix_ms
 from coord.workers.schedules.starting.repairs import (
     blocking_backfill,
@@ -107,6 +108,7 @@ class _Scheduler:
         self._timer = timer
         self._places = SchedulePlaces(tenure.places)
         self._leases = ExpiryLeases(tenure.client, timer)
+        self._site = Site(tenure.client, tenure.places, timer, self._leases)
         self._agenda = Agenda()
         self._awaiting: dict[str, int] = {}
         self._wakeup = asyncio.Event()
@@ -280,15 +282,13 @@ class _Scheduler:
         """Return a step that also stops the old children of the stages that it restarts."""
         if not retries:
             return move
-        site = Site(self._tenure.client, self._tenure.places, self._timer, self._leases)
         children = [child for retry in retries for child in retry.old_children]
-        stopping = await stopping_children(site, children)
+        stopping = await stopping_children(self._site, children)
         return Move((*move.compare, *stopping.compare), (*move.ops, *stopping.ops))
 
     async def _waits_for_children(self, name: str, made: Plan) -> bool:
         """Return whether old child jobs block a step of a backfill; if so, check again later."""
-        site = Site(self._tenure.client, self._tenure.places, self._timer, self._leases)
-        children = await blocking_backfill(site, name, made.fires)
+        children = await blocking_backfill(self._site, name, made.fires)
         if children:
             log.warning(
                 "the backfill is waiting for child jobs of an earlier run",
@@ -303,10 +303,12 @@ class _Scheduler:
         """Cancel the old children of the runs that a backfill replaces; tell whether it tried."""
         has_tried = False
         for fire in (it for it in made.fires if it.is_requested):
-            site = Site(self._tenure.client, self._tenure.places, self._timer, self._leases)
-            left = await left_children(site, schedule.name, fire)
-            if left and (await site.client.txn([self._tenure.guard(), *move.compare])).succeeded:
-                await cancel_left(site, left)
+            left = await left_children(self._site, schedule.name, fire)
+            if (
+                left
+                and (await self._site.client.txn([self._tenure.guard(), *move.compare])).succeeded
+            ):
+                await cancel_left(self._site, left)
                 has_tried = True
         return has_tried
 
@@ -324,15 +326,13 @@ class _Scheduler:
         for fire in made.fires:
             failed = fire.continues or fire.replaces
             try:
-                if failed:
-                    site = Site(self._tenure.client, self._tenure.places, self._timer, self._leases)
-                    if fire.continues:
-                        retries.append(await continuing(site, schedule, fire))
-                    else:
-                        events += await superseding(site, schedule.name, fire)
+                if fire.continues:
+                    retries.append(await continuing(self._site, schedule, fire))
+                elif fire.replaces:
+                    events += await superseding(self._site, schedule.name, fire)
                 if fire.stage and not fire.continues:
                     check_alone(schedule, fire.stage)
-                fires.append(fire)
+                fires.append(await with_period(self._site, schedule, fire))
             except (PipelineRuns, NothingToRetry):
                 log.info("repaired meanwhile", schedule=schedule.name, pipeline=failed)
             except (Refused, Misuse) as error:
@@ -382,8 +382,7 @@ class _Scheduler:
         tenure, name = self._tenure, known.schedule.name
         if not known.schedule.forget_after_ms:
             return
-        site = Site(tenure.client, tenure.places, self._timer, self._leases)
-        if (at_unix_ms := await expiry_unix_ms(site, known)) is None:
+        if (at_unix_ms := await expiry_unix_ms(self._site, known)) is None:
             return
         if at_unix_ms > self._timer.now_unix_ms():
             self._check_at(name, at_unix_ms)

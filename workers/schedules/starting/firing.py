@@ -387,6 +387,7 @@ def _run_info(known: ScheduleSnapshot, number: int, fire: Interval) -> RunInfo:
         schedule=schedule.name,
         number=number,
         cause=fire.cause.value,
+        covered=fire.covered,
     )
 
 
@@ -478,7 +479,7 @@ def _holder(state: ScheduleState, started: Interval) -> Interval | None:
     """Return the interval of a run that takes the unique key, if due times are to wait for it."""
     is_delayed = started.cause is Cause.BUFFERED and state.holder is not None
     is_awaited = started.is_for_the_past or is_delayed
-    return msgspec.structs.replace(started, params=None) if is_awaited else None
+    return msgspec.structs.replace(started, params=None, covered=None) if is_awaited else None
 
 
 def _trim_history(places: SchedulePlaces, schedule: Schedule, state: ScheduleState) -> list[TxnOp]:

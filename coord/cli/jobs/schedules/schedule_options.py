@@ -110,6 +110,9 @@ _OPTIONS = (
     ),
     _option("--jitter", "jitter_ms", type=SPAN, help="Delay each run by up to this many seconds."),
     _option("--param", "params", metavar="NAME=VALUE", multiple=True, help="Set a run parameter."),
+    _option(
+        "--covers", metavar="PERIOD", help="The data of each run: 'previous day'; '' for none."
+    ),
     _option("--start-by", metavar="TIME", help="Deadline for the start of a run: 07:00 or 90m."),
     _option("--finish-by", metavar="TIME", help="Deadline for a run to succeed; '' for none."),
     _option("--keep-runs", type=int, help="Number of runs in the history. Default: 100."),

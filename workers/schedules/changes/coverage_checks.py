@@ -1,0 +1,97 @@
+"""Checks the `covers` setting of a schedule against its rule and its upstream schedules."""
+
+from collections.abc import Mapping
+from itertools import islice, pairwise
+
+from coord.errors import ErrorCode, Misuse
+from coord.workers.gates.run_reads import read_schedule_as
+from coord.workers.gates.upstream_times import overlapping_periods, redundant_dues
+from coord.workers.jobs.calls.checks import YEAR_MS
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.run_info import Period
+from coord.workers.jobs.site import Site
+from coord.workers.pipelines.dependents import upstream_schedules
+from coord.workers.schedules.pauses.gaps import with_gaps
+from coord.workers.schedules.schedule import Schedule
+from coord.workers.timetable.coverage import CoverageHistory, parse_covers
+from coord.workers.timetable.timeline import RuleVersion, Timeline
+from coord.workers.timetable.times import dues, iso, previous_due
+
+_RUNS_CHECKED = 32  # enough to include a weekend, a night, or the end of a month
+
+
+async def check_upstream_coverage(
+    site: Site, old: Schedule | None, new: Schedule, declared: Mapping[str, Schedule]
+) -> None:
+    """Check each `RunDone` of a new or edited schedule. `declared` are stored together with it.
+
+    Raises:
+        Misuse: only one of two schedules has `covers`, or their periods contradict each other.
+    """
+    if new.pipeline is None or (old and _dependencies(old) == _dependencies(new)):
+        return
+    for name in sorted(upstream_schedules(new.pipeline) - {new.name}):
+        upstream = declared.get(name)
+        with if_permitted():
+            upstream = upstream or await read_schedule_as(site.client, site.places, name, Schedule)
+        if upstream and (problem := _find_problem(new, upstream, site.timer.now_unix_ms())):
+            raise Misuse(
+                f"schedule {new.name} waits for {name}, but {problem}", ErrorCode.INVALID_OPTION
+            )
+
+
+def coverage_warnings(old: Schedule | None, new: Schedule, now_unix_ms: int) -> list[str]:
+    """Return a warning if an edit removes `covers`, or leaves dates that no run covers."""
+    if old and (old.covers, old.rule) == (new.covers, new.rule):
+        return []
+    if not new.covers:
+        removal = "without covers, ctx.run.period fails, and so does a RunDone that matches by it"
+        return [removal] if old and old.covers else []
+    periods = list(_upcoming_periods(new, now_unix_ms).values())
+    if old and old.covers and (last_due := previous_due(old.rule, now_unix_ms + 1)):
+        periods.insert(0, parse_covers(old.covers).period_of(old.rule, last_due))
+    for earlier, later in pairwise(periods):
+        if earlier.end_unix_ms < later.start_unix_ms:
+            gap = Period(earlier.end_unix_ms, later.start_unix_ms, later.zone)
+            return [
+                f'with covers="{new.covers}", no run covers {gap}. If that period has data, '
+                "schedule more runs or cover a longer period"
+            ]
+    return []
+
+
+def _dependencies(schedule: Schedule) -> object:
+    """Return the settings whose change requires a new check."""
+    upstream = upstream_schedules(schedule.pipeline) if schedule.pipeline else None
+    return upstream, schedule.covers, with_gaps(schedule.rule, ()) if schedule.covers else None
+
+
+def _upcoming_periods(schedule: Schedule, now_unix_ms: int) -> dict[int, Period]:
+    rule = with_gaps(schedule.rule, ())
+    upcoming = islice(dues(rule, now_unix_ms, now_unix_ms + 2 * YEAR_MS), _RUNS_CHECKED)
+    return {due: parse_covers(schedule.covers).period_of(rule, due) for due in upcoming}
+
+
+def _find_problem(schedule: Schedule, upstream: Schedule, now_unix_ms: int) -> str:
+    if bool(schedule.covers) != bool(upstream.covers):
+        undeclared = upstream if schedule.covers else schedule
+        return (
+            f"{undeclared.name} does not declare which dates its runs cover. Set covers on both "
+            f'schedules, starting with {upstream.name}, such as covers="previous day"'
+        )
+    if not schedule.covers:
+        return ""
+    rule = with_gaps(upstream.rule, ())
+    coverage = CoverageHistory([RuleVersion(rule, 0, owes_all=False, covers=upstream.covers)])
+    periods = _upcoming_periods(schedule, now_unix_ms)
+    for due, next_due in pairwise(periods):
+        inputs = overlapping_periods(periods[due], Timeline(rule, (), ()), coverage, {})
+        last_input = max(inputs.keys() - redundant_dues(periods[due], due, inputs), default=0)
+        if last_input > next_due:
+            zone = schedule.rule.zone
+            return (
+                f"its run at {iso(due, zone)} covers {periods[due]}, which {upstream.name} does "
+                f"not process until {iso(last_input, zone)}. By then the next run is due. Cover an "
+                f"earlier period, or change covers or the times of {upstream.name}"
+            )
+    return ""
