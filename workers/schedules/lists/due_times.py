@@ -14,6 +14,7 @@ from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fields.unknown_fields import Decoder
 from coord.workers.jobs.run_info import RunStatus
 from coord.workers.schedules.message import searched_text
+from coord.workers.schedules.occurrences.slots import pattern_of
 from coord.workers.schedules.pauses.gaps import gaps_of, is_skipped, without_stops
 from coord.workers.schedules.schedule import (
     Edit,
@@ -27,7 +28,7 @@ from coord.workers.schedules.starting.pending_intervals import is_owed
 from coord.workers.timetable.days import first_dues
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.rules import Rule
-from coord.workers.timetable.times import late_skips
+from coord.workers.timetable.times import is_due, is_in_pause, late_skips
 
 Outcome: TypeAlias = Literal["planned", "paused", "skipped", "moved", "missed"] | RunStatus
 _OVERLAPPED = "the previous run had not ended"
@@ -256,7 +257,8 @@ def _with_records(past: Past, period: Period, found: list[Entry]) -> list[Entry]
         if due <= past.forgotten_unix_ms:
             found.append(Entry(due, past.name, 0, version, "unknown", _FORGOTTEN))
         elif record.status == "dropped":
-            found.append(Entry(due, past.name, 0, version, "skipped", _DROPPED))
+            outcome = _dropped_outcome(version, record)
+            found.append(Entry(due, past.name, 0, version, outcome, _DROPPED))
         elif version.timing and is_skipped(version.timing.rule, due):
             found.append(Entry(due, past.name, 0, version, "skipped"))
         elif version.timing and version.timing.paused:
@@ -279,6 +281,15 @@ def _with_records(past: Past, period: Period, found: list[Entry]) -> list[Entry]
                 entry.note = ""
     # After a move within the period, the new line is enough.
     return [entry for entry in found if entry.run or not period.has(entry.moved_to_unix_ms)]
+
+
+def _dropped_outcome(version: Settings, record: Occurrence) -> Outcome:
+    """Return "missed" for a dropped occurrence, unless it was excluded, skipped or paused."""
+    timing = version.timing
+    if timing is None or timing.paused or is_in_pause(timing.rule, record.due_unix_ms):
+        return "skipped"
+    is_excluded = is_due(pattern_of(timing.rule), record.slot_unix_ms)
+    return "skipped" if is_excluded or is_skipped(timing.rule, record.due_unix_ms) else "missed"
 
 
 def _settings_of(past: Past, run: Started) -> Settings | None:
