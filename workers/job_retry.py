@@ -15,6 +15,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import DEAD, FlowKeys
 from coord.workers.jobs.operations.wakeup import act, resuming
 from coord.workers.jobs.queries.lookup import JobStatus, find_moved
+from coord.workers.jobs.queries.newer_jobs import check_is_newest
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
@@ -37,6 +38,8 @@ async def replay(site: Site, job_id: JobId, by: str = "", *, force: bool = False
             raise NotReplayable(
                 f"job {job_id} is {found.state.label}; only dead jobs can be replayed{hint}"
             )
+        if found.state is State.DEAD:
+            await check_is_newest(site.client, site.places, job_id, found.job)
         noted = [keys.noting(act(site, "retry", by))] if found.job.is_durable else []
         if suspensions:  # like a dead function, it forgets the failure at which it has stopped
             check_retry(job_id, suspensions[0].value)

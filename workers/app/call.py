@@ -15,7 +15,7 @@ from coord.errors import ErrorCode, error_from
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.options import ARGS, JobOptions, Unique
-from coord.workers.jobs.calls.order import skips_dead, with_order
+from coord.workers.jobs.calls.order import skips_dead, with_order, with_partition_order
 from coord.workers.jobs.fields.fillings import filling_of
 from coord.workers.jobs.fields.headers import MODULE
 from coord.workers.jobs.fields.partition_names import partition_name
@@ -88,6 +88,7 @@ def _job_builder(
         skip_if_dead=skips_dead(options.order),
         group=options.group,
         checked=checked,
+        latest_wins=options.latest_wins,
     )
     if module:
         job = replace(job, headers={**job.headers, MODULE: module})
@@ -118,6 +119,7 @@ def _job_builder(
             own = replace(own, limits=limit_names(name, limits, args))
         if options.partition:
             own = replace(own, partition=partition_name(name, options.partition, args))
+            own = with_partition_order(own, options.queue)
         if unique and type(given) is SetArguments:
             old_key = unique_hash(name, options.queue, unique, given.unsorted, codecs)
             if old_key != own.unique:

@@ -41,7 +41,9 @@ def with_declaration(found: Parameters, options: JobOptions, signature: Signatur
 def options_from(parameters: Parameters) -> tuple[JobOptions, tuple[str, ...]]:
     """Return the declared options, and the names of those that cannot be rebuilt here."""
     found, missing = JobOptions(), []
-    for name, value in msgspec.json.decode(parameters.options).items():
+    published = msgspec.json.decode(parameters.options)
+    # `latest_wins` comes last, because it is only valid with a partition.
+    for name, value in sorted(published.items(), key=lambda option: option[0] == "latest_wins"):
         try:
             found = found.changed(options_from_data({name: value}))
         except Misuse:

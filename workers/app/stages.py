@@ -192,7 +192,9 @@ def stage_call(
             "a gate instead"
         )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
-    job = replace(options.job_template, name=name, args=args, limits=())
+    job = replace(
+        options.job_template, name=name, args=args, limits=(), latest_wins=options.latest_wins
+    )
     call = JobTemplate.of(options.queue, options.priority, job)
     call = replace(
         call, limits=options.limits, order=options.order, expires_after_ms=options.expires_after_ms

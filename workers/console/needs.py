@@ -5,7 +5,7 @@ These are the findings of `coord doctor`, and gates and pipelines that wait for 
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from functools import lru_cache
 from typing import Annotated
 
@@ -97,7 +97,9 @@ async def find_needs(console: Console, overview: Overview) -> list[Need]:
     for each in findings(facts):
         if each.acknowledged_by or each.severity is not Severity.NOTE:
             (known if each.acknowledged_by else unknown)[each.about].append(each)
-    subjects = _Subjects(overview, facts.runs)
+    subjects = _Subjects(
+        overview, facts.runs, {queue.view.name for queue in facts.queues if queue.replay_risk}
+    )
     approvals = [*_gates(facts.runs), *await _pipelines(console, facts.runs)]
     needs = _cut(approvals)
     for group in (unknown, known):
@@ -144,7 +146,10 @@ def _others(pattern: str, some: list[Need]) -> Need:
 class _Subjects:
     """What is known about the subjects of findings."""
 
-    def __init__(self, overview: Overview, runs: RunHealth) -> None:
+    def __init__(
+        self, overview: Overview, runs: RunHealth, unsafe_to_retry: Container[str] = ()
+    ) -> None:
+        self._unsafe_to_retry = unsafe_to_retry
         self._revision = overview.revision
         self._queues = {f"queue {each.name}": each for each in overview.queues}
         self._runs = {f"pipeline {key}": run for key, run in (*runs.failed, *runs.stalled)}
@@ -198,7 +203,8 @@ class _Subjects:
 
     def _offers(self, about: str, name: str, problems: set[str]) -> Iterator[Offer]:
         if about in self._queues:
-            yield from queue_offers(self._queues[about], self._revision)
+            may_retry = name not in self._unsafe_to_retry
+            yield from queue_offers(self._queues[about], self._revision, may_retry=may_retry)
         if "failed" in problems:
             yield retry_offer(name, self._runs[about])
         if about.startswith("schedule "):

@@ -35,7 +35,7 @@ class Offer(msgspec.Struct, frozen=True):
     subject: str = ""
 
 
-def queue_offers(queue: QueueView, revision: int) -> Iterator[Offer]:
+def queue_offers(queue: QueueView, revision: int, *, may_retry: bool = True) -> Iterator[Offer]:
     """Yield what helps a queue that is paused, or has dead jobs at a revision."""
     name = queue.name
     if "pause" in queue.shut:
@@ -47,7 +47,7 @@ def queue_offers(queue: QueueView, revision: int) -> Iterator[Offer]:
             changes=((f"Queue {name}", "paused", "active"),),
             effect=f"The waiting jobs will start (currently {waiting}).",
         )
-    if dead := queue.counts[State.DEAD]:
+    if may_retry and (dead := queue.counts[State.DEAD]):
         match = {"queue": [name], "state": [State.DEAD.value], "until_revision": revision}
         subject = f"{jobs_text(dead, 'dead ')} in queue {name}"
         yield Offer(

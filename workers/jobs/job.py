@@ -7,7 +7,7 @@ msgpack if they contain bytes; the first byte distinguishes them.
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Annotated, Any, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -17,6 +17,7 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.fields.bad_arguments import not_kept
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.states import State
 
@@ -235,6 +236,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
         key_filling: internal; detects calls with different values that give the same unique key.
         origins: for the child of a durable function, its ancestor stage and jobs, in order.
         partition: the date or time, and the source, that its data belongs to; "" for none.
+        latest_wins: whether a newer job of its partition keeps it from running again.
     """
 
     name: str
@@ -283,6 +285,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     key_filling: str = ""
     origins: tuple[str, ...] = ()
     partition: str = ""
+    latest_wins: Annotated[bool, Since(5)] = False
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         retry_for: Duration = ALIAS

@@ -44,6 +44,7 @@ from coord.workers.overview.run_backlogs import (
 from coord.workers.overview.run_health import RunHealth, are_made_up, read_run_health
 from coord.workers.overview.started_backlogs import read_started_backlogs
 from coord.workers.overview.successes import Successes
+from coord.workers.overview.superseded_jobs import replay_risk
 from coord.workers.overview.values import Overview
 from coord.workers.overview.waiting_backlogs import read_waiting_backlogs
 from coord.workers.quotas.store import QuotaStore
@@ -67,6 +68,7 @@ class QueueFacts:
         oldest: the job that is claimed next; None if none is ready.
         dead: the first of its dead jobs.
         is_made_up: whether other runs have done the work of all its dead jobs.
+        replay_risk: why replaying all its dead jobs could restore old data; "" if it cannot.
     """
 
     view: QueueView
@@ -74,6 +76,7 @@ class QueueFacts:
     oldest: JobStatus | None = None
     dead: tuple[JobStatus, ...] = ()
     is_made_up: bool = False
+    replay_risk: str = ""
 
     @property
     def causes(self) -> Counter[str]:
@@ -260,7 +263,8 @@ async def _queues(store: JobStore, overview: Overview) -> tuple[QueueFacts, ...]
             if not page.after:
                 break
             page = await store.list(view.name, State.DEAD, after=page.after)
-        return evolve(alive(view), dead=first.jobs, is_made_up=is_made_up)
+        risk = "" if is_made_up else await replay_risk(store, view.name)
+        return evolve(alive(view), dead=first.jobs, is_made_up=is_made_up, replay_risk=risk)
 
     dying = [view for view in overview.queues if view.counts[State.DEAD]]
     read = {each.view.name: each for each in await with_each(dying, with_dead)}

@@ -232,8 +232,12 @@ def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[F
     names = ", ".join(
         sorted({each.name for each in told} or {each.name for each in queue.dead})[:CAUSES_TOLD]
     )
-    text = f"{_jobs(dead)} dead ({names}); see coord errors"
-    text += f"{FIX}queue replay {queue.view.name} --all"
+    text = f"{_jobs(dead)} dead ({names})"
+    if queue.replay_risk:
+        text += f"; {queue.replay_risk}. Delete superseded jobs, because a retry could overwrite"
+        text += f" newer data{SEE}errors"
+    else:
+        text += f"{SEE}errors{FIX}queue replay {queue.view.name} --all"
     yield warning(about, text, "\n".join(lines)).named("dead", *extent)
 
 

@@ -25,6 +25,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.overview.missed_runs import LostDue, read_lost_dues
 from coord.workers.overview.outdated_runs import OutdatedRuns, read_outdated
+from coord.workers.overview.superseded_jobs import superseded_among
 from coord.workers.overview.values import SCHEDULES_MAX
 from coord.workers.pipelines import cleanup
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
@@ -253,6 +254,9 @@ async def _failed(site: Site) -> tuple[tuple[str, Run], ...]:
 
 async def are_made_up(site: Site, dead: Sequence[JobStatus]) -> bool:
     """Tell whether some jobs all were replaced, or are of due times that have since succeeded."""
+    protected = [status for status in dead if status.job and status.job.latest_wins]
+    superseded = {status.id for status in await superseded_among(site, protected)}
+    dead = [status for status in dead if status.id not in superseded]
     stages = [stage_of(each.job.group) if each.job else None for each in dead]
     others = (each for each, stage in zip(dead, stages, strict=True) if not stage)
     if not await are_replaced(site, others):

@@ -27,7 +27,13 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.gates.conditions import check as check_condition
 from coord.workers.gates.partitions import DAYS_AGO_MAX, partition_leaves
-from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_job, check_types, check_whole
+from coord.workers.jobs.calls.checks import (
+    TIME_MS_MAX,
+    check_job,
+    check_latest_wins,
+    check_types,
+    check_whole,
+)
 from coord.workers.jobs.calls.order import skips_dead
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.partition_names import uses_any
@@ -102,9 +108,11 @@ def check_call(what: str, call: JobTemplate, awaited: Collection[str] = ()) -> N
     rank(call.priority)
     check_whole(f"{what}: expires_after_ms", call.expires_after_ms, 0, TIME_MS_MAX)
     check_whole(f"{what}: retry_for_ms", call.retry_for_ms, 0, TIME_MS_MAX)
+    if call.latest_wins:
+        check_latest_wins(call.partition, has_own_order=call.order is not None)
     call = call.with_all_limits(without(call.all_limits, awaited))
     if uses_any(call.partition, awaited):
-        call = replace(call, partition="")
+        call = replace(call, partition="", latest_wins=False)
     try:
         job = call.job("", 0)
         check_job(job)

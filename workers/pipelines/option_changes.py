@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.workers.jobs.calls.options import STORED, JobOptions, options_from_data
+from coord.workers.jobs.calls.order import with_partition_order
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.fleet.functions import decode_functions
 from coord.workers.jobs.job import Job, JobId, attempts_within
@@ -64,6 +65,7 @@ def changed_job(job_id: JobId, job: Job, changes: Iterable[OptionChange]) -> tup
     job = replace(job, **{name: getattr(after, name) for name in (*_OF_ATTEMPTS, "retry_for_ms")})
     if after.limits != before.limits:
         job = replace(job, limits=limit_names(job.name, after.all_limits, job.args))
+        job = with_partition_order(job, job_id.queue)
     return job, after.queue, after.priority
 
 

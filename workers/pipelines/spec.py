@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 from functools import cached_property
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -32,9 +32,16 @@ from coord.workers.gates.conditions import (
     store_leaves,
 )
 from coord.workers.jobs.calls.options import STORED, stored_job
-from coord.workers.jobs.calls.order import Order, skips_dead, split_order, with_order
+from coord.workers.jobs.calls.order import (
+    Order,
+    skips_dead,
+    split_order,
+    with_order,
+    with_partition_order,
+)
 from coord.workers.jobs.fields.headers import tags_apart, tags_with
 from coord.workers.jobs.fields.partition_names import partition_name
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
 
@@ -73,6 +80,7 @@ class JobTemplate(
     order: Order | None = None
     retry_for_ms: int = 0
     partition: str = ""
+    latest_wins: Annotated[bool, Since(5)] = False
     if TYPE_CHECKING:
         retry_for: Duration = ALIAS
         max_attempts: int = ALIAS
@@ -103,7 +111,7 @@ class JobTemplate(
         Raises:
             Misuse: a limit's name or the partition cannot be built from its arguments.
         """
-        return replace(
+        job = replace(
             stored_job(self),
             name=self.name,
             args=self.args,
@@ -115,8 +123,10 @@ class JobTemplate(
             group=group,
             feeds=feeds,
             partition=partition_name(self.name, self.partition, self.args),
+            latest_wins=self.latest_wins,
             retry_for_ms=self.retry_for_ms,
         )
+        return with_partition_order(job, self.queue)
 
     @classmethod
     def of(cls, queue: str, priority: int, job: Job) -> Self:
@@ -132,6 +142,7 @@ class JobTemplate(
             expires_after_ms=max(0, job.expires_unix_ms - job.created_unix_ms),
             order=order,
             partition=job.partition,
+            latest_wins=job.latest_wins,
             **options,
         )
 

@@ -178,7 +178,8 @@ async def reviving(
     queue, priority = job_id.queue, job_id.priority
     if changes:
         job, new_queue, new_priority = changed_job(job_id, job, changes)
-        if not job.is_durable:
+        # With a new ID, an old job would become the newest of its partition.
+        if not (job.is_durable or job.latest_wins):
             queue, priority = new_queue, new_priority
     if (queue, priority) == (job_id.queue, job_id.priority):
         move = await replaying(site.client, places, job_id, kv, job)

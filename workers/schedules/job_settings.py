@@ -12,7 +12,7 @@ from coord.workers.app.call import new_job
 from coord.workers.app.catalog import Catalog
 from coord.workers.codecs.codec import Undecodable
 from coord.workers.jobs.calls.options import STORED, JobOptions
-from coord.workers.jobs.calls.order import split_order, with_order
+from coord.workers.jobs.calls.order import split_order, with_order, with_partition_order
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.encoded import SEAL, marks_of, split_encoded
 from coord.workers.jobs.fields.templates import limit_of, without
@@ -75,7 +75,9 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
     made = new_job(name, attrs.evolve(options, unique=None, delay_ms=0, at=None), args, 0).job
     job = replace(job, **{each: getattr(made, each) for each in (*_IN_JOB, "skip_if_dead")})
     if options.partition or name != old.name:
-        job = replace(job, partition=made.partition)
+        job = replace(job, partition=made.partition, latest_wins=made.latest_wins)
+    else:
+        job = with_partition_order(job, options.queue)
     return replace(
         schedule,
         job=retry_time.with_time(job, time_ms),

@@ -3,12 +3,25 @@
 from datetime import date
 
 from coord.workers import App, Context, Kit, NoRetry, PipelineBuilder, all_done
+from coord.workers.overview.facts import quick_facts
+from coord.workers.overview.findings import findings
+from coord.workers.overview.reader import read_job_overview
 
 BAD = -1
 
 
 def march(day):
     return date(2026, 3, day)
+
+
+def doctor(kit, about):
+    """Return the findings whose subject starts with `about`."""
+
+    async def check():
+        store = kit._world.store
+        return findings(await quick_facts(store, await read_job_overview(store)))
+
+    return [finding for finding in kit._wait_for(check()) if finding.about.startswith(about)]
 
 
 class Sales:

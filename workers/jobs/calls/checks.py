@@ -14,7 +14,7 @@ from coord.aliases import unit_of
 from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.fields.headers import check_headers
 from coord.workers.jobs.fields.limit_names import check_limit
-from coord.workers.jobs.fields.names import check_group, check_scoped_name
+from coord.workers.jobs.fields.names import ORDER_LIMITS, check_group, check_scoped_name
 from coord.workers.jobs.fields.partition_names import check_name_is_normalized
 from coord.workers.jobs.job import Backoff, Job
 
@@ -98,6 +98,23 @@ def check_names(what: str, names: object, most: int) -> None:
         raise error_from(ErrorCode.INVALID_OPTION, f"{len(names)} {what}; the maximum is {most}")
 
 
+def check_latest_wins(partition: str, *, has_own_order: bool) -> None:
+    """Check the other options of a job with `latest_wins`.
+
+    Raises:
+        Misuse: it has no partition, or another option decides its order.
+    """
+    if not partition:
+        detail = "latest_wins needs a partition, such as partition='{day}/{shop}'"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+    if has_own_order:
+        detail = (
+            "latest_wins already runs the jobs of a partition in order, so it cannot be combined "
+            "with an order key, the policy debounce, or flow.fan_out"
+        )
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+
 def check_job(job: Job, own_limit: str = "") -> None:  # noqa: C901 - one test for each field
     """Check everything in a job except whether it can be encoded.
 
@@ -125,6 +142,12 @@ def check_job(job: Job, own_limit: str = "") -> None:  # noqa: C901 - one test f
         check_group(job.group)
     if job.partition != "":
         check_name_is_normalized(job.name, job.partition)
+    if job.latest_wins:
+        order_keys = sum(str(limit).startswith(ORDER_LIMITS) for limit in job.limits)
+        check_latest_wins(job.partition, has_own_order=order_keys > 1)
+        if not order_keys:
+            detail = "set latest_wins as an option of the job function, not as a field of Job"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
     if job.tags != ():
         check_names("tags", job.tags, TAGS_MAX)
     if job.headers != _NO_HEADERS:

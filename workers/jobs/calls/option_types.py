@@ -41,3 +41,4 @@ class OptionChanges(TypedDict, total=False):
     group: str
     headers: dict[str, str]
     partition: str
+    latest_wins: bool

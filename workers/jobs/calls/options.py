@@ -25,6 +25,7 @@ from coord.workers.jobs.calls.checks import (
     TIME_MS_MAX,
     UNIX_MS_MAX,
     check_backoff,
+    check_latest_wins,
     check_names,
     check_whole,
 )
@@ -150,6 +151,11 @@ def _check_at(at: object) -> None:
         raise Misuse(f"at {at}: the time zone is missing", ErrorCode.INVALID_OPTION)
     if at.timestamp() * 1000 > UNIX_MS_MAX:
         raise Misuse(f"at {at}: must not be after the year 9999, in UTC", ErrorCode.INVALID_OPTION)
+
+
+def _check_is_bool(value: object) -> None:
+    if not isinstance(value, bool):
+        raise Misuse(f"latest_wins {value!r:.100}: must be True or False", ErrorCode.INVALID_OPTION)
 
 
 def _check_unique(unique: object) -> None:
@@ -302,6 +308,15 @@ class JobOptions:
             check=check_template,
         ),
     )
+    latest_wins: bool = field(
+        default=False,
+        metadata=_row(
+            "Never let an older job of a partition overwrite a newer one.",
+            "False",
+            "--latest-wins",
+            check=_check_is_bool,
+        ),
+    )
 
     def __attrs_post_init__(self) -> None:
         for name, default, check in _CHECKS:
@@ -309,6 +324,8 @@ class JobOptions:
                 check(value)
         is_debounced = self.unique is not None and self.unique.policy is WhenTaken.DEBOUNCE
         check_order(with_order(self.limits, self.order), is_debounced=is_debounced)
+        if self.latest_wins:
+            check_latest_wins(self.partition, has_own_order=is_debounced or self.order is not None)
         if self.hard_limit_ms and self.soft_limit_ms > self.hard_limit_ms:
             raise Misuse("soft_limit is greater than hard_limit", ErrorCode.INVALID_OPTION)
         if self.at is not None and self.delay_ms:
@@ -347,7 +364,7 @@ OPTIONS: dict[str, Option] = {name: each.metadata["row"] for name, each in _FIEL
 """The rows, by the names of the fields."""
 # Schedules and pipelines have their own of the first two. Their jobs get the third from the
 # declaration, on the worker; see `retry_time.as_declared`. The partition follows the arguments.
-_OF_ONE_JOB = ("group", "unique", "retry_for_ms", "partition")
+_OF_ONE_JOB = ("group", "unique", "retry_for_ms", "partition", "latest_wins")
 STORED = tuple(
     name for name in OPTIONS if name in Job.__struct_fields__ and name not in _OF_ONE_JOB
 )

@@ -10,6 +10,8 @@ line are admitted. A steward of 0.3.0 admits one.
 
 The limit of a debounce key has a line too. A durable function is in it from
 its start to its end, and meanwhile no job outside the line is admitted.
+
+A job with `latest_wins` gets an order key for its partition; see `queries.newer_jobs`.
 """
 
 import re
@@ -31,6 +33,7 @@ from coord.protocol.requests import (
 )
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.calls.checks import check_whole
+from coord.workers.jobs.fields.limit_names import name_of_text
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS, ORDER_LIMITS
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
@@ -38,6 +41,8 @@ from coord.workers.jobs.keys import Places
 WIDTH_MAX = 1_000_000
 FAN_OUT_KEYS = "@fan_out."
 _FAN_OUT = re.compile(re.escape(ORDER_LIMITS + FAN_OUT_KEYS) + r"([1-9][0-9]{0,6})\.[0-9a-f]{32}")
+_PARTITION_KEYS = ":@partition."  # follows the queue's name, so that isolated roles may use them
+_PARTITION = re.compile(re.escape(ORDER_LIMITS) + "[^:]+" + re.escape(_PARTITION_KEYS))
 
 
 class Order(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -93,8 +98,18 @@ def split_order(limits: tuple[str, ...], *, skip: bool) -> tuple[tuple[str, ...]
     """Undo `with_order`; `skip` is whether the job is skipped once it is dead."""
     if not (limit := order_limit_in(limits)):
         return limits, None
-    order = Order(limit.removeprefix(ORDER_LIMITS), "skip" if skip else "block")
-    return tuple(each for each in limits if each != limit), order
+    others = tuple(name for name in limits if name != limit)
+    if _PARTITION.match(limit):  # it follows from `latest_wins`, and is not an option of its own
+        return others, None
+    return others, Order(limit.removeprefix(ORDER_LIMITS), "skip" if skip else "block")
+
+
+def with_partition_order(job: Job, queue: str) -> Job:
+    """Return a job with the order key of its partition, if it has `latest_wins`."""
+    if not job.latest_wins:
+        return job
+    limit = name_of_text(ORDER_LIMITS + queue + _PARTITION_KEYS + job.partition.replace("/", "."))
+    return msgspec.structs.replace(job, limits=(*job.limits, limit), skip_if_dead=True)
 
 
 def skips_dead(order: Order | None) -> bool:

@@ -82,7 +82,7 @@ def add_record(places: Places, queue: str, job: Job) -> Put:
 
 def record_retry(places: Places, job_id: JobId, job: Job) -> Put:
     """Return the operation that records that a finished job runs again."""
-    return ops.put(_key(places, job_id, job), PartitionState.RUNNING.value)
+    return ops.put(record_key(places, job_id, job), PartitionState.RUNNING.value)
 
 
 def record_end(places: Places, job_id: JobId, job: Job, state: State) -> TxnOp:
@@ -90,12 +90,12 @@ def record_end(places: Places, job_id: JobId, job: Job, state: State) -> TxnOp:
     if state is State.CANCELLED:
         return delete_record(places, job_id, job)
     outcome = PartitionState.SUCCEEDED if state is State.DONE else PartitionState.FAILED
-    return ops.put(_key(places, job_id, job), outcome.value)
+    return ops.put(record_key(places, job_id, job), outcome.value)
 
 
 def delete_record(places: Places, job_id: JobId, job: Job) -> DeleteRange:
     """Return the operation after which a job no longer counts for its partition."""
-    return ops.delete(_key(places, job_id, job))
+    return ops.delete(record_key(places, job_id, job))
 
 
 def declare_queues(places: Places, known: KnownFunctions, lease: int = 0) -> list[Put]:
@@ -114,6 +114,7 @@ def declare_queues(places: Places, known: KnownFunctions, lease: int = 0) -> lis
     ]
 
 
-def _key(places: Places, job_id: JobId, job: Job) -> bytes:
+def record_key(places: Places, job_id: JobId, job: Job) -> bytes:
+    """Return the key of the record of a job."""
     queue = JobId.parse(job.first_id).queue if job.first_id else job_id.queue
     return PartitionKeys.of(places, queue).records(job.partition) + job_id.item[1:].encode()

@@ -11,6 +11,7 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId, enqueued_revision
 from coord.workers.jobs.queries.lookup import JobStatus, find_moved
+from coord.workers.jobs.queries.newer_jobs import check_is_newest
 from coord.workers.jobs.queries.restarts import undone_origin, why_replaced
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.site import Site
@@ -103,6 +104,8 @@ async def replay_unseen(
     if not force:
         found = await find_moved(store.site, job_id)
         dead = found.job if found.state is State.DEAD else None
+        if dead and dry_run:
+            await check_is_newest(store.client, store.places, found.id, dead)
         if dead and (origin := await undone_origin(store.site, dead)):
             raise NotReplayable(
                 f"job {found.id} is not retried, unless you force it or use `coord job retry`: it "

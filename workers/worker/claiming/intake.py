@@ -6,8 +6,10 @@ from functools import partial
 from itertools import groupby
 
 from coord.client.retrying import until_answered
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.queries.newer_jobs import read_position, superseded_text
 from coord.workers.worker.claiming.circuit_breaker import CircuitBreaker
 from coord.workers.worker.claiming.claimer import Fetched
 from coord.workers.worker.claiming.losses import trusts_records
@@ -113,6 +115,25 @@ class Intake:
         self._context.spawn(refuse())
 
     def _admit(self, jobs: Sequence[HeldJob]) -> None:
+        if unchecked := [held for held in jobs if held.job.latest_wins]:
+            self._context.spawn(self._check_partitions(unchecked))
+            jobs = [held for held in jobs if not held.job.latest_wins]
+        self._check_pipelines(jobs)
+
+    async def _check_partitions(self, jobs: Sequence[HeldJob]) -> None:
+        """Cancel the superseded jobs. Their order keys keep newer jobs from starting meanwhile."""
+        await with_each(jobs, self._cancel_if_superseded)
+        self._check_pipelines(jobs)
+        self._runner.queue_all(())
+        self.claimer.update_soon()
+
+    async def _cancel_if_superseded(self, held: HeldJob) -> None:
+        read = partial(read_position, self._context.client, self._context.places, held.id, held.job)
+        position = await until_answered(read, warn("cluster unavailable", worker=self._name))
+        if held.cancel_reason is None and position.is_superseded(held.attempt):
+            held.cancel_reason = superseded_text(held.job)
+
+    def _check_pipelines(self, jobs: Sequence[HeldJob]) -> None:
         for is_staged, some in groupby(
             jobs, lambda held: held.job.group != "" and held.job.is_staged
         ):

@@ -109,6 +109,8 @@ def _flags(name: str) -> list[Callable[[Any], Any]]:
     elif get_origin(kind) is dict:
         settings = {"multiple": True, "metavar": "NAME=VALUE", "callback": _pairs}
         note = "May be repeated."
+    elif kind is bool:
+        settings = {"is_flag": True, "default": None}
     elif kind is str:
         settings = {"metavar": "NAME"}
     else:

@@ -7,6 +7,7 @@ every step, without exemptions:
 - A successful run has the figures of a plain sum, or is listed as outdated.
 - A day is first scanned with all its files, unless the operator has opened its gate.
 - A day does not wait if it has all its files, or if it was scanned before.
+- An upload never overwrites a later one. With `latest_wins`, not even if the operator replays it.
 - Only approved figures are published, and outdated ones are approved only on explicit request.
 
 In the end, one backfill command must repair all outdated runs of both schedules.
@@ -27,6 +28,8 @@ from coord.workers.app.context import Context, NoRetry
 from coord.workers.facade.app import App
 from coord.workers.gates.conditions import AllOf, Approval, RunDone, all_done
 from coord.workers.jobs.calls.order import Order
+from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import Run, StageState
 from coord.workers.testing.kit import Kit
 
@@ -60,6 +63,9 @@ class _Story:
         self._has_times = self._random.random() < 0.3
         self._has_approval = self._random.random() < 0.5
         self._is_cumulative = self._random.random() < 0.5
+        self._faults = Random(f"{seed}/upload faults")
+        self._latest_wins = self._faults.random() < 0.5
+        self._last_written: dict[tuple[date, str], int] = {}
         self._shops = ["north", "south"]
         self._files: defaultdict[date, dict[str, int]] = defaultdict(dict)
         self._rejected: defaultdict[date, set[str]] = defaultdict(set)
@@ -94,9 +100,13 @@ class _Story:
             queue="uploads",
             partition="{label}/{shop}",
             result_ttl=0,
-            order=Order("{day}.{shop}", on_dead="skip"),
+            order=None if self._latest_wins else Order("{day}.{shop}", on_dead="skip"),
+            latest_wins=self._latest_wins,
         )
-        def upload(label: str, day: date, shop: str, sold: int) -> None:
+        def upload(label: str, day: date, shop: str, sold: int, number: int) -> None:
+            if number < self._last_written.get((day, shop), 0):
+                self._violations.append(f"an older upload of {shop} ran again for {day}")
+            self._last_written[day, shop] = number
             if sold == _BAD:
                 self._rejected[day].add(shop)
                 raise NoRetry("a bad file")
@@ -193,8 +203,10 @@ class _Story:
                 hours = self._random.choice((0, 0, _STEP_HOURS - 0.5)) if step < _STEPS else 0
                 self._note("uploads", day, shop, sold, f"after {hours} h")
                 self.app.job_type("upload").options(delay=hours * 3600).enqueue(
-                    label, day, shop, sold
+                    label, day, shop, sold, number=len(self.trace)
                 )
+            if self._latest_wins and self._faults.random() < 0.5:
+                self._replay_uploads()
             kit.advance(hours=_STEP_HOURS if step < _STEPS else 0)
             self._check()
             self._operate(diligence=0.5)
@@ -210,6 +222,15 @@ class _Story:
                 raise Violation(f"{name} is still incomplete or outdated: {left}")
         if len(self._bills) < len(_DAYS):
             raise Violation(f"only these days were billed: {self._bills}")
+
+    def _replay_uploads(self) -> None:
+        for dead in self.app.jobs.list("uploads", State.DEAD).jobs:
+            try:
+                self.app.jobs.replay(dead.id)
+            except NotReplayable:
+                self._note("rejected replays", dead.id)
+            else:
+                self._note("replays", dead.id)
 
     def _backfill_outdated(self) -> None:
         for name, dues in self.app.schedules.backfill_outdated("nightly", _DAYS[0]).items():
