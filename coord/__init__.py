@@ -15,6 +15,9 @@ from typing import TYPE_CHECKING
 
 from coord.lazy_names import public_dir
 from coord.old_names.moved import MovedModules, moved_attribute
+from coord.version import VERSION as _VERSION
+
+__version__ = _VERSION
 
 sys.meta_path.append(MovedModules())
 

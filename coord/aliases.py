@@ -1,8 +1,8 @@
 """The standard spellings of arguments: `timeout` for `timeout_ms`, and `max_attempts`.
 
 Inside coord and in stored data, a duration is a number whose name ends in its unit. Programs may
-use the name without the unit, and pass a `timedelta` or a number of seconds. `alias_of` is the
-naming rule. Use these helpers to apply it:
+use the name without the unit, and pass a `Duration`. `alias_of` is the naming rule. Use these
+helpers to apply it:
 
     to_ms, to_seconds        in a function that declares both arguments
     warns_of_bare_ms         to such a function, if it takes milliseconds by position
@@ -25,10 +25,10 @@ import msgspec.inspect
 
 from coord.durations import parse_ms
 from coord.errors import ErrorCode, Misuse
-from coord.unit_warning import warn_of_bare_ms, warn_of_months
+from coord.unit_warning import looks_like_months, warn_of_bare_ms, warn_of_months
 
-Duration: TypeAlias = timedelta | float
-"""A `timedelta`, or a number of seconds."""
+Duration: TypeAlias = timedelta | float | str
+"""A `timedelta`, a number of seconds, or a string with units, such as "90s", "1h30m" or "2d"."""
 
 ALIAS: Any = ...
 """The default of a field that declares an alias to type checkers."""
@@ -37,6 +37,7 @@ T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 N = TypeVar("N", bound=float | None)
 
+_WITH_UNIT = (timedelta, str)
 _IRREGULAR = {
     "attempts_max": "max_attempts",
     "blocked_ms_max": "max_blocked",
@@ -65,13 +66,19 @@ def seconds(name: str, duration: object) -> float:
     """Return a Duration in seconds; its range is for the caller to check.
 
     Raises:
-        Misuse: it is neither a `timedelta` nor a finite number; the message begins with `name`.
+        Misuse: it is not a finite Duration; the message begins with `name`.
     """
     if isinstance(duration, timedelta):
         return duration.total_seconds()
+    if isinstance(duration, str) and (ms := parse_ms(duration)) is not None:
+        if looks_like_months(duration):
+            detail = f"{name} {duration!r} is ambiguous; write m for minutes, or a month as 30d"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        return ms / 1000
     is_bool = isinstance(duration, bool)
     if is_bool or not isinstance(duration, int | float) or not -math.inf < duration < math.inf:
-        detail = f"{name} must be a timedelta or a number of seconds, got {duration!r:.100}"
+        allowed = 'a string with a unit such as "90s" or "6h", a timedelta or a number of seconds'
+        detail = f"{name} must be {allowed}, got {duration!r:.100}"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return duration
 
@@ -86,31 +93,31 @@ def milliseconds(name: str, duration: object) -> int:
 
 
 def to_ms(
-    name: str, duration: Duration | None, ms: N | timedelta, default: float | None = None
+    name: str, duration: Duration | None, ms: N | timedelta | str, default: float | None = None
 ) -> N | int:
     """Return the milliseconds of two arguments, such as `timeout` and `timeout_ms`.
 
     Args:
         name: the name of the first.
         duration: its value; None if it was not given. `math.inf` is returned as it is.
-        ms: the value of the second, which is a `timedelta` if one was passed by position.
+        ms: the value of the second, which may be a `timedelta` or a string passed by position.
         default: the default of the second.
 
     Raises:
         Misuse: both were given, or the first is not a Duration.
     """
     if duration is None:
-        return milliseconds(name, ms) if isinstance(ms, timedelta) else ms
+        return milliseconds(name, ms) if isinstance(ms, _WITH_UNIT) else ms
     converted = duration if duration == math.inf else milliseconds(name, duration)
     return cast("int", either(name, converted, ms, default))
 
 
 def to_seconds(
-    name: str, duration: Duration | None, s: N | timedelta, default: float | None = None
+    name: str, duration: Duration | None, s: N | timedelta | str, default: float | None = None
 ) -> N | float:
     """Like `to_ms`, for arguments such as `timeout` and `timeout_s`."""
     if duration is None:
-        return s.total_seconds() if isinstance(s, timedelta) else s
+        return seconds(name, s) if isinstance(s, _WITH_UNIT) else s
     converted = duration if duration == math.inf else seconds(name, duration)
     return cast("float", either(name, converted, s, default))
 
@@ -211,7 +218,7 @@ class Aliases:
         return resolved
 
     def resolve_positional(self, cls: type, given: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return a constructor's positional arguments with each `timedelta` in its field's unit.
+        """Return a constructor's positional arguments with each duration in its field's unit.
 
         Bare milliseconds stay, and the caller of that constructor is warned.
         """
@@ -219,7 +226,7 @@ class Aliases:
             if at >= len(given):
                 break
             name = self._names[at]
-            if isinstance(given[at], timedelta):
+            if isinstance(given[at], _WITH_UNIT):
                 given = (*given[:at], self._converters[name](name, given[at]), *given[at + 1 :])
             elif unit_of(name) == "ms":
                 warn_of_bare_ms(cls.__name__, str(alias_of(name)), given[at], sys._getframe(2))

@@ -99,7 +99,7 @@ class DoubleBarrier:
     async def enter(
         self,
         session: KeptLease,
-        timeout_ms: float | timedelta | None = None,
+        timeout_ms: float | timedelta | str | None = None,
         *,
         timeout: Duration | None = None,
     ) -> "Inside":

@@ -266,7 +266,7 @@ class DoubleBarrier:
     def enter(
         self,
         session: Session,
-        timeout_ms: float | timedelta | None = ...,
+        timeout_ms: float | timedelta | str | None = ...,
         *,
         timeout: Duration | None = ...,
     ) -> Inside:
@@ -352,7 +352,7 @@ class HandOver:
         lock: Lock,
         session: Session,
         message: str = ...,
-        timeout_ms: float | timedelta | None = ...,
+        timeout_ms: float | timedelta | str | None = ...,
         *,
         timeout: Duration | None = ...,
     ) -> Hold:
@@ -480,7 +480,7 @@ class Lock:
     def acquire(
         self,
         session: Session,
-        timeout_ms: float | timedelta | None = ...,
+        timeout_ms: float | timedelta | str | None = ...,
         *,
         timeout: Duration | None = ...,
     ) -> Hold:
@@ -550,7 +550,7 @@ class MultiLock:
     def acquire(
         self,
         session: Session,
-        timeout_ms: float | timedelta | None = ...,
+        timeout_ms: float | timedelta | str | None = ...,
         *,
         timeout: Duration | None = ...,
     ) -> MultiHold:
@@ -675,7 +675,7 @@ class RWLock:
     def read(
         self,
         session: Session,
-        timeout_ms: float | timedelta | None = ...,
+        timeout_ms: float | timedelta | str | None = ...,
         *,
         timeout: Duration | None = ...,
     ) -> Hold:
@@ -685,7 +685,7 @@ class RWLock:
     def write(
         self,
         session: Session,
-        timeout_ms: float | timedelta | None = ...,
+        timeout_ms: float | timedelta | str | None = ...,
         *,
         timeout: Duration | None = ...,
     ) -> Hold:
@@ -735,7 +735,7 @@ class Semaphore:
     def acquire(
         self,
         session: Session,
-        timeout_ms: float | timedelta | None = ...,
+        timeout_ms: float | timedelta | str | None = ...,
         *,
         timeout: Duration | None = ...,
     ) -> Hold:

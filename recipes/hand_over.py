@@ -88,7 +88,7 @@ class HandOver:
         lock: Lock,
         session: KeptLease,
         message: str = "",
-        timeout_ms: float | timedelta | None = None,
+        timeout_ms: float | timedelta | str | None = None,
         *,
         timeout: Duration | None = None,
     ) -> Hold:

@@ -112,7 +112,7 @@ class MultiLock:
     async def acquire(
         self,
         session: KeptLease,
-        timeout_ms: float | timedelta | None = None,
+        timeout_ms: float | timedelta | str | None = None,
         *,
         timeout: Duration | None = None,
     ) -> MultiHold:

@@ -69,7 +69,7 @@ class RWLock:
     async def read(
         self,
         session: KeptLease,
-        timeout_ms: float | timedelta | None = None,
+        timeout_ms: float | timedelta | str | None = None,
         *,
         timeout: Duration | None = None,
     ) -> Hold:
@@ -92,7 +92,7 @@ class RWLock:
     async def write(
         self,
         session: KeptLease,
-        timeout_ms: float | timedelta | None = None,
+        timeout_ms: float | timedelta | str | None = None,
         *,
         timeout: Duration | None = None,
     ) -> Hold:

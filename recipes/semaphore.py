@@ -78,7 +78,7 @@ class Semaphore:
     async def acquire(
         self,
         session: KeptLease,
-        timeout_ms: float | timedelta | None = None,
+        timeout_ms: float | timedelta | str | None = None,
         *,
         timeout: Duration | None = None,
     ) -> Hold:

@@ -156,7 +156,7 @@ class GateStore:
     def wait(
         self,
         name: str,
-        timeout_s: float | timedelta | None = ...,
+        timeout_s: float | timedelta | str | None = ...,
         *,
         timeout: Duration | None = ...,
     ) -> GateState:
@@ -189,7 +189,7 @@ class JobStore:
         job: Job,
         priority: int = ...,
         when_taken: WhenTaken = ...,
-        wait_max_ms: int | timedelta = ...,
+        wait_max_ms: int | timedelta | str = ...,
         *,
         max_wait: Duration | None = ...,
         quota_wait: Duration | None = ...,
@@ -205,7 +205,7 @@ class JobStore:
     def endings(
         self,
         job_ids: Iterable[JobId | str],
-        timeout_s: float | timedelta | None = ...,
+        timeout_s: float | timedelta | str | None = ...,
         *,
         timeout: Duration | None = ...,
     ) -> Iterator[builtins.list[Told]]:
@@ -344,7 +344,7 @@ class PipelineStore:
     def wait(
         self,
         pipeline: str,
-        timeout_s: float | timedelta | None = ...,
+        timeout_s: float | timedelta | str | None = ...,
         *,
         timeout: Duration | None = ...,
     ) -> Run:

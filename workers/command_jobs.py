@@ -115,7 +115,7 @@ def _copy(output: TextIO, last: deque[str]) -> None:
 
 
 def _environment(ctx: Context) -> dict[str, str]:
-    found = {**os.environ, "COORD_JOB_ID": str(ctx.id)}
+    found = {**os.environ, "COORD_JOB_ID": str(ctx.id), "COORD_JOB_KEY": ctx.key}
     if ctx.has_run:
         start, end = ctx.run.interval
         found["COORD_RUN_DAY"] = ctx.run.day.isoformat()

@@ -33,8 +33,10 @@ def dev(listen: str | None, no_console: bool, **given: Any) -> int:
 
     The worker serves all queues and uses the embedded store. Press Ctrl-C to stop.
 
-    The worker reloads the application when a Python file in this folder changes. On exit, the
-    embedded store is stopped too, unless it was already running. Its data is kept.
+    The worker reloads the application about a second after you save a Python file. It watches this
+    folder, PYTHONPATH and the application's package, but not installed packages.
+
+    On exit, the embedded store is stopped too, unless it was already running. Its data is kept.
 
     \b
     Example:

@@ -136,7 +136,7 @@ class Watch:
 
     @warns_of_bare_ms
     def take(
-        self, timeout_ms: float | timedelta | None = None, *, timeout: Duration | None = None
+        self, timeout_ms: float | timedelta | str | None = None, *, timeout: Duration | None = None
     ) -> watch.WatchBatch | None:
         """Return the next batch, or None if the timeout expires or the watch has ended."""
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
@@ -338,7 +338,7 @@ class Client:
     @warns_of_bare_ms
     def session(
         self,
-        ttl_ms: int | timedelta = 10_000,
+        ttl_ms: int | timedelta | str = 10_000,
         *,
         ttl: Duration | None = None,
         lease: int = 0,

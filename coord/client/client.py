@@ -139,7 +139,7 @@ class Client(NodeCalls):
     @warns_of_bare_ms
     async def token(
         self,
-        ttl_ms: float | timedelta | None = None,
+        ttl_ms: float | timedelta | str | None = None,
         *,
         ttl: Duration | None = None,
         lease: int = 0,
@@ -376,7 +376,7 @@ class Client(NodeCalls):
     @warns_of_bare_ms
     async def grant(
         self,
-        ttl_ms: int | timedelta | None = None,
+        ttl_ms: int | timedelta | str | None = None,
         lease: int = 0,
         *,
         ttl: Duration | None = None,
@@ -438,7 +438,7 @@ class Client(NodeCalls):
     @warns_of_bare_ms
     def session(
         self,
-        ttl_ms: int | timedelta = 10_000,
+        ttl_ms: int | timedelta | str = 10_000,
         *,
         ttl: Duration | None = None,
         lease: int = 0,

@@ -283,7 +283,7 @@ def txn(
 
 @warns_of_bare_ms
 def grant(
-    ttl_ms: int | timedelta | None = None, lease: int = 0, *, ttl: Duration | None = None
+    ttl_ms: int | timedelta | str | None = None, lease: int = 0, *, ttl: Duration | None = None
 ) -> LeaseGrant:
     """Build a lease grant; see `Client.grant`."""
     ttl_ms = required("ttl", to_ms("ttl", ttl, ttl_ms))

@@ -113,7 +113,7 @@ class Watch:
 
     @warns_of_bare_ms
     async def take(
-        self, timeout_ms: float | timedelta | None = None, *, timeout: Duration | None = None
+        self, timeout_ms: float | timedelta | str | None = None, *, timeout: Duration | None = None
     ) -> WatchBatch | None:
         """Return the next batch, or None if the timeout expires or the watch has ended.
 

@@ -111,7 +111,9 @@ class LocalCluster:
         return reply
 
     @warns_of_bare_ms
-    def advance(self, by_ms: int | timedelta | None = None, *, by: Duration | None = None) -> None:
+    def advance(
+        self, by_ms: int | timedelta | str | None = None, *, by: Duration | None = None
+    ) -> None:
         """Advance time: sessions renew unless stalled, and expired leases end."""
         by_ms = required("by", to_ms("by", by, by_ms))
         end_ms = self._time_ms + by_ms
@@ -358,7 +360,11 @@ class LocalClient:
 
     @warns_of_bare_ms
     async def grant(
-        self, ttl_ms: int | timedelta | None = None, lease: int = 0, *, ttl: Duration | None = None
+        self,
+        ttl_ms: int | timedelta | str | None = None,
+        lease: int = 0,
+        *,
+        ttl: Duration | None = None,
     ) -> LeaseGrantReply:
         """See Client.grant."""
         ttl_ms = required("ttl", to_ms("ttl", ttl, ttl_ms))
@@ -379,7 +385,7 @@ class LocalClient:
     @warns_of_bare_ms
     def session(
         self,
-        ttl_ms: int | timedelta = 10_000,
+        ttl_ms: int | timedelta | str = 10_000,
         *,
         ttl: Duration | None = None,
         max_blocked: Duration | None = None,

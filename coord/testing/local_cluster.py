@@ -77,7 +77,7 @@ class LocalProcesses:
     def wait_until(
         self,
         holds: Callable[[dict[str, Any]], bool],
-        timeout_s: float | timedelta = 15.0,
+        timeout_s: float | timedelta | str = 15.0,
         *,
         timeout: Duration | None = None,
     ) -> None:

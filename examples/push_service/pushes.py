@@ -38,5 +38,5 @@ def push(
         audience: Who gets it.
         link: The page that a tap opens.
     """
-    # Call your provider here. With the job's id as idempotency key, a retry sends nothing twice.
-    print(f"to {audience}: {text} {link} [{ctx.id}]")
+    # Call your provider here. With ctx.key as the idempotency key, a retry sends nothing twice.
+    print(f"to {audience}: {text} {link} [{ctx.key}]")

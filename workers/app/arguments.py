@@ -279,7 +279,7 @@ class Signature:
                     f"{self._name}: got an unexpected argument {each!r}; it takes {known}"
                 )
         if missing := sorted(self._required - {*plain, *unseen, self._extra}):
-            raise BadArguments(f"{self._name}: missing a required argument: {missing[0]!r}")
+            raise self._mismatch(f"missing a required argument: {missing[0]!r}")
         for each, value in plain.items():
             self._real(each, value)
 
@@ -334,7 +334,7 @@ class Signature:
         for each, parameter in self._parameters.items():
             required = parameter.default is _Kind.empty and parameter.kind is not _Kind.VAR_KEYWORD
             if required and each not in kept:
-                raise BadArguments(f"{self._name}: missing a required argument: {each!r}")
+                raise self._mismatch(f"missing a required argument: {each!r}")
         positional: list[object] = []
         named: dict[str, object] = {}
         for each, value in kept.items():
@@ -375,13 +375,21 @@ class Signature:
         try:
             bound = self._signature.bind(*args, **kwargs)
         except TypeError as error:
-            raise BadArguments(f"{self._name}: {error}") from None
+            raise self._mismatch(str(error)) from None
         given = bound.arguments
         extra = given.pop(self._extra, {})
         if twice := sorted(given.keys() & extra.keys()):
             raise BadArguments(f"{self._name}: {twice[0]!r} is given twice, once by position")
         given.update(extra)
         return given
+
+    def _mismatch(self, problem: str) -> BadArguments:
+        """Return the error for a call, with a hint if the function may have meant a context."""
+        first = self._names[0] if self._names and not self.takes_context else ""
+        annotation = {"ctx": "Context", "context": "Context", "flow": "Flow"}.get(first)
+        if annotation and not self._hints.is_written(first):
+            problem += f"; for the worker to supply {first}, declare it as `{first}: {annotation}`"
+        return BadArguments(f"{self._name}: {problem}")
 
     def _takes(self, each: str) -> bool:
         return bool(self._extra) or each in self._parameters

@@ -69,6 +69,14 @@ class Seat:
 seat_here: contextvars.ContextVar[Seat] = contextvars.ContextVar("seat")
 
 
+class _BatchContext(Context):
+    """The context of a whole call. It has no key, because a retry may combine other jobs."""
+
+    @property
+    def key(self) -> str:
+        _refuse(self.name, "ctx.key belongs to one job; make Context the first field of the item")
+
+
 @frozen
 class BatchFunction:
     """A batch function as declared.
@@ -102,7 +110,8 @@ class BatchFunction:
         Raises:
             BadOutcomes: the function has returned anything else, or has reordered the items.
         """
-        context, given = Context(running, self._timer), list(items)  # it may change the list
+        context = _BatchContext(running, self._timer)
+        given = list(items)  # the function may change the list
         context.is_coroutine = self.is_async
         with part_of(context):
             found = self._function(*([context] if self._takes_context else ()), given)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import hashlib
 import logging
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
@@ -77,7 +78,7 @@ class Snooze(Exception):
     @warns_of_bare_ms
     def __init__(
         self,
-        after_ms: int | timedelta | None = None,
+        after_ms: int | timedelta | str | None = None,
         *,
         after: Duration | None = None,
         pause: str = "",
@@ -133,8 +134,8 @@ class CancelSignal(Protocol):
         """Tell whether the job was asked to end."""
         ...
 
-    def wait(self, timeout: float | None = None) -> bool:
-        """Wait up to `timeout` seconds until the job is asked to end; return whether it was."""
+    def wait(self, timeout: Duration | None = None) -> bool:
+        """Wait up to `timeout` until the job is asked to end; return whether it was."""
         ...
 
 
@@ -320,8 +321,8 @@ class Context(HidesPlumbing):
     """Gives a running job information about its attempt, and lets it report progress.
 
     Attributes:
-        id: the job ID. It is the same in every attempt and after a move, so you can use it to
-            identify data that the job writes to other systems.
+        id: the job ID. It is the same in every attempt and after a move. Other stores use the same
+            IDs, so use `key` to identify this job to other systems.
         name: the name of the job function.
         queue: the queue of the job.
         attempt: the number of this attempt, from 1.
@@ -357,6 +358,18 @@ class Context(HidesPlumbing):
         self.attempt = running.attempt
         self.tags = running.tags
         self.deadline_unix_ms = running.deadline_unix_ms
+
+    @property
+    def key(self) -> str:
+        """The job's idempotency key, as 32 hexadecimal digits.
+
+        It is the same in every attempt, also after a move or a manual retry. It differs between
+        jobs, stores and runs of `coord job run`. Pass it to services such as payment providers, or
+        use it in file names. It is not a secret.
+        """
+        # Never change this formula: the attempts of a job may run on different releases.
+        identity = f"{self.id}/{self.job.created_unix_ms}/{self.name}"
+        return hashlib.sha256(identity.encode()).hexdigest()[:32]
 
     @lazy
     def cancelled(self) -> CancelSignal:

@@ -22,7 +22,7 @@ from attrs import frozen
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Signature, signature_of
 from coord.workers.app.call import Call, SetArguments, key_filling, unique_hash
-from coord.workers.app.context import refuse_in_body
+from coord.workers.app.context import Context, refuse_in_body
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
 from coord.workers.app.migration_hints import OF_FUNCTION, missing_attribute, refuse_foreign_options
 from coord.workers.codecs.chain import Codecs
@@ -95,7 +95,17 @@ class JobType(Generic[P, R]):
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         """Call the function directly, in this process; pass its context if it takes one."""
-        return self.function(*args, **kwargs)
+        try:
+            return self.function(*args, **kwargs)
+        except TypeError as error:
+            has_context = any(isinstance(value, Context) for value in (*args, *kwargs.values()))
+            if self.signature.takes_context and not has_context:
+                error.add_note(
+                    f"{self.name} takes a context as its first argument, which a direct call does"
+                    f" not supply. Use {self.name}.enqueue(...), in tests with a Kit, or run"
+                    f" `coord job run {self.name}`."
+                )
+            raise
 
     @property
     def app(self) -> Enqueuing:

@@ -86,7 +86,7 @@ class AsyncJobHandle(Generic[R]):
         return await find_moved((await self._reached()).site, self.id)
 
     async def wait(
-        self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
+        self, timeout_s: float | timedelta | str | None = None, *, timeout: Duration | None = None
     ) -> JobOutcome:
         """Wait at most `timeout` for the job to end, and return its outcome.
 
@@ -118,7 +118,7 @@ class AsyncJobHandle(Generic[R]):
                 raise await explained(error, store, self.id, self.codecs) from None
 
     async def result(
-        self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
+        self, timeout_s: float | timedelta | str | None = None, *, timeout: Duration | None = None
     ) -> R:
         """Wait like `wait`, and return the result of the function.
 
@@ -306,7 +306,7 @@ class JobHandle(Generic[R]):
         return found
 
     def wait(
-        self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
+        self, timeout_s: float | timedelta | str | None = None, *, timeout: Duration | None = None
     ) -> JobOutcome:
         """See AsyncJobHandle.wait.
 
@@ -321,7 +321,7 @@ class JobHandle(Generic[R]):
         return ending
 
     def result(
-        self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
+        self, timeout_s: float | timedelta | str | None = None, *, timeout: Duration | None = None
     ) -> R:
         """See AsyncJobHandle.result.
 

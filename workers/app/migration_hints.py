@@ -18,9 +18,11 @@ OF_APP = _by_name(
         ),
         "write function.enqueue(...)": "send_task enqueue_job enqueue_call delay",
         "write function.options(delay=60).enqueue(...), or at=": "enqueue_in enqueue_at",
+        "app.workers() lists the live workers": "control ping",
         "write app.handle(job_id)": "fetch_job AsyncResult result",
         'write App(include=["shop.mail"])': "autodiscover_tasks",
-        "write app.configure(endpoints)": "conf config_from_object init_app",
+        "write app.configure(endpoints)": "conf config_from_object",
+        "write coord.integrations.flask.init_app(app, flask_app)": "init_app",
         "run tests in Kit(app, eager=True)": "immediate",
     }
 )
@@ -66,6 +68,18 @@ _SETTINGS = _by_name(
         "run tests in Kit(app, eager=True)": "immediate eager is_async task_always_eager",
     }
 )
+_NO_FLASK_CONTEXT = "Working outside of application context"
+_FLASK_HINT = (
+    "For jobs to run in a Flask application context, call coord.integrations.flask.init_app in the"
+    " application factory, and pass -A the module that calls that factory when it is imported."
+)
+
+
+def add_setup_hint(error: BaseException) -> None:
+    """Add a note to a job's exception if it shows that the web framework was not set up."""
+    lacks_context = type(error) is RuntimeError and str(error).startswith(_NO_FLASK_CONTEXT)
+    if lacks_context and _FLASK_HINT not in getattr(error, "__notes__", ()):
+        error.add_note(_FLASK_HINT)
 
 
 def missing_attribute(owner: object, name: str, hints: Mapping[str, str]) -> Any:
@@ -76,8 +90,11 @@ def missing_attribute(owner: object, name: str, hints: Mapping[str, str]) -> Any
     raise AttributeError(f"{type(owner).__name__} has no {name!r}; {hints[name]}", obj=None)
 
 
-def refuse_foreign_options(given: Iterable[str]) -> None:
+def refuse_foreign_options(given: Mapping[str, object]) -> None:
     """Raise Misuse for an option of another library."""
+    if isinstance(given.get("retry_for"), type | list | tuple | set):
+        detail = f'retry_for takes a duration such as "6h"; {_OPTIONS["autoretry_for"]}'
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
     for name in given:
         if name in _OPTIONS:
             raise Misuse(f"no option {name!r}; {_OPTIONS[name]}", ErrorCode.INVALID_OPTION)

@@ -16,6 +16,7 @@ from typing import Protocol
 import msgspec
 from attrs import define, field
 
+from coord.aliases import Duration, to_seconds
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.old_names.renamed import add_old_names
@@ -118,9 +119,9 @@ class CancelFlag(threading.Event):
             self.was_seen = True
         return self.was_seen
 
-    def wait(self, timeout: float | None = None) -> bool:
-        """Wait up to `timeout` seconds until it is set; return whether it is."""
-        return super().wait(timeout) and self.is_set()
+    def wait(self, timeout: Duration | None = None) -> bool:
+        """Wait up to `timeout` until it is set; return whether it is."""
+        return super().wait(to_seconds("timeout", None, timeout)) and self.is_set()
 
 
 class Pipe(Protocol):

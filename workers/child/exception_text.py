@@ -12,6 +12,7 @@ from collections.abc import Callable
 from types import TracebackType
 
 from coord.workers.app import hooks
+from coord.workers.app.migration_hints import add_setup_hint
 from coord.workers.errors import AppNotFound
 from coord.workers.facade import importing, load
 
@@ -103,6 +104,7 @@ def _traceback(error: BaseException) -> str:
     trace = application_trace(error)
     try:
         _shorten_chain(error)
+        add_setup_hint(error)
         return "".join(
             traceback.format_exception(type(error), error, trace, limit=-FRAMES_MAX)
         ).rstrip()

@@ -78,7 +78,7 @@ class Declarations(Schedules):
         kept.
 
         Args:
-            when: a cron line, a timedelta for an interval, or a rule.
+            when: a cron line, an interval such as "6h" or a timedelta, or a rule.
             call: a job with its arguments, or a pipeline; None to decorate a job function.
             name: the name of the schedule; by default, the name of the function or pipeline.
             zone: the time zone of the rule.

@@ -433,5 +433,6 @@ def _progress_timeout_ms(timeout: Duration | None) -> int:
 def _error_types(given: object, option: str = "no_retry_for") -> tuple[type[BaseException], ...]:
     found = tuple(given) if isinstance(given, Iterable) else (given,)
     if not all(isinstance(each, type) and issubclass(each, BaseException) for each in found):
-        raise Misuse(f"{option} {given!r:.100}: must be exception types", ErrorCode.INVALID_OPTION)
+        detail = f"{option} {given!r:.100}: must be exception types, such as [ValueError]"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return found

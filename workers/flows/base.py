@@ -51,7 +51,7 @@ P = ParamSpec("P")
 Done = TypeVar("Done")  # None, or in an `async def` its awaitable
 Won = TypeVar("Won")  # likewise for a Winner
 PLAIN = StepOptions()
-Choice = OnSignal | JobHandle[Any] | AsyncJobHandle[Any] | timedelta | datetime
+Choice = OnSignal | JobHandle[Any] | AsyncJobHandle[Any] | timedelta | str | datetime
 CHOICES_MAX = 100
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -282,8 +282,8 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         The other signals are kept for later waits, and the other jobs continue.
 
         Args:
-            choices: 1 to 100, each `flow.on_signal(...)`, the handle of a job, a timedelta or a
-                datetime.
+            choices: 1 to 100, each `flow.on_signal(...)`, the handle of a job, a datetime, or a
+                duration as a timedelta or a string such as "6h".
 
         Raises:
             JobFailed: a job has ended first, and has not succeeded.
@@ -297,7 +297,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
                 signals[name] = each
             elif isinstance(each, JobHandle | AsyncJobHandle):
                 jobs[name] = each
-            elif isinstance(each, timedelta):
+            elif isinstance(each, timedelta | str):
                 times[name] = deadlines.after(self._timer.now_unix_ms(), each)
             elif isinstance(each, datetime):
                 times[name] = deadlines.at(each)
@@ -305,7 +305,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
                 allowed = "flow.on_signal(NAME), the handle of a job, a timedelta or a datetime"
                 raise misuse(f"flow.first({name}={each!r:.100}): {allowed}")
         first, strand, events = self._replay.first, self._strand(), Choices(signals, jobs, times)
-        lengths = {name: choices[name] for name in times}
+        lengths = {name: deadlines.recorded_form(choices[name]) for name in times}
         won: Won = self._call(first.winner(first.call(strand, events, lengths), strand, events))
         return won
 

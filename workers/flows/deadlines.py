@@ -6,7 +6,7 @@ is up. Deadlines are at least 1, because 0 stands for none.
 
 import math
 from collections.abc import Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from coord import aliases
 from coord.aliases import Duration
@@ -60,3 +60,10 @@ def time_limit(
     if timeout is not None or any(part is not None for part in parts):
         ends.append(after(now_unix_ms, timeout, parts))
     return min(ends, default=0)
+
+
+def recorded_form(choice: object) -> object:
+    """Return "6h" as a timedelta, so that a replay accepts either spelling of a duration."""
+    if isinstance(choice, str):
+        return timedelta(seconds=aliases.seconds("duration", choice))
+    return choice

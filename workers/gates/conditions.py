@@ -30,7 +30,7 @@ PARTS_MAX = 100  # leaves per condition
 _UNIX_SECONDS = range(10**9, 10**10)  # the years 2001 to 2286; as milliseconds, early 1970
 QueuePlace = Literal["ready", "running", "held", "later", "parked", "dead", "done", "claimable"]
 if TYPE_CHECKING:
-    Timeout: TypeAlias = Duration | str
+    Timeout: TypeAlias = Duration
 else:
     Timeout = float | str  # stored as seconds
 
@@ -82,7 +82,7 @@ class Waited(
         duration: Duration = ALIAS
 
         def __init__(
-            self, queue: str, for_ms: int | timedelta = ..., *, duration: Duration = ...
+            self, queue: str, for_ms: int | timedelta | str = ..., *, duration: Duration = ...
         ) -> None: ...
 
 

@@ -217,7 +217,7 @@ class GateStore:
     async def wait(
         self,
         name: str,
-        timeout_s: float | timedelta | None = None,
+        timeout_s: float | timedelta | str | None = None,
         *,
         timeout: Duration | None = None,
     ) -> GateState:

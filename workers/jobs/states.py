@@ -5,12 +5,13 @@ The state of a job is the place of its key (see `keys`). Each step is one transa
 """
 
 from enum import Enum
+from typing import TYPE_CHECKING
 
 from coord.errors import ErrorCode, error_from
 
 
 class State(Enum):
-    """The state of a job."""
+    """The state of a job. It also equals its name as a string: `state == "done"`."""
 
     LATER = "later"  #: waits for a time
     PARKED = "parked"  #: waits for a limit, or for a worker that can run it
@@ -26,6 +27,17 @@ class State(Enum):
     def label(self) -> str:
         """The display name. `State(label)` converts it back to the state."""
         return "running" if self is State.HELD else self.value
+
+    if not TYPE_CHECKING:  # type checkers do not narrow an enum that has its own equality
+
+        def __eq__(self, other: object) -> bool:
+            if isinstance(other, str):
+                return other in (self._value_, self.label)
+            return self is other or NotImplemented
+
+        def __hash__(self) -> int:
+            # Only one of HELD's two spellings can find it in a set or dict.
+            return hash("running" if self._value_ == "held" else self._value_)
 
     @classmethod
     def _missing_(cls, value: object) -> "State | None":

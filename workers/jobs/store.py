@@ -70,7 +70,7 @@ class JobStore:
         job: Job,
         priority: int = PRIORITY_DEFAULT,
         when_taken: WhenTaken = WhenTaken.REJECT,
-        wait_max_ms: int | timedelta = 0,
+        wait_max_ms: int | timedelta | str = 0,
         *,
         max_wait: Duration | None = None,
         quota_wait: Duration | None = None,
@@ -163,7 +163,7 @@ class JobStore:
     def endings(
         self,
         job_ids: Iterable[JobId | str],
-        timeout_s: float | timedelta | None = None,
+        timeout_s: float | timedelta | str | None = None,
         *,
         timeout: Duration | None = None,
     ) -> AsyncGenerator[list[Told], None]:

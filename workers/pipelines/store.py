@@ -181,7 +181,7 @@ class PipelineStore:
     async def wait(
         self,
         pipeline: str,
-        timeout_s: float | timedelta | None = None,
+        timeout_s: float | timedelta | str | None = None,
         *,
         timeout: Duration | None = None,
     ) -> Run:

@@ -50,7 +50,7 @@ class Every(
 
         def __init__(
             self,
-            interval_ms: int | timedelta = ...,
+            interval_ms: int | timedelta | str = ...,
             anchor_unix_ms: int = ...,
             zone: str = ...,
             calendar: Calendar | None = ...,

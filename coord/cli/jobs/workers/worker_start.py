@@ -28,7 +28,7 @@ from coord.cli.jobs.workers.declaration_keeper import DeclarationKeeper, TaggedW
 from coord.cli.jobs.workers.init_process import stay_as_init
 from coord.cli.jobs.workers.new_release import Reloader, request_reload
 from coord.cli.jobs.workers.relay_process import NAMED, RelayProcess
-from coord.cli.jobs.workers.reload import call_on_change, times
+from coord.cli.jobs.workers.reload import call_on_change, source_folders, times
 from coord.cli.jobs.workers.ruleless_limits import warn_of_limits
 from coord.cli.jobs.workers.until_empty import end_when_empty
 from coord.cli.option_help import OlderOption
@@ -529,7 +529,8 @@ async def _work(
     shutdown, pool = Shutdown(), ChildPool(settings.crew, SteadyTimer(), RunTimes())
     shut_down_on_signals(shutdown)
     supervisor = Supervisor()
-    saved = times(Path.cwd()) if reload else None  # before any child imports these files
+    watched = source_folders(settings.crew.app) if reload else []
+    saved = times(Path.cwd(), *watched) if reload else None  # before any child imports these files
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(pool.stop)
         connected = await stack.enter_async_context(contextlib.AsyncExitStack())
@@ -586,7 +587,9 @@ async def _work(
             tasks = [each.run(pool) for each in relays]
         tasks.append(warn_of_limits(client, places, pool, follows_reloads=reload))
         if reload:
-            tasks.append(call_on_change(Path.cwd(), lambda: _restart(worker, relays), saved))
+            tasks.append(
+                call_on_change(Path.cwd(), lambda: _restart(worker, relays), saved, watched)
+            )
         tasks.append(expect_relays(JobStore(client, places), pool.application.outboxes))
         if applying:
             tasks.append(keeper.run(follows_reloads=follows_reloads))
