@@ -205,7 +205,11 @@ RENAMED: dict[str, str] = {
         "ChildPool.started=on_started ChildPool.reported=on_progress "
         "ChildPool.asked=on_flow_message ChildPool.said=on_log ChildPool.loaded=on_loaded "
         "ChildPool.answered=@answered ChildPool.recalled=on_recalled ChildPool.died=on_died "
-        "ChildPool.words=last_output"
+        "ChildPool.words=last_output "
+        "AHEAD_IN_CHILD_MAX=coord.workers.worker.children.run_times:AHEAD_IN_CHILD_MAX "
+        "AHEAD_IN_CHILD_US=coord.workers.worker.children.run_times:AHEAD_IN_CHILD_US "
+        "AHEAD_IN_WORKER_MAX=coord.workers.worker.children.run_times:AHEAD_IN_WORKER_MAX "
+        "AHEAD_IN_WORKER_US=coord.workers.worker.children.run_times:AHEAD_IN_WORKER_US "
     ),
     "coord.workers.worker.children.child_process": (
         "last_words=last_output ChildProcess.words=output"

@@ -34,6 +34,7 @@ from coord.workers.jobs.lifecycle.durable import undo_advice
 from coord.workers.jobs.lifecycle.uncancel import save_job
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import StageRun
+from coord.workers.worker.attempt_stop import AttemptStop
 
 Claim = tuple[bytes, int]
 """A claimed key and the token of the claim; a worker may claim the same job again."""
@@ -87,12 +88,10 @@ class HeldJob(msgspec.Struct, eq=False):
         clocks: timers for its time limits.
         taken: for a job that other workers had left: what it needs, and the key that records this
             worker's claim.
-        is_interrupted: whether it was interrupted for a reason that is not its own.
-        interruption: that reason.
+        stop: why its attempt is stopping, if it is.
         verdict: what is to become of it, once that is decided.
         is_probe: whether it is to show that its function works again; see `circuit_breaker`.
         is_regained: whether its claim was lost with a lease, and made again; see `reclaim`.
-        is_overdue: whether it was interrupted at its total limit.
         position: its last checkpoint under this claim, as JSON; "" if there is none.
         stage: the stage of its pipeline, once the worker has read whether that stops.
         flow: what the worker knows about it as a durable function; None for other jobs.
@@ -103,7 +102,6 @@ class HeldJob(msgspec.Struct, eq=False):
         rewrites: how many records have raised the version of its claim.
         is_restartable: what its function is declared with; see `App.job`.
         reported_by: the hooks that have reported its failure.
-        stack: the calls in which it stood when it was to be killed at a time limit.
         progressed_unix_ms: see `CurrentJob`.
         last_report: the last report of its progress.
         progress_count: how often it has shown progress.
@@ -121,8 +119,7 @@ class HeldJob(msgspec.Struct, eq=False):
     cancel_reason: str | None = None
     clocks: list[asyncio.TimerHandle] = []
     taken: tuple[Wanted, bytes] | None = None
-    is_interrupted: bool = False
-    is_overdue: bool = False
+    stop: AttemptStop = msgspec.field(default_factory=AttemptStop)
     position: str = ""
     stage: StageRun | None = None
     flow: Conduct | None = None
@@ -134,11 +131,9 @@ class HeldJob(msgspec.Struct, eq=False):
     rewrites: int = 0
     is_restartable: bool = True
     reported_by: frozenset[str] = frozenset()
-    interruption: str = WORKER_STOPPED
     verdict: "Verdict | None" = None
     is_regained: bool = False
     is_probe: bool = False
-    stack: str = ""
     progressed_unix_ms: int = 0
     last_report: ProgressReport | None = None
     progress_count: int = 0
@@ -204,6 +199,18 @@ class HeldJob(msgspec.Struct, eq=False):
         if isinstance(self.verdict, End):
             ending = msgspec.structs.replace(self.verdict.ending, token=self.token)
             self.verdict = msgspec.structs.replace(self.verdict, ending=ending)
+
+    def reset_run(self) -> None:
+        """Prepare to run again under the same claim, after a child has returned the job."""
+        self.stop_clocks()
+        if self.position or self.stop.is_overdue:
+            self.record_progress()
+        self.was_aborted |= self.started_unix_ms > 0
+        self.stop = AttemptStop(is_overdue=self.stop.is_overdue)
+        self.last_report = None
+        self.open_waits = 0
+        self.run = 0
+        self.started_unix_ms = 0
 
     def stop_clocks(self) -> None:
         """Cancel its time limits, because the attempt is over."""
@@ -323,9 +330,9 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
         return cancelled(held, worker, now_unix_ms, outcome.log)
     if isinstance(outcome, Stopped) and not (outcome.took_us or held.may_restart):
         return PutBack()  # its function was not called
-    if isinstance(outcome, Stopped) or (held.is_interrupted and isinstance(outcome, Failed)):
+    if isinstance(outcome, Stopped) or (held.stop.is_interrupted and isinstance(outcome, Failed)):
         return interrupted(held, worker, now_unix_ms, outcome.log)
-    if held.flow is not None and (sleep := held.flow.left.sleep) and not held.is_overdue:
+    if held.flow is not None and (sleep := held.flow.left.sleep) and not held.stop.is_overdue:
         return SnoozeUntil(_end_of_sleep(held, sleep.due_unix_ms or UNIX_MS_MAX, now_unix_ms))
     verdict: SnoozeUntil | RetryLater
     if isinstance(outcome, Snoozed):
@@ -336,15 +343,20 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
     else:
         cause, after_ms = outcome.cause, outcome.after_ms
         attempt = _came_to_nothing(held, cause, worker, now_unix_ms, outcome.log)
-        if not held.is_overdue and (not outcome.again or held.attempt >= held.job.attempts_max):
+        if not held.stop.is_overdue and (
+            not outcome.again or held.attempt >= held.job.attempts_max
+        ):
             return _dead(held, attempt)
         if after_ms < 0:
             after_ms = wait_ms(held.job.backoff, held.attempt, draw)
         else:
             after_ms = max(after_ms, retry_time.wait_ms_min(held.job, held.attempt))
         verdict = RetryLater(attempt, now_unix_ms + after_ms)
-    if held.is_overdue or 0 < held.job.overdue_unix_ms(held.started_unix_ms) <= verdict.due_unix_ms:
-        how = "exceeded" if held.is_overdue else "ends before the next attempt"
+    if (
+        held.stop.is_overdue
+        or 0 < held.job.overdue_unix_ms(held.started_unix_ms) <= verdict.due_unix_ms
+    ):
+        how = "exceeded" if held.stop.is_overdue else "ends before the next attempt"
         cause = f"total limit of {held.job.total_limit_ms} ms {how}\n{cause}"
         return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, outcome.log))
     return verdict
@@ -364,10 +376,11 @@ def interrupted(held: HeldJob, worker: str, now_unix_ms: int, log: str = "") -> 
     """Return the verdict on a job that was interrupted, as by the stop of its worker."""
     if not held.started_unix_ms:
         return PutBack()
+    reason = held.stop.interruption or WORKER_STOPPED
     if not held.may_restart:
-        cause = NOT_RESTARTED.format(held.interruption)
+        cause = NOT_RESTARTED.format(reason)
         return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, log))
-    cause = NOT_COUNTED.format(held.interruption)
+    cause = NOT_COUNTED.format(reason)
     return PutBack(_came_to_nothing(held, cause, worker, now_unix_ms, log))
 
 

@@ -217,8 +217,8 @@ class WorkerSession:
         if self._context.settings.stop_at_lease_end:
             for held in self._pool.abandon(CLAIM_LOST):
                 del self._held.by_claim[claim_of(held.kv)]
-        self._pool.interrupt_some(self._runner.outages.is_exclusive, IN_DOUBT)
-        self._pool.kill_interrupted()
+        self._pool.stopper.interrupt_some(self._runner.outages.is_exclusive, IN_DOUBT)
+        self._pool.stopper.kill_interrupted()
         if not self._work_to_keep():
             self._pool.owner = None
 
@@ -253,7 +253,7 @@ class WorkerSession:
         for held in lost:  # all first, because a kill returns the neighbours
             held.cancel_reason = CLAIM_LOST
         for held in lost:
-            self._pool.give_up(held, CLAIM_LOST)
+            self._pool.stopper.give_up(held, CLAIM_LOST)
         self._runner.dispatcher.sweep_later()
 
     async def _shut_down(self, shutdown: Shutdown) -> None:

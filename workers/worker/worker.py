@@ -82,7 +82,7 @@ class Worker:
         self._timer = timer or steady
         self._pool = crew or ChildPool(settings.crew, self._timer, RunTimes())
         self._pool.use_timer(self._timer)
-        self._pool.cleanup_s = settings.cleanup_s
+        self._pool.stopper.cleanup_s = settings.cleanup_s
         self._pace = self._pool.pace
         self._draw = draw
         self._host = socket.gethostname()

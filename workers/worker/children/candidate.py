@@ -1,12 +1,42 @@
-"""The first child of a new release. It stays outside the pool until it has started successfully."""
+"""A child on trial, as in a reload. It stays outside the pool until it has started successfully."""
 
 import asyncio
+from contextlib import AbstractContextManager
+from typing import Protocol
 
 from attrs import Factory, define
 
 from coord.client.concurrency.shield import outlasting
+from coord.workers.child_protocol import Loaded
 from coord.workers.worker.children.child_process import ChildProcess
 from coord.workers.worker.children.fork_servers import Preloader
+
+
+class CandidatePool(Protocol):
+    """The pool that a candidate will join."""
+
+    application: Loaded
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the pool is shutting down."""
+
+    @property
+    def is_retrying_start(self) -> bool:
+        """Whether a child has failed to start, and the pool is about to try again."""
+
+    def reserve_index(self, lowest: int = 0) -> AbstractContextManager[int]:
+        """Reserve the lowest unused process index while a child starts."""
+
+    def adopt(self, child: ChildProcess, index: int, *, concurrent: bool) -> None:
+        """Add a candidate that is ready."""
+
+    def replace(self, child: ChildProcess, *, shared_exit_s: float = 0.0) -> None:
+        """Let a child finish its jobs and exit, and start another.
+
+        With a process hook, the new child starts after that exit. It waits at most `shared_exit_s`
+        for a busy shared child, whose jobs may never end.
+        """
 
 
 @define

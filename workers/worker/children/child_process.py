@@ -62,6 +62,7 @@ from coord.workers.worker.children.owned_programs import OwnedPrograms
 from coord.workers.worker.held_call import HeldCall, jobs_of
 from coord.workers.worker.held_job import Answer, HeldJob
 
+IN_CHILD = "child"  # the `run_in` of functions that need a child to themselves
 PAUSE_S = 0.001
 PAUSE_JOBS_MIN = 32  # that the child has left to run meanwhile
 
@@ -185,14 +186,6 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.cause_of_death = ""
         self.is_overgrown = False
         """Whether it was killed for its memory, which any of its jobs may have taken."""
-        self.doomed: dict[HeldJob, str] = {}
-        """The jobs for which it is killed once the others have ended, with the causes."""
-        self.lingering: dict[int, Outcome] = {}
-        """The outcomes that count once the work of their runs has ended or is killed."""
-        self.stalled: dict[int, str] = {}
-        """The runs that have exceeded their progress timeout, with the causes of their failures."""
-        self.bystanders: dict[HeldJob, str] = {}
-        """The jobs that are killed with it because of another job, with the ID of that job."""
         self.record = ChildRecord()
         self.output = Tail()
         """The last output since its last answer."""
@@ -522,8 +515,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
 
     def _on_lingering(self, message: Lingering) -> None:
         held = self.assigned.get(message.outcome.run)
-        if held is not None and held not in self.doomed:
-            self.lingering[held.run] = message.outcome
+        if held is not None and not held.stop.kill_cause:
+            held.stop.lingering = message
             if message.kill_after_ms is not None:
                 self._owner.on_lingering(held, message.kill_after_ms)
 
@@ -550,7 +543,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         elif isinstance(event, LogChunk):
             self._owner.on_log(held, event)
         elif isinstance(event, Stack):
-            held.stack = event.text
+            held.stop.stack = event.text
             self._after_stack.get(held.run, lambda: None)()
         else:
             held.position = event.position
@@ -572,6 +565,17 @@ class ChildProcess(asyncio.SubprocessProtocol):
             )
             return f"child process killed by {name}{likely}"
         return f"child process exited with code {code}"
+
+
+def find_child(children: Sequence[ChildProcess], held: HeldJob) -> ChildProcess | None:
+    """Return the child that has a job, a call or a member of a call."""
+    for child in children:
+        if child.assigned.get(held.run) is held:
+            return child
+        is_batched = held.job.name in child.application.batches
+        if is_batched and (call := child.call_of(held.run)) and call.member(held.run) is held:
+            return child
+    return None
 
 
 def child_command(

@@ -189,7 +189,7 @@ class Intake:
         held.record_losses(trusts_records=is_trusted)
         if held.losses > 0 and held.job.name != NO_JOB:  # earlier ones were told when they happened
             is_fatal = held.attempt > held.job.attempts_max
-            self._pool.report_loss(held, held.job.history[-1].number, LOST, is_fatal=is_fatal)
+            self._pool.hooks.report_loss(held, held.job.history[-1].number, LOST, is_fatal=is_fatal)
 
     def _on_circuit_change(self) -> None:
         for held in list(

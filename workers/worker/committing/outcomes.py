@@ -26,6 +26,7 @@ from coord.workers.worker.claiming.intake import Intake
 from coord.workers.worker.committing.runaway_guard import RunawayGuard
 from coord.workers.worker.committing.verdicts import Verdicts
 from coord.workers.worker.held_job import (
+    WORKER_STOPPED,
     Answer,
     End,
     HeldJob,
@@ -123,7 +124,7 @@ class Outcomes:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(TERM_SPREAD_S):
                 await self._context.shutdown.at_least(Urgency.STOP)
-            held.is_interrupted = not held.is_overdue
+            held.stop.interrupt(held.stop.interruption or WORKER_STOPPED)
         self._on_unfinished(held, outcome, now_unix_ms)
 
     def _on_unfinished(self, held: HeldJob, outcome: Outcome, now_unix_ms: int) -> None:
@@ -162,7 +163,7 @@ class Outcomes:
         if isinstance(outcome, Failed) and outcome.is_lost:
             is_fatal = isinstance(verdict, End) and verdict.ending.state is State.DEAD
             if is_fatal or isinstance(verdict, RetryLater):
-                self._pool.report_loss(held, held.attempt, outcome.cause, is_fatal=is_fatal)
+                self._pool.hooks.report_loss(held, held.attempt, outcome.cause, is_fatal=is_fatal)
 
     async def _pause_and_settle(self, held: HeldJob, asked: Snoozed, verdict: Verdict) -> None:
         """Pause a limit before the verdict frees a slot of it."""
@@ -176,5 +177,5 @@ class Outcomes:
 
 def _may_be_our_fault(held: HeldJob, failure: Failed) -> bool:
     """Tell whether an attempt has failed in a way that another worker might avoid."""
-    is_called_off = held.is_interrupted or held.cancel_reason is not None
+    is_called_off = held.stop.is_interrupted or held.cancel_reason is not None
     return failure.again and not is_called_off

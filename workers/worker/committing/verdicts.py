@@ -159,7 +159,7 @@ class Verdicts:
             count_attempts(context.statistics, jobs, verdict)
         if how is Settled.CANCELLED:
             reason = first.cancel_reason or "cancelled"
-            self._pool.report_outcomes(jobs, State.CANCELLED, reason, first.cancel_code)
+            self._pool.hooks.report_outcomes(jobs, State.CANCELLED, reason, first.cancel_code)
         elif how is Settled.DONE and isinstance(verdict, End):
             ending = verdict.ending
-            self._pool.report_outcomes(jobs, ending.state, ending.cause, ending.cause_code)
+            self._pool.hooks.report_outcomes(jobs, ending.state, ending.cause, ending.cause_code)

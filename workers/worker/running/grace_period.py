@@ -39,7 +39,7 @@ async def _grace_over(shutdown: Shutdown, pool: ChildPool, settings: WorkerSetti
     await shutdown.at_least(Urgency.STOP)
     if shutdown.urgency is Urgency.STOP:
         _log_running("told to stop", pool, settings.name, for_s=float(settings.grace_s))
-    pool.announce_stop()
+    pool.stopper.announce_stop()
     await asyncio.sleep(settings.grace_s)
     if not pool.assigned:
         return
@@ -55,7 +55,7 @@ async def _stop_others(pool: ChildPool, spared: set[HeldJob], cleanup_s: float) 
     pool.interrupt(spared)
     await asyncio.sleep(cleanup_s)
     if spared:  # otherwise, the session now ends all jobs
-        pool.terminate_others(spared)
+        pool.stopper.terminate_others(spared)
 
 
 async def _wait_for(pool: ChildPool, spared: set[HeldJob], worker: str) -> None:

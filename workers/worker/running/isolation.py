@@ -49,7 +49,7 @@ def _may_run_out_of_time(held: HeldJob) -> bool:
 
 def spared(held: HeldJob, crash: Failed, worker: str, now_unix_ms: int) -> PutBack | None:
     """Return the verdict on a last attempt that has crashed among others; None if that counts."""
-    is_wanted = held.cancel_reason is None and not (held.is_overdue or held.is_interrupted)
+    is_wanted = held.cancel_reason is None and not held.stop.is_cleaning_up
     # Jobs of a batch function are repeated with their call, and a replay repeats no recorded step.
     # Other single attempts never are.
     may_repeat = held.job.attempts_max > 1 or crash.had_company or held.flow is not None

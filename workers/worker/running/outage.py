@@ -72,13 +72,13 @@ class OutageGuard:
         while True:
             while self._sure_for_s() > self._doubt_s:  # renewals move the deadline
                 await self._sleep_towards(self._doubt_s, CLOCK_CHECK_S)
-            jobs = self._pool.interrupt_some(self.is_exclusive, IN_DOUBT)
+            jobs = self._pool.stopper.interrupt_some(self.is_exclusive, IN_DOUBT)
             event = "lease in doubt; no job starts, and exclusive jobs are interrupted"
             log.warning(event, worker=self._settings.name, interrupted=jobs)
             while self._kill_s < self._sure_for_s() <= self._doubt_s:
                 await self._sleep_towards(self._kill_s, CHECK_S)
             if self._sure_for_s() <= self._kill_s:
-                self._pool.kill_interrupted()
+                self._pool.stopper.kill_interrupted()
             while self.is_in_doubt:  # noqa: ASYNC110 - the client renews without telling
                 await asyncio.sleep(CHECK_S)
             log.info("lease confirmed; all claims are still valid", worker=self._settings.name)

@@ -24,7 +24,7 @@ async def watch_progress(pool: ChildPool, ask_cluster: Callable[[], Awaitable[ob
         await asyncio.sleep(TICK_MS / 1000)
         previous_ms = silences_ms
         silences_ms = {}
-        for held, timeout_ms in list(pool.progress_timeouts()):
+        for held, timeout_ms in list(pool.stopper.progress_timeouts()):
             state = (held.run, sum(job.progress_count for job in jobs_of(held)))
             is_silent = state in previous_ms and not _waits_for_job(held)
             silences_ms[state] = previous_ms[state] + TICK_MS if is_silent else 0

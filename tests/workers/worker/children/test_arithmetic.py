@@ -6,7 +6,7 @@ from coord.workers.child.attempt import BadResult, encode_result
 from coord.workers.child_protocol import Tail
 from coord.workers.jobs.job import Backoff
 from coord.workers.retired.fetcher import shares
-from coord.workers.worker.children.child_pool import (
+from coord.workers.worker.children.run_times import (
     AHEAD_IN_CHILD_MAX,
     AHEAD_IN_WORKER_MAX,
     RunTimes,

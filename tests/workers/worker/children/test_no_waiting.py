@@ -13,7 +13,8 @@ from coord.testing.local import LocalCluster, in_loop
 from coord.workers import Job, JobStore, State
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.testing.running_worker import shows, working
-from coord.workers.worker.children.child_pool import STUCK_S, ChildPool, RunTimes
+from coord.workers.worker.children.child_pool import ChildPool, RunTimes
+from coord.workers.worker.children.placement import STUCK_S
 from coord.workers.worker.settings import PoolSettings
 from coord.workers.worker.shutdown import Urgency
 from tests.workers.worker.test_lost_workers import Shop

@@ -17,7 +17,7 @@ from coord.errors import NotDone, Unavailable
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import Job, JobStore
 from coord.workers.testing.running_worker import ended, result, working
-from coord.workers.worker.children import child_pool
+from coord.workers.worker.children import child_pool, reloads
 from tests.waiting import until_async
 
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="this machine has no Linux")
@@ -141,7 +141,7 @@ async def test_a_reload_with_a_hook_does_not_hang_behind_a_long_job(
     tmp_path, monkeypatch, capsys, run_in
 ):
     is_shared = run_in == "thread"
-    monkeypatch.setattr(child_pool, "SHARED_EXIT_S" if is_shared else "POSTPONE_S", 0)
+    monkeypatch.setattr(reloads, "SHARED_EXIT_S" if is_shared else "POSTPONE_S", 0)
     hook, kind = ("pass", "async def") if is_shared else (LOCK, "def")
     link = tmp_path / "app"
     deploy(link, "one", hook, kind, LONG_JOB.format(run_in=run_in))

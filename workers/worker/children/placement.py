@@ -1,0 +1,93 @@
+"""Chooses a child for each job. Short jobs may wait in a child behind its running job."""
+
+import asyncio
+import heapq
+from collections.abc import Callable, Iterator, Sequence
+from itertools import groupby
+from operator import attrgetter
+
+from attrs import frozen
+
+from coord.workers.child_protocol import (
+    Loaded,
+)
+from coord.workers.jobs.job import Job
+from coord.workers.worker.children.child_process import ChildProcess
+from coord.workers.worker.children.run_times import RunTimes
+from coord.workers.worker.held_job import HeldJob
+from coord.workers.worker.settings import PoolSettings
+
+IN_CHILD_MS_MAX = 1_000  # a job that waits in a child has started or is returned by then
+STUCK_S = 0.05  # from a child that runs one job for so long, the waiting jobs are taken back
+
+Depths = dict[ChildProcess, int]
+"""How many jobs each child may have, for the children that are being filled."""
+FindRoom = Callable[[Job, Depths], Iterator[ChildProcess]]
+"""Yields a child for each job like the given one that there is room for."""
+
+
+def place(
+    backlog: Iterator[HeldJob], find_room: FindRoom
+) -> Iterator[tuple[HeldJob, ChildProcess]]:
+    """Yield jobs with their children. The caller must assign each before it asks for the next."""
+    depths: Depths = {}
+    for _, alike in groupby(backlog, attrgetter("job.name", "job.expires_unix_ms")):
+        room = None
+        for held in alike:
+            room = room or find_room(held.job, depths)
+            if (child := next(room, None)) is None:
+                return
+            yield held, child
+
+
+def is_used_up(child: ChildProcess, settings: PoolSettings) -> bool:
+    """Return whether a child has been given as many jobs as one process may run."""
+    return 0 < settings.jobs_per_child_max <= child.ended + len(child.assigned)
+
+
+@frozen
+class Placement:
+    """Distributes jobs among the children that run one job at a time."""
+
+    run_times: RunTimes
+    application: Loaded
+    settings: PoolSettings
+    depths: Depths
+
+    def fill(
+        self, ready: Sequence[ChildProcess], job: Job, free: int, now_unix_ms: int
+    ) -> Iterator[ChildProcess]:
+        """Yield a child for each job like this one, the emptiest first; `free` counts slots."""
+        depths = self.depths
+        # A child would not notice that a waiting job has expired.
+        expires_soon = 0 < job.expires_unix_ms < now_unix_ms + IN_CHILD_MS_MAX
+        own_depth = 1 if expires_soon else self._depth(job.name)
+        for child in ready:
+            if not child.assigned:
+                if free <= 0 or is_used_up(child, self.settings):
+                    return
+                free -= 1
+                depths[child] = own_depth
+                yield child
+        long_ago_s = asyncio.get_running_loop().time() - STUCK_S
+        moving = (child for child in ready if child in depths or child.busy_since_s > long_ago_s)
+        loads = sorted(
+            (len(child.assigned), position, child) for position, child in enumerate(moving)
+        )
+        while loads:
+            load, position, child = loads[0]
+            if child not in depths:
+                names = {held.job.name for held in child.assigned.values()}
+                depth = min(own_depth, *map(self._depth, names))
+                # It is refilled only when it is half empty, which needs fewer messages.
+                depths[child] = depth if load < depth // 2 else 0
+            elif own_depth < depths[child]:
+                depths[child] = own_depth
+            if load >= depths[child] or is_used_up(child, self.settings):
+                return
+            yield child
+            heapq.heapreplace(loads, (load + 1, position, child))
+
+    def _depth(self, name: str) -> int:
+        # How long a call of a batch function takes depends on its size.
+        return 1 if name in self.application.batches else self.run_times.depth(name)

@@ -1,0 +1,66 @@
+"""Decides the outcomes of attempts that were stopped, or whose child has died. No I/O."""
+
+from collections.abc import Iterator, Sequence
+
+from coord.workers.child_protocol import (
+    Failed,
+    Finished,
+    Outcome,
+)
+from coord.workers.worker.children.child_process import ChildProcess, last_output
+from coord.workers.worker.held_call import HeldCall, jobs_of
+from coord.workers.worker.held_job import NOT_RESTARTED, Answer, HeldJob
+
+
+def final_outcome(child: ChildProcess, held: HeldJob, outcome: Outcome) -> Outcome:
+    """Return the outcome that counts for a job, which may have outlived the time of its kill."""
+    stop = held.stop
+    cause = stop.stall_cause
+    if stop.lingering is not None:
+        outcome = stop.lingering.outcome
+    elif stop.kill_cause:
+        cause = stop.kill_cause
+    if not cause:
+        return outcome
+    may_succeed = held.cancel_reason is not None or not stop.kill_cause
+    if may_succeed and type(outcome) is Finished and type(held) is not HeldCall:
+        return outcome
+    if isinstance(held, HeldCall) and stop.stall_cause:  # interrupted members would not be counted
+        held.outcomes = {run: own for run, own in held.outcomes.items() if type(own) is Finished}
+    text = _with_stack(outcome.log, child, held)
+    return Failed(held.run, outcome.took_us, cause, log=text, is_lost=True)
+
+
+def outcomes_after_death(
+    child: ChildProcess, jobs: Sequence[HeldJob], cause: str
+) -> Iterator[Answer]:
+    """Yield the attempts that end with a child. Its other jobs can run again at no cost."""
+    suspects = [held for held in jobs if not held.stop.killed_for]
+    if not child.concurrent:
+        suspects = suspects[:1]
+    log_text = last_output(child)
+    has_crashed = child.is_overgrown or not child.killed_for
+    is_shared = has_crashed and sum(len(jobs_of(held)) for held in suspects) > 1
+    for held in suspects:
+        lost = Failed(
+            held.run,
+            0,
+            held.stop.kill_cause or cause,
+            log=_with_stack(log_text, child, held),
+            is_lost=True,
+            had_company=is_shared and isinstance(held, HeldCall),
+            has_crashed=has_crashed,
+            is_shared=is_shared,
+        )
+        yield held, final_outcome(child, held, lost) if held.stop.lingering else lost
+    for held in jobs:
+        if held.stop.killed_for and held.started_unix_ms and not held.may_restart:
+            why = NOT_RESTARTED.format(f"its process was killed for {held.stop.killed_for}")
+            yield held, Failed(held.run, 0, why, is_lost=True)
+
+
+def _with_stack(text: str, child: ChildProcess, held: HeldJob) -> str:
+    """Return a log that ends with where its job hung, unless logs are only stored encoded."""
+    if not held.stop.stack or child.application.covers_output:
+        return text
+    return f"{text}\nWhere it hung (most recent call last):\n{held.stop.stack}".lstrip("\n")

@@ -1,0 +1,279 @@
+"""Stops attempts at their time limits, on cancellation, and when the worker stops.
+
+An attempt is first asked to end, then interrupted, and finally killed with its child. Each step is
+recorded in the attempt's `AttemptStop`. The pool then reports the outcome to its owner.
+"""
+
+import asyncio
+from collections.abc import Callable, Container, Iterator, Sequence
+from functools import partial
+
+import structlog
+
+from coord.workers.child_protocol import (
+    Cancel,
+    Interrupt,
+    Recall,
+    Stopping,
+)
+from coord.workers.worker.children.child_process import ChildProcess, find_child
+from coord.workers.worker.held_call import HeldCall, jobs_of
+from coord.workers.worker.held_job import WORKER_STOPPED, HeldJob
+from coord.workers.worker.settings import CLEANUP_S
+
+RETIRE_S_MAX = 600.0  # how long a job that is to be killed waits for its neighbours
+STOPPED = "the worker stopped"
+
+log = structlog.get_logger("workers")
+
+
+class AttemptStopper:
+    """Stops the attempts in the children of one pool.
+
+    Attributes:
+        cleanup_s: how long an interrupted job may clean up before it is killed.
+    """
+
+    def __init__(
+        self,
+        children: Sequence[ChildProcess],
+        grace_s: float,
+        replace: Callable[[ChildProcess], None],
+    ) -> None:
+        """Prepare; `children` is the pool's own list, and `replace` retires one of them."""
+        self.cleanup_s = CLEANUP_S
+        self._children = children
+        self._grace_s = grace_s
+        self._replace = replace
+        self._children_in_doubt: list[ChildProcess] = []
+
+    # --- time limits ---
+
+    def start_clock(self, held: HeldJob, now_unix_ms: int) -> None:
+        """Record that an attempt starts, and enforce its hard and total limits from now on."""
+        held.started_unix_ms = now_unix_ms
+        limit_ms = held.job.hard_limit_ms
+        if limit_ms:
+            cause = f"hard limit of {limit_ms} ms exceeded"
+            self._later(limit_ms / 1000, held, partial(self._kill_hung, held, cause))
+        if held.job.total_limit_ms:
+            left_ms = held.job.overdue_unix_ms(held.started_unix_ms) - held.started_unix_ms
+            self._later(left_ms / 1000, held, lambda child: self._end_overdue(child, held))
+
+    def start_member_clock(self, call: HeldCall, held: HeldJob) -> None:
+        """Record that a job starts with its batch call, and enforce its total limit."""
+        held.started_unix_ms = call.started_unix_ms
+        if held.job.total_limit_ms:
+            left_ms = held.job.overdue_unix_ms(held.started_unix_ms) - held.started_unix_ms
+            self._later(left_ms / 1000, call, partial(self._end_overdue_member, call, held))
+
+    def _end_overdue_member(self, call: HeldCall, held: HeldJob, child: ChildProcess) -> None:
+        held.stop.is_overdue = True
+        child.send([Interrupt(held.run, is_overdue=True)])
+        if call.call_off(held):
+            self._end_overdue(child, call)
+
+    def _end_overdue(self, child: ChildProcess, held: HeldJob) -> None:
+        held.stop.is_overdue = True
+        if not held.stop.is_interrupted:  # else it is cleaning up already
+            child.send([Interrupt(held.run, is_overdue=True)])
+        self._kill_after_grace(held, "the job did not stop, and was killed")
+
+    def progress_timeouts(self) -> Iterator[tuple[HeldJob, int]]:
+        """Yield the running jobs and calls that must report progress, with their timeouts in ms."""
+        for child in self._children:
+            for held in child.assigned.values():
+                timeout_ms = child.application.progress_timeouts_ms.get(held.job.name)
+                if timeout_ms and held.started_unix_ms and not held.stop.is_decided:
+                    yield held, timeout_ms
+
+    def stop_stalled(self, held: HeldJob, cause: str) -> None:
+        """Log where a job hangs, interrupt it and then kill it. Its attempt fails with `cause`."""
+        child = find_child(self._children, held)
+        if child is None:
+            return
+
+        def stop() -> None:
+            log.warning("a job hangs", job=held.id, cause=cause, exception=held.stop.stack)
+            held.stop.stall_cause = cause
+            self._interrupt_then_kill(held, cause, child)
+
+        child.note_stack(held, stop)
+
+    # --- cancellation and interruption ---
+
+    def cancel(self, held: HeldJob, reason: str) -> None:
+        """Ask a child to cancel a job; after the grace time, interrupt the job and then kill it.
+
+        Then `owner.on_outcomes` is called; if the job had not started, `owner.on_returned`. A call
+        of a batch function is treated like this only once none of its jobs is wanted any more.
+        """
+        child = find_child(self._children, held)
+        if child is None:
+            return
+        if (call := child.call_of(held.run)) is not None:
+            child.send([Cancel(held.run, reason)])
+            if call.call_off(held):
+                self.cancel(call, reason)
+            return
+        # If the job has not started, the first message takes it back and the second has no effect.
+        recall = [] if child.concurrent else [Recall()]
+        child.send([*recall, Cancel(held.run, reason)])
+        cause = f"cancelled: {reason}"
+        if child.concurrent:  # the request interrupts a coroutine, and nothing interrupts a thread
+            self._kill_after_grace(held, cause)
+        else:
+            self._later(self._grace_s, held, partial(self._interrupt_then_kill, held, cause))
+
+    def give_up(self, held: HeldJob, cause: str) -> None:
+        """Like `cancel`, but without a grace time if the job has its child to itself."""
+        if (child := find_child(self._children, held)) is not None and [
+            *child.assigned.values()
+        ] == [held]:
+            self._kill_for(child, held, cause)
+        else:
+            self.cancel(held, cause)
+
+    def _interrupt_then_kill(self, held: HeldJob, cause: str, child: ChildProcess) -> None:
+        if not held.stop.is_cleaning_up:
+            child.send([Interrupt(held.run)])
+        if not child.concurrent:  # an exception at an arbitrary line can leave broken state
+            self._replace(child)
+        self._later(self.cleanup_s, held, partial(self._kill_hung, held, cause))
+
+    def announce_stop(self) -> None:
+        """Tell running jobs that the worker stops, and take back those that have not started."""
+        for child in self._children:
+            if child.assigned:
+                child.send([Recall(), Stopping()])
+
+    def interrupt(self, spared: Container[HeldJob] = ()) -> None:
+        """Interrupt jobs that still run after `announce_stop`; `owner.on_outcomes` is called."""
+        for child in self._children:
+            for held in child.assigned.values():
+                if held not in spared:
+                    self._interrupt(child, held, WORKER_STOPPED)
+
+    def terminate_others(self, spared: Container[HeldJob]) -> None:
+        """After `interrupt`, end the busy children that run none of the spared jobs."""
+        for child in list(self._children):
+            if child.assigned and not any(held in spared for held in child.assigned.values()):
+                child.terminate(STOPPED)
+
+    def interrupt_some(self, is_wanted: Callable[[HeldJob], bool], reason: str) -> int:
+        """Interrupt the wanted jobs and take back all that have not started; return how many."""
+        count = 0
+        self._children_in_doubt = []
+        for child in self._children:
+            if child.assigned and not child.concurrent:
+                child.send([Recall()])
+            for held in child.assigned.values():
+                held.stop.is_lease_in_doubt = any(map(is_wanted, jobs_of(held)))
+                if held.stop.is_lease_in_doubt:
+                    self._interrupt(child, held, reason)
+                    if child not in self._children_in_doubt:
+                        self._children_in_doubt.append(child)
+                    count += len(jobs_of(held))
+        return count
+
+    def kill_interrupted(self) -> None:
+        """Kill at once whatever still runs of the jobs of `interrupt_some`, with their programs."""
+        while self._children_in_doubt:
+            child = self._children_in_doubt.pop(0)
+            started = (held for held in child.assigned.values() if held.started_unix_ms)
+            stops = [held.stop for held in started if held.stop.is_lease_in_doubt]
+            for stop in stops:
+                stop.kill_cause = stop.kill_cause or "the job did not stop, and was killed"
+            is_exiting = child.retiring and not child.assigned
+            if child.is_spoiled or is_exiting or stops:
+                self._kill_doomed(child, type(child).kill)
+
+    def _interrupt(self, child: ChildProcess, held: HeldJob, reason: str) -> None:
+        if not held.stop.is_cleaning_up:
+            for job in (held, *jobs_of(held)):
+                job.stop.interrupt(reason)
+            child.send([Interrupt(held.run)])
+
+    # --- killing ---
+
+    def kill_for(self, held: HeldJob, cause: str) -> None:
+        """Kill the child that runs a job; `owner.on_outcomes` is called, others are returned."""
+        if (child := find_child(self._children, held)) is not None:
+            self._kill_for(child, held, cause)
+
+    def on_lingering(self, held: HeldJob, kill_after_ms: int) -> None:
+        """See ChildOwner."""
+
+        def kill(child: ChildProcess) -> None:
+            log.warning("an attempt has left work running, so its child is killed", job=held.id)
+            self._kill_for(child, held, "work started by the job did not end")
+
+        self._later(kill_after_ms / 1000, held, kill)
+
+    def _kill_after_grace(self, held: HeldJob, cause: str) -> None:
+        self._later(self._grace_s, held, partial(self._kill_hung, held, cause))
+
+    def _kill_hung(self, held: HeldJob, cause: str, child: ChildProcess) -> None:
+        def kill() -> None:
+            if held.stop.stack:
+                log.warning("a job hangs", job=held.id, cause=cause, exception=held.stop.stack)
+            self._kill_for(child, held, cause)
+
+        if child.concurrent or child.head is held:
+            child.note_stack(held, kill)
+
+    def _kill_for(self, child: ChildProcess, held: HeldJob, cause: str) -> None:
+        """Kill a child because of one job; jobs that run beside it may finish first."""
+        if not child.concurrent and child.head is not held:
+            return  # it has not been started
+        if not held.stop.kill_cause:
+            held.stop.kill_cause = cause
+            self._later(RETIRE_S_MAX, held, self._kill_doomed)
+        if not self._kill_if_due(child):
+            log.warning(
+                "a job will be killed when the other jobs in its process end",
+                job=held.id,
+                cause=cause,
+            )
+            child.send([Cancel(held.run, cause)])  # which most coroutines heed
+            self._replace(child)
+
+    def kill_due(self) -> None:
+        """Carry out the kills that no longer have to wait for other jobs; call this often."""
+        for child in [child for child in self._children if child.retiring]:
+            self._kill_if_due(child)
+
+    def _kill_if_due(self, child: ChildProcess) -> bool:
+        """Kill a child for its doomed jobs, unless others make progress in it."""
+        doomed = [held for held in child.assigned.values() if held.stop.kill_cause]
+        has_neighbours = child.concurrent and len(child.assigned) > len(doomed)
+        is_due = bool(doomed) and not (has_neighbours and not child.loop_watch.trouble)
+        if is_due:
+            self._kill_doomed(child)
+        return is_due
+
+    def _kill_doomed(
+        self, child: ChildProcess, end: Callable[[ChildProcess, str], None] | None = None
+    ) -> None:
+        if child.killed_for and end is None:
+            return
+        guilty = next((held for held in child.assigned.values() if held.stop.kill_cause), None)
+        cause = guilty.stop.kill_cause if guilty else "a job has left programs running"
+        # All jobs keep their claims until the child and its programs have ended.
+        for held in child.assigned.values():
+            if held.stop.is_decided:
+                held.stop.kill_cause = held.stop.kill_cause or cause
+                held.stop.killed_for = ""
+            else:
+                held.stop.killed_for = guilty.id if guilty else "the programs of another job"
+        (end or type(child).terminate)(child, cause)
+
+    def _later(self, delay_s: float, held: HeldJob, do: Callable[[ChildProcess], None]) -> None:
+        """Call `do` if the job still runs after so long."""
+        run = held.run
+
+        def if_still_running() -> None:
+            if (child := find_child(self._children, held)) is not None and held.run == run:
+                do(child)
+
+        held.clocks.append(asyncio.get_running_loop().call_later(delay_s, if_still_running))
