@@ -12,7 +12,7 @@ What breaks it: for a moment, two processes may see different values. If somethi
 everywhere simultaneously, the processes have to agree on a revision for it.
 
 Cost: one read at the start and one watch. Reading a setting needs no request. Writing a setting
-takes one put.
+takes one read and one transaction, which also records the edit.
 """
 
 import asyncio
@@ -22,25 +22,28 @@ from contextlib import suppress
 from os import PathLike
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Generic, Self, TypeVar, cast
 
 from attrs import frozen
 
 from coord.client import ops
 from coord.client.concurrency.callbacks import check_callback
 from coord.client.ops import Text
-from coord.errors import ErrorCode, Unavailable, error_from
+from coord.errors import CoordError, ErrorCode, Refused, Unavailable, error_from
 from coord.process import forks as process
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.parts.handlers import Handler, Handlers
-from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
+from coord.recipes.parts.interfaces import KeyStore, SessionStore, UntilCompacted, only
 from coord.recipes.parts.setting_cache import SettingCache
+from coord.recipes.parts.setting_history import SettingHistory
+from coord.recipes.parts.setting_rejections import report_rejections
 from coord.recipes.parts.setting_values import parse as parse
 from coord.recipes.parts.setting_values import to_bytes as to_bytes
 from coord.recipes.view import View
 
 T = TypeVar("T")
 EARLIER_VALUES_MAX = 20  # how far back the history is searched for a valid value
+_REPORT_RETRY_S = 5.0
 
 log = logging.getLogger("coord")
 
@@ -108,6 +111,12 @@ class Setting(Generic[T]):
             with suppress(ValueError):
                 self._value, self._raw = self._parse(raw), raw
 
+    def _take_earlier(self, raw: bytes, revision: int) -> None:
+        """Use an earlier value if it is valid, unless a valid one has arrived in the meantime."""
+        if (problem := self.problem) and not self.revision:
+            self.take(Change(self.name, raw, revision), starting=True)
+            self.problem = problem
+
     def _parse(self, raw: bytes) -> Any:
         return parse(raw, self._kind, self._default)
 
@@ -137,6 +146,8 @@ class Config(View):
         self._cache = None if path is None else SettingCache(path, self._prefix)
         self._cached: dict[str, bytes] = {}
         self._is_entered = False
+        if hasattr(client, "session"):
+            self._add_duty(self._report_rejections)
 
     @property
     def problems(self) -> dict[str, str]:
@@ -159,6 +170,7 @@ class Config(View):
         declared._notice_fork, declared._notify = self._notice_fork, self._notify
         self._read(declared)
         self._warn(declared)
+        self._wake()
         return declared
 
     def on_change(
@@ -179,7 +191,7 @@ class Config(View):
         return None if kv is None else kv.value
 
     async def set(self, name: str, value: object) -> int:
-        """Write a setting and return the revision.
+        """Write a setting, record the edit in its history, and return the revision.
 
         Raises:
             Misuse: `value` does not have the type that was declared here; nothing was written.
@@ -190,7 +202,7 @@ class Config(View):
                 setting._parse(raw)
         except (ValueError, TypeError) as error:
             raise error_from(ErrorCode.INVALID_OPTION, f"{name}: {error}") from error
-        return (await self._client.put(self._prefix + name.encode(), raw)).revision
+        return await SettingHistory(self._client, self._prefix + name.encode()).write(raw)
 
     async def __aenter__(self) -> Self:
         cached = None if self._cache is None else await asyncio.to_thread(self._cache.load)
@@ -240,10 +252,47 @@ class Config(View):
                 if not setting.problem or setting.revision or kv is None or kv.version <= 1:
                     return
                 kv = only(await self._client.get(kv.key, revision=kv.mod_revision - 1))
-                is_replaced = bool(setting.revision)  # by a valid value, during the read
-                if kv is not None and not is_replaced and (problem := setting.problem):
-                    setting.take(Change(setting.name, kv.value, kv.mod_revision), starting=True)
-                    setting.problem = problem
+                if kv is not None:
+                    setting._take_earlier(kv.value, kv.mod_revision)
+        if kv is not None:
+            await self._search_edits(setting, kv)
+
+    async def _search_edits(self, setting: Setting[Any], invalid: KeyValue) -> None:
+        """Continue the search in the recorded edits, which survive compaction."""
+        try:
+            edits = await SettingHistory(self._client, invalid.key).read()
+        except Refused as error:
+            if error.code is not ErrorCode.PERMISSION_DENIED:
+                raise
+            log.warning("cannot read the history of the setting %r: %s", setting.name, error)
+            return
+        version = invalid.version
+        for edit in reversed(edits):
+            is_earlier = invalid.create_revision <= edit.revision < invalid.mod_revision
+            if edit.value is None or not is_earlier:
+                continue
+            version -= 1
+            if edit.version != version and setting._raw is not None:
+                return  # an edit was not recorded, so the cached value may be the newer one
+            setting._take_earlier(edit.value, edit.revision)
+
+    async def _report_rejections(self) -> None:
+        """Tell `coord doctor` which settings are invalid, until that changes."""
+        await self.until(lambda: bool(self._find_rejected_keys()))
+        keys = self._find_rejected_keys()
+
+        async def until_changed() -> None:
+            await self.until(lambda: self._find_rejected_keys() != keys)
+
+        try:
+            await report_rejections(cast("SessionStore", self._client), keys, until_changed)
+        except CoordError as error:  # not an error of the view, whose values may be up to date
+            log.debug("cannot report invalid settings yet: %s", error)
+            await asyncio.sleep(_REPORT_RETRY_S)
+
+    def _find_rejected_keys(self) -> list[bytes]:
+        names = {setting.name for setting in self._declared if setting.problem}
+        return [self._prefix + name.encode() for name in sorted(names)]
 
     @property
     def _declared(self) -> list[Setting[Any]]:

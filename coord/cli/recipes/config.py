@@ -1,5 +1,6 @@
 """`coord config`: read, change and follow an application's settings."""
 
+from datetime import UTC, datetime
 from typing import Any
 
 import click
@@ -8,9 +9,11 @@ import msgspec
 from coord.cli.arguments import BYTES
 from coord.cli.output import Format, print_bytes, print_json, print_table, readable, write_out
 from coord.cli.recipes.connection import with_aio_client
+from coord.client.ops import key_bytes
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import SessionStore
+from coord.recipes.parts.setting_history import Edit, SettingHistory
 
 PREFIX = "config/"
 
@@ -109,15 +112,90 @@ async def set_(
         coord config set search rate 250
         coord config set search hosts '["10.0.0.7", "10.0.0.8"]'
     """
-    start = _app_folder(prefix, app)
-    _check_setting(name)
-    reply = await client.put(start + name, value)
+    revision = await _open_history(client, prefix, app, name).write(value)
     if form is Format.JSON:
-        print_json({"revision": reply.revision})
+        print_json({"revision": revision})
     elif form is Format.TABLE:
-        print_table(("name", "value", "revision"), [(name, value, reply.revision)])
+        print_table(("name", "value", "revision"), [(name, value, revision)])
     else:
         click.echo("OK")
+
+
+@config.command(name="history")
+@click.argument("app")
+@click.argument("name")
+@_prefixed
+@write_out()
+@with_aio_client
+async def history(client: SessionStore, form: Format, app: str, name: str, prefix: str) -> None:
+    """List the last 20 edits of a setting.
+
+    The newest edit is last. A value that was written directly, for example with `coord put`, has
+    no author or time. The exit code is 1 if the setting has never existed.
+
+    \b
+    Example:
+        coord config set search rate 250
+        coord config history search rate
+    """
+    edits = await _open_history(client, prefix, app, name).read()
+    if not edits:
+        raise click.ClickException(f"{app} has no setting {name}")
+    if form is Format.JSON:
+        print_json([_edit_json(edit) for edit in edits])
+    else:
+        print_table(("edit", "time", "by", "value"), [_edit_row(edit) for edit in edits])
+
+
+@config.command(name="undo")
+@click.argument("app")
+@click.argument("name")
+@click.argument("edit", type=int, required=False)
+@_prefixed
+@write_out()
+@with_aio_client
+async def undo(
+    client: SessionStore, form: Format, app: str, name: str, edit: int | None, prefix: str
+) -> None:
+    """Restore the value that a setting had before an edit.
+
+    EDIT is a number from `coord config history`; the default is the last edit. The undo is recorded
+    as a new edit, so a second undo reverts it. Undoing the creation of a setting deletes it.
+
+    \b
+    Example:
+        coord config set search rate 25O
+        coord config undo search rate
+    """
+    setting = _open_history(client, prefix, app, name)
+    await setting.undo(edit)
+    current = (await setting.read())[-1]
+    if form is Format.JSON:
+        print_json(_edit_json(current))
+    else:
+        click.echo(f"{name} is now {_edit_value(current)}")
+
+
+def _open_history(client: SessionStore, prefix: str, app: str, name: str) -> SettingHistory:
+    start = _app_folder(prefix, app)
+    _check_setting(name)
+    return SettingHistory(client, key_bytes(start + name))
+
+
+def _edit_json(edit: Edit) -> dict[str, object]:
+    value = None if edit.value is None else _value(edit.value)
+    return msgspec.structs.asdict(edit) | {"value": value, "gone": not edit.version}
+
+
+def _edit_row(edit: Edit) -> tuple[int, str, str, str]:
+    time = f"{datetime.fromtimestamp(edit.unix_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+    return edit.number, time if edit.unix_ms else "", edit.by, _edit_value(edit)
+
+
+def _edit_value(edit: Edit) -> str:
+    if edit.is_too_large:
+        return "(too large to keep)"
+    return "(deleted)" if edit.value is None else readable(edit.value)
 
 
 @config.command(name="follow")
