@@ -15,7 +15,7 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.queries.lookup import JobStatus, find, find_all
 from coord.workers.jobs.run_info import RunOutcome, RunStatus, local_time
 from coord.workers.jobs.site import Site
@@ -186,7 +186,13 @@ async def _pipeline(site: Site, pipeline: str) -> Run | None:
 
 def _job_has_begun(found: JobStatus) -> bool:
     was_started = found.job is not None and found.job.was_started
-    return found.state is State.HELD or found.attempt > 0 or was_started
+    was_taken = found.ending is not None and _was_taken(found.ending)
+    return found.state is State.HELD or found.attempt > 0 or was_started or was_taken
+
+
+def _was_taken(ending: JobOutcome) -> bool:
+    """Tell whether a worker took a job to run it, even if it was cancelled before its attempt."""
+    return ending.attempt > 0 or (ending.state is State.CANCELLED and bool(ending.worker))
 
 
 async def _pipeline_has_begun(site: Site, pipeline: str, run: Run) -> bool:
@@ -199,6 +205,6 @@ async def _pipeline_has_begun(site: Site, pipeline: str, run: Run) -> bool:
                 return True
         # Last, so that a job that ends meanwhile is seen.
         async for _, ending in endings(site.client, site.places, pipeline, stage):
-            if ending.attempt:
+            if _was_taken(ending):
                 return True
     return False

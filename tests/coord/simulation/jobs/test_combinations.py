@@ -49,6 +49,11 @@ def test_a_rerun_may_be_rejected_only_for_an_unfinished_child(monkeypatch):
     assert "it is not an unfinished child job" in run_seed(seed).failure
 
 
+@pytest.mark.long
+def test_a_job_that_was_taken_and_then_cancelled_meets_its_start_deadline() -> None:
+    assert run_seed(50260232).failure == ""
+
+
 def test_only_features_that_have_acted_are_counted() -> None:
     drawn = acted = 0
     for seed in range(8, 14):
