@@ -14,10 +14,21 @@ from coord.workers.events.subscription import Subscription, event_types
 from coord.workers.facade.registry import Registry
 from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import STORED, resolve_options
-from coord.workers.jobs.lifecycle.events import LifecycleEvent
+from coord.workers.jobs.job import PRIORITY_MAX
+from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent
 
 DELIVERY_ATTEMPTS = 25  # with the default backoff, more than two hours
 _OPTIONS = ("queue", "priority", "retry_for_ms", *STORED)
+_URGENT_TYPES = frozenset(
+    {
+        EventType.JOB_DEAD,
+        EventType.JOB_EXPIRED,
+        EventType.PIPELINE_FAILED,
+        EventType.DEADLINE_MISSED,
+        EventType.SCHEDULE_SKIPPED,
+        EventType.GATE_FAILED,
+    }
+)
 
 
 class EventHandlers(Registry):
@@ -44,7 +55,8 @@ class EventHandlers(Registry):
             name: as for `job`.
             run_in: as for `job`.
             options: see JobOptions; `max_attempts` is 25 unless given. Start times, expiry,
-                groups, unique keys and order keys are not supported.
+                groups, unique keys and order keys are not supported. A handler of failures or
+                deadlines has the `priority` 9 unless given, so that it overtakes a backlog.
 
         Raises:
             Misuse: as for `job`; or a type is unknown, or the function does not take one event.
@@ -56,6 +68,8 @@ class EventHandlers(Registry):
         given = resolve_options(options)
         if not given.get("retry_for_ms"):
             given.setdefault("attempts_max", DELIVERY_ATTEMPTS)
+        if _URGENT_TYPES.intersection(wanted):
+            given.setdefault("priority", PRIORITY_MAX)
         if others := [alias_of(each) or each for each in given if each not in _OPTIONS]:
             raise Misuse(
                 f"an event handler cannot have the option {others[0]}", ErrorCode.INVALID_OPTION

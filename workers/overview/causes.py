@@ -36,11 +36,24 @@ def with_causes(found: Sequence[Finding], facts: Facts) -> list[Finding]:
     return [each for group in groups for each in group]
 
 
+def _cluster_causes(
+    facts: Facts, problems: Sequence[Finding]
+) -> dict[tuple[str, str], tuple[str, ...]]:
+    """Return the suspects for findings about members, by their subject and problem."""
+    errors = [finding.about for finding in problems if finding.severity is Severity.ERROR]
+    members = tuple(about for about in errors if about.startswith("member "))
+    if facts.trouble and not any(member.status for member in facts.members):
+        return {(member, ""): ("store",) for member in members}
+    # The only warning about the cluster says that it cannot lose another member.
+    return {} if "cluster" in errors else {("cluster", ""): members}
+
+
 class _Suspects:
     def __init__(self, facts: Facts, problems: Sequence[Finding]) -> None:
         self._troubled = {each.about for each in problems if each.problem != "dead"}
         self._stalled = {it.about for it in problems if it.problem in ("waiting", "unrunnable")}
         self._awaits = {(each.about, each.problem): each.awaits for each in facts.backlogs}
+        self._awaits |= _cluster_causes(facts, problems)
         self._dead = {f"queue {each.view.name}": each for each in facts.queues if each.dead}
         self._runs = defaultdict[str, list[str]](list)
         for pipeline, run in (*facts.runs.stalled, *facts.runs.failed):

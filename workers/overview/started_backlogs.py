@@ -18,13 +18,12 @@ from coord.workers.overview.backlog import (
     HOUR_MS,
     PATIENCE_MS,
     SEE,
-    WEEKEND_MS,
     Backlog,
     is_progressing,
 )
 from coord.workers.overview.successes import Successes
 from coord.workers.overview.values import Overview
-from coord.workers.statistics.writer import only_snoozes
+from coord.workers.statistics.writer import SNOOZING_PATIENCE_MS, only_snoozes
 from coord.workers.worker_registry import CurrentJob
 
 # The extents of a failing function: an acknowledgement of the first does not cover the second.
@@ -90,8 +89,8 @@ async def _snoozing(site: Site, overview: Overview, successes: Successes) -> lis
             await successes.read(DAY_MS)
             backlog = Backlog(
                 f"queue {job_id.queue}", "waiting", f"job {job_id} of {job.name} has kept snoozing",
-                job.started_unix_ms, WEEKEND_MS, advice=f"{SEE}job show {job_id}", is_held=True,
-                scope=f"{job.name}/snoozing",
+                job.started_unix_ms, SNOOZING_PATIENCE_MS, advice=f"{SEE}job show {job_id}",
+                is_held=True, scope=f"{job.name}/snoozing",
                 done=successes.rate(job_id.queue, job.name, DAY_MS, DAY_MS, job.started_unix_ms),
             )  # fmt: skip
             backlogs.append(backlog)

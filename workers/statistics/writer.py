@@ -37,6 +37,7 @@ WRITE_MS = 5_000
 FUNCTIONS_MAX = 500  # in one period; further ones are counted together
 OTHERS = "(others)"
 SNOOZES_MANY = 10  # fewer are waits that the job has declared
+SNOOZING_PATIENCE_MS = 3 * DAY_MS  # a job may be waiting for the end of a weekend
 _MARKS_MAX = 100  # in one write
 _PERIODS_MAX = 12  # kept while they cannot be written
 
@@ -102,8 +103,12 @@ class StatisticsWriter:
 
     def snoozed(self, job_id: JobId, job: Job) -> None:
         """Note a snooze of a claimed job, so that the doctor need not search all that wait."""
-        if only_snoozes(job, job.snoozes + 1, self._timer.now_unix_ms()):
-            self._snoozed[f"{job_id.queue}/{job.name}"] = job_id.item
+        now_unix_ms = self._timer.now_unix_ms()
+        if only_snoozes(job, job.snoozes + 1, now_unix_ms):
+            # Younger jobs have their own key, or in an outage they would hide the overdue ones.
+            is_overdue = now_unix_ms - job.started_unix_ms >= SNOOZING_PATIENCE_MS
+            suffix = "" if is_overdue else "/recent"
+            self._snoozed[f"{job_id.queue}/{job.name}{suffix}"] = job_id.item
             self._has_news.set()
 
     async def run(self, places: Places) -> None:

@@ -306,5 +306,5 @@ class ReadServer:
             vitals=self._host_stats,
             callers=self._members.callers.recent(now_ms),
             now_ms=now_ms,
-            standing_ms=now_ms - self._members.role_since_ms,
+            standing_ms=now_ms - (self._members.role_since_ms or now_ms),
         )

@@ -68,6 +68,16 @@ class FormatLevel:
             self._trusted_ms[level] = range(now_unix_ms, now_unix_ms + TRUSTED_MS)
         return True
 
+    async def read_limiting_workers(self) -> tuple[str, ...]:
+        """Return the names of the live workers that keep the space below the newest level."""
+        prefixes = [self._places.feature(_name(level)) for level in (OLDEST_LEVEL, NEWEST_LEVEL)]
+        reply = await self._client.txn(success=[ops.get(at, prefix=True) for at in prefixes])
+        names = []
+        for prefix, announced in zip(prefixes, reply.replies, strict=True):
+            assert isinstance(announced, RangeReply)
+            names.append({kv.key.removeprefix(prefix).decode() for kv in announced.kvs})
+        return tuple(sorted(names[0] - names[1]))
+
     async def require(self, level: int, what: str) -> None:
         """Check that every live worker knows a level.
 

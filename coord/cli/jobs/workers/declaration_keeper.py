@@ -19,6 +19,8 @@ from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.protocol.requests import SortOrder, SortTarget
 from coord.workers.child_protocol import Loaded
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.manifest.releases import Release
@@ -84,6 +86,9 @@ class DeclarationKeeper:
         """When another release was last seen in the way; None unless this one waits for that."""
         self._failed: tuple[int, int] | None = None
         """What was stored when storing failed; None if it has not."""
+        self._level = FormatLevel(client, places)
+        self._was_level_low = False
+        """Whether the last attempt to store began below the newest format level."""
 
     async def start(self) -> None:
         """Store them, so that no job starts before its gate or limit; this outlasts outages."""
@@ -157,8 +162,14 @@ class DeclarationKeeper:
                 self._held_up_s = now_s()
             elif now_s() - self._held_up_s >= GONE_TTLS * self._ttl_ms / 1000:
                 await self._store(release)
-        elif self._failed is not None and self._failed != await self._declared():
-            await self._store(release)  # an operator may have applied them
+        elif self._failed is not None and await self._may_succeed_now():
+            await self._store(release)
+
+    async def _may_succeed_now(self) -> bool:
+        """Tell whether the format level has risen, or an operator has applied declarations."""
+        if self._was_level_low and await self._level.is_reached(NEWEST_LEVEL):
+            return True
+        return self._failed != await self._declared()
 
     async def _declared(self) -> tuple[int, int]:
         """Return how many declarations are stored, and the revision of the last change."""
@@ -173,6 +184,7 @@ class DeclarationKeeper:
     async def _store(self, release: Release) -> None:
         if obstacle := await self._obstacle(release):
             log.warning("the declarations of this release are not stored yet", cause=obstacle)
+        self._was_level_low = not await self._level.is_reached(NEWEST_LEVEL)
         code = HELD_UP if obstacle else await self._run_program(release)
         if code in (ExitCode.MAYBE_DONE, ExitCode.UNAVAILABLE):
             raise Unavailable("the cluster has not answered")
@@ -181,6 +193,11 @@ class DeclarationKeeper:
         if code not in (ExitCode.OK, HELD_UP):
             text = "the declared schedules, gates and limits are not all stored"
             hint = f"run coord apply -A {self._pool.app_path}, as an operator"
+            if self._was_level_low:
+                hint = (
+                    f"if they need format level {NEWEST_LEVEL}, upgrade all workers and remove"
+                    f" --format-level; otherwise, {hint}"
+                )
             log.error(text, hint=hint)
             self._worker.release_warnings = (f"{text}; {hint}",)
             self._failed = await self._declared()
