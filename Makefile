@@ -279,7 +279,7 @@ bench-celery: $(VENV)/.stamp ## compare Celery on coord, Redis and RabbitMQ, als
 	$(BIN)/python -m benchmarks.celery.celery_outages
 
 bench-outbox: $(VENV)/.stamp ## measure the outbox while its parts are killed; needs PostgreSQL
-	$(INSTALL) --group web-tests --editable '.[django,opentelemetry,sentry]'
+	$(INSTALL) --group web-tests --editable '.[alerts,django,opentelemetry,sentry]'
 	$(BIN)/python -m benchmarks.outbox.outbox
 	$(BIN)/python -m benchmarks.outbox.outbox_commits
 

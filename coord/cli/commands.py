@@ -45,6 +45,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
     "Monitor and diagnose": {
         "acknowledge": ("jobs.health.acknowledge:acknowledge", "Mark a problem as known."),
         "activity": ("jobs.health.activity:activity", "List who has changed what."),
+        "alerts": ("jobs.health.alerts:alerts", "Send a message when a problem begins or ends."),
         "top": ("jobs.health.top:top", "Follow members, queues and workers in the terminal."),
         "status": ("nodes.status:status", "Show the state of every member."),
         "health": ("nodes.health:health", "Check the health of members, for probes."),

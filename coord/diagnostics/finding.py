@@ -30,6 +30,8 @@ class Finding:
             none.
         scope: distinguishes problems of one kind and subject, which are acknowledged separately.
             For a function in a queue, it begins with the function's name: "charge/failing".
+        safe_text: replaces `text` in alerts if that quotes an error or a key made from a job's
+            arguments; otherwise "".
     """
 
     severity: Severity
@@ -41,6 +43,7 @@ class Finding:
     acknowledged_by: str = ""
     cause: str = ""
     scope: str = ""
+    safe_text: str = ""
 
     def named(self, problem: str, *extent: int) -> "Finding":
         """Return this finding with its kind and extent."""

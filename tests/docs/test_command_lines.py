@@ -37,7 +37,7 @@ ONLY_PARSED = {
     r": backup restore-queue": "its time is an example; tests/integration/cluster runs the command",
     r"^deploy/": "it needs Kubernetes",
     r"^benchmarks/|^docs/commands/bench": "it is a measurement",
-    r": (serve|up|dev|console|gateway|worker start)\b": "it runs until it is stopped",
+    r": (alerts|serve|up|dev|console|gateway|worker start)\b": "it runs until it is stopped",
     r"^docs/commands/.*( follow |--follow|--watch|--count 0|--console|keep-alive \w)": "the same",
     r"^docs/commands/.*: (watch|top$|service register)": "the same",
     r": demo index$": "the other examples of this command run the same code",

@@ -2,6 +2,7 @@
 
 import base64
 import hmac
+import http.client
 import time
 import urllib.error
 import urllib.parse
@@ -48,17 +49,27 @@ class Webhook:
             ConnectionError: there was no answer with a status of 2xx; it may have arrived anyway.
         """
         payload = {"type": event.type, "timestamp": event.time, "text": str(event), "data": event}
+        self.post_json(payload, event.id)
+
+    def post_json(self, payload: object, message_id: str) -> None:
+        """Send any JSON value once; errors as for `post`."""
         body, now = msgspec.json.encode(payload), str(int(time.time()))
         headers = {
             "content-type": "application/json",
             "user-agent": f"coord/{VERSION}",
-            "webhook-id": event.id,
+            "webhook-id": message_id,
             "webhook-timestamp": now,
         }
         if self._key is not None:
-            digest = hmac.digest(self._key, f"{event.id}.{now}.".encode() + body, "sha256")
+            digest = hmac.digest(self._key, f"{message_id}.{now}.".encode() + body, "sha256")
             headers["webhook-signature"] = "v1," + base64.b64encode(digest).decode()
-        request = urllib.request.Request(self._url, body, headers | self._headers)
+        self._send(urllib.request.Request(self._url, body, headers | self._headers))
+
+    def ping(self) -> None:
+        """Send a GET request; errors as for `post`."""
+        self._send(urllib.request.Request(self._url, headers={"user-agent": f"coord/{VERSION}"}))
+
+    def _send(self, request: urllib.request.Request) -> None:
         try:
             urllib.request.build_opener(_NoRedirects).open(request, timeout=self._timeout_s).close()
         except urllib.error.HTTPError as error:
@@ -66,6 +77,8 @@ class Webhook:
             raise ConnectionError(f"{self._host} answered with status {error.code}") from None
         except OSError as error:
             raise ConnectionError(f"{self._host} did not answer: {error}") from None
+        except (http.client.HTTPException, UnicodeError) as error:  # its text may repeat the URL
+            raise ConnectionError(f"{self._host} failed with {type(error).__name__}") from None
 
 
 def _signing_key(secret: str) -> bytes:

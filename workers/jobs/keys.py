@@ -79,6 +79,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     statistics/.last/done/NAME    the last success of a function             value: LastSuccess
     statistics/.last/expired/Q    the jobs that have expired                 value: Expired
     statistics/.last/snoozed/Q/NAME   a job that has only snoozed for a day  value: ITEM
+    statistics/.last/snoozed/Q/NAME/recent   the same, if it is less than three days old
     progress/ID                progress of a running job, under its worker's lease
     worker/NAME                a live worker, under its lease
     functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
@@ -91,6 +92,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     application/MODULE         the job functions of its last worker; see `functions`
     declared/KIND/NAME         a schedule, gate or limit as last declared; see `reconcile`
     acknowledged/KIND/NAME/PROBLEM  a problem that somebody has seen      value: Acknowledgement
+    alerts/RECEIVER/           what `coord alerts` has sent; see `alerts.ledger`
     build/NAME/                the versions and servers of a build; see `coord.recipes.builds`
     steward/                   the election of the steward
     waker/                     the election of the worker that wakes durable functions
@@ -440,6 +442,11 @@ class Places:
     def build(self, name: str) -> bytes:
         """Return the prefix of the build that the job function `name` computes."""
         return self.builds + name.encode() + b"/"
+
+    @property
+    def alerts(self) -> bytes:
+        """The prefix of the state of `coord alerts`."""
+        return self.space + b"alerts/"
 
     @property
     def acknowledgements(self) -> bytes:

@@ -36,6 +36,7 @@ class Backlog:
         advice: SEE or FIX, with the rest of a command.
         is_held: whether the wait may be intended, as behind a pause, so that it is only a warning.
         awaits: the subjects whose problems would explain it, such as "steward".
+        safe_why: replaces `why` and `advice` in alerts if they may quote a job's arguments.
     """
 
     about: str
@@ -53,6 +54,7 @@ class Backlog:
     is_held: bool = False
     awaits: tuple[str, ...] = ()
     scope: str = ""
+    safe_why: str = ""
 
     def is_overdue(self, now_unix_ms: int) -> bool:
         """Tell whether its patience is used up."""
@@ -71,6 +73,7 @@ def stall_findings(backlogs: Iterable[Backlog], now_unix_ms: int) -> Iterator[Fi
             if backlog.done:
                 rates = (f"{each * HOUR_MS:,.1f}" for each in (backlog.done, backlog.added))
                 text += ", with {} completed and {} added per hour".format(*rates)
+            safe_text = f"{text}: {backlog.safe_why}" if backlog.safe_why else ""
             text += (f": {backlog.why}" if backlog.why else "") + backlog.advice
             severity = Severity.WARNING if backlog.done or backlog.is_held else Severity.ERROR
             yield Finding(
@@ -81,12 +84,18 @@ def stall_findings(backlogs: Iterable[Backlog], now_unix_ms: int) -> Iterator[Fi
                 backlog.problem,
                 backlog.extent,
                 scope=backlog.scope,
+                safe_text=safe_text,
             )
 
 
 def is_progressing(job: CurrentJob, now_unix_ms: int) -> bool:
     """Tell whether a running job has reported progress within the last hour."""
     return now_unix_ms - job.progressed_unix_ms < HOUR_MS
+
+
+def start_worker_advice(queue: str) -> str:
+    """Return the advice to start a worker for a queue."""
+    return f"{FIX}worker start -Q {queue} -A MODULE"
 
 
 def waiting_since(job: Job) -> int:

@@ -41,6 +41,7 @@ from coord.workers.overview.backlog import (
     WEEKEND_MS,
     Backlog,
     is_progressing,
+    start_worker_advice,
     waiting_since,
     waiting_text,
 )
@@ -195,9 +196,9 @@ class _Reader:
             backlog = evolve(backlog, awaits=("steward",))
         if not self._served_by[queue]:
             why = f"no live worker runs this queue{', and none has so far' * is_new}"
-            backlog = evolve(
-                backlog, why=why, advice=f"{FIX}worker start -Q {queue}", scope="unserved"
-            )
+            backlog = evolve(backlog, why=why, advice=start_worker_advice(queue), scope="unserved")
+            if not self._overview.workers:
+                backlog = evolve(backlog, awaits=("steward",))
             backlog = (
                 evolve(backlog, patience_ms=0) if is_new or not waiting_since(job) else backlog
             )
@@ -390,9 +391,11 @@ class _Reader:
         if waits:
             why += f"; slots held by jobs that wait for others' results: {len(waits)}"
         advice = next(_remedies(told, head.found, self._rules), head.backlog.advice)
-        return evolve(
-            head, backlog=evolve(head.backlog, why=why, advice=advice, detail="\n".join(waits))
-        )
+        backlog = evolve(head.backlog, why=why, advice=advice, detail="\n".join(waits))
+        if any(reason.what != "worker" for reason in told):
+            safe_why = f"blocked by a limit or an order key{head.backlog.advice}"
+            backlog = evolve(backlog, safe_why=safe_why)
+        return evolve(head, backlog=backlog)
 
     async def _of_gate(self, name: str) -> Backlog | None:
         shut, (since, head) = self._shut[name], self._gated[name]
@@ -447,7 +450,7 @@ def _remedies(
             if rule := rules.get(reason.name):
                 yield f"{FIX}limit set {shlex.quote(reason.name)}{_options(rule)}"
         elif reason.what == "worker" and found.state is State.READY:
-            yield f"{FIX}worker start -Q {found.id.queue}"
+            yield start_worker_advice(found.id.queue)
 
 
 def _options(rule: Limit) -> str:

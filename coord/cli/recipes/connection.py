@@ -52,15 +52,16 @@ def with_aio_client(command: Command) -> Callable[..., int]:
             async with connecting(endpoints, timeout_ms) as client:
                 await command(client, *args, **kwargs)
 
-        return _run(until_signalled(connected()))
+        return run_until_signalled(connected())
 
     return run
 
 
-def _run(work: Coroutine[Any, Any, int]) -> int:
+def run_until_signalled(work: Coroutine[Any, Any, None]) -> int:
+    """Run `work` on a new event loop, and return the exit code."""
     # The default loop of Unix; that of Windows cannot wait for the sockets of a client.
     with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
-        return runner.run(work)
+        return runner.run(until_signalled(work))
 
 
 def connecting(endpoints: str | None, timeout_ms: int) -> AbstractAsyncContextManager[SessionStore]:

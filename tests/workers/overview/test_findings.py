@@ -149,7 +149,7 @@ async def test_a_queue_nobody_runs_is_told_with_how_long_it_waits() -> None:
     await ready(patient.store, queue="other", waited_ms=300_000)
     assert await patient.told() == [
         "error queue other: 1 job has waited for 5 min: no live worker runs this queue, "
-        "and none has so far; to fix: coord worker start -Q other"
+        "and none has so far; to fix: coord worker start -Q other -A MODULE"
     ]
 
 

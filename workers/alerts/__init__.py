@@ -1,0 +1,10 @@
+"""Sends the findings of `coord doctor` to people. This package implements `coord alerts`.
+
+check        turns the findings and the waiting approvals into alerts
+debounce     ignores alerts that appear or disappear only briefly
+changes      decides what a receiver has not been told yet
+message      formats those changes
+receivers    delivers a message to a webhook, or through Apprise
+ledger       stores what a receiver has been told, and elects the process that sends
+monitor      repeats these steps
+"""

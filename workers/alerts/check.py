@@ -1,0 +1,111 @@
+"""Turns the findings of `coord doctor` and the waiting approvals into alerts."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+
+import msgspec
+from attrs import frozen
+
+from coord.diagnostics.finding import Finding, Severity
+from coord.errors import CoordError
+from coord.workers.jobs.store import JobStore
+from coord.workers.overview.acknowledgements import name_of
+from coord.workers.overview.approvals import WaitingApproval, read_required_approvals
+from coord.workers.overview.backlog import SEE
+from coord.workers.overview.facts import Facts, find_facts
+from coord.workers.overview.findings import findings
+from coord.workers.views.redaction import redacted
+
+APPROVAL = "approval"
+SEVERITIES = ("error", "warning", APPROVAL)
+EXAMPLES = 3  # how many similar things a message names
+TEXT_CHARS_MAX = 1_000
+
+
+class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One problem or waiting approval.
+
+    Attributes:
+        severity: one of SEVERITIES. A cause is as severe as its worst effect.
+        about, problem, extent, cause: as in `Finding`.
+        text: what is wrong and what to do next, without user data.
+        is_acknowledged: whether somebody has marked the problem as known.
+    """
+
+    severity: str
+    about: str
+    problem: str
+    text: str
+    extent: tuple[int, ...] = ()
+    cause: str = ""
+    is_acknowledged: bool = False
+
+
+@frozen
+class Check:
+    """The alerts by name. If the store did not answer, the check is not complete."""
+
+    alerts: Mapping[str, Alert]
+    is_complete: bool = True
+
+
+async def run_check(store: JobStore, *, with_approvals: bool = True) -> Check:
+    """Return the current alerts. An unreachable cluster is an alert, not an exception."""
+    facts = await find_facts(store)
+    approvals = []
+    if with_approvals:
+        try:
+            approvals = await read_required_approvals(store.site, facts.runs)
+        except CoordError as error:
+            facts = Facts(facts.unix_ms, trouble=str(error))
+    return Check(build_alerts(findings(facts), approvals), facts.overview is not None)
+
+
+def build_alerts(
+    all_findings: Iterable[Finding], approvals: Iterable[WaitingApproval] = ()
+) -> dict[str, Alert]:
+    """Return alerts under names that stay the same for as long as a problem lasts."""
+    by_name = defaultdict[str, list[Finding]](list)
+    effects = defaultdict[str, list[Finding]](list)
+    for finding in all_findings:
+        if finding.severity is not Severity.NOTE or finding.acknowledged_by:
+            by_name[name_of(finding)].append(finding)
+            if finding.cause:
+                effects[finding.cause].append(finding)
+    alerts = {name: _merge(group, effects[group[0].about]) for name, group in by_name.items()}
+    # After a day the doctor reports the same wait as a problem, which can be acknowledged.
+    stalled = {alert.about for alert in alerts.values() if alert.problem == "stalled"}
+    for approval in approvals:
+        about = f"{approval.kind} {approval.name}"
+        text = f"{approval.title} is waiting for {approval.signal}".lstrip()
+        alerts[f"{approval.kind}/{approval.name}/{APPROVAL}/{approval.signal}"] = Alert(
+            APPROVAL,
+            about,
+            APPROVAL,
+            f"{text}; to approve: {approval.command}",
+            (approval.round,),
+            cause=about if about in stalled else "",
+        )
+    return alerts
+
+
+def _merge(group: list[Finding], effects: list[Finding]) -> Alert:
+    """Return one alert for the findings that have the same name."""
+    first = group[0]
+    text = ". ".join(finding.safe_text or finding.text for finding in group[:EXAMPLES])
+    text = redacted(text, full=True)[:TEXT_CHARS_MAX]
+    if "coord " not in text:
+        text += f"{SEE}doctor"
+    if affected := sorted({effect.about for effect in effects}):
+        text += f" (also affects {', '.join(affected[:EXAMPLES])}"
+        text += f" and {len(affected) - EXAMPLES} more)" if len(affected) > EXAMPLES else ")"
+    is_error = any(finding.severity is Severity.ERROR for finding in (*group, *effects))
+    return Alert(
+        "error" if is_error else "warning",
+        first.about,
+        first.problem,
+        text,
+        extent=(len(group), len(effects), *first.extent),
+        cause=first.cause if all(finding.cause for finding in group) else "",
+        is_acknowledged=all(finding.acknowledged_by for finding in group),
+    )

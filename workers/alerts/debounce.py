@@ -1,0 +1,42 @@
+"""Ignores alerts that appear or disappear only briefly, as they do during a restart. No I/O.
+
+Checks are counted instead of time, so a period in which nobody checked proves nothing.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+
+from coord.workers.alerts.check import Check
+
+
+class Debouncer:
+    """Confirms that an alert has begun or ended once enough checks have shown it."""
+
+    def __init__(self, checks: int) -> None:
+        self._checks = checks
+        self._present = Counter[str]()
+        self._absent = Counter[str]()
+
+    def observe(self, check: Check, active: Collection[str]) -> tuple[set[str], set[str]]:
+        """Return the names of the alerts that have begun, and of the `active` ones that have ended.
+
+        A short absence does not reset the count, so a member that keeps crashing is reported.
+        """
+        self._present.update(check.alerts.keys())
+        missing = {*self._present, *active} - check.alerts.keys()
+        step = 1 if check.is_complete else 0
+        self._absent = Counter({name: self._absent[name] + step for name in missing})
+        begun = self._confirm(
+            {name: self._present[name] for name in check.alerts if name not in active}
+        )
+        ended = self._confirm({name: self._absent[name] for name in missing if name in active})
+        for name in missing:
+            if name in ended or self._absent[name] >= self._checks:
+                del self._present[name]
+        return begun, ended
+
+    def _confirm(self, counts: Mapping[str, int]) -> set[str]:
+        if max(counts.values(), default=0) < self._checks:
+            return set()
+        # An incident can begin during a check. Its alerts still belong in one message.
+        return {name for name, count in counts.items() if count >= max(1, self._checks - 1)}

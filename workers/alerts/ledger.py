@@ -1,0 +1,90 @@
+"""Stores what a receiver has been told, and elects the process that sends to it.
+
+    alerts/RECEIVER/sender        exists under the lease of the process that sends
+    alerts/RECEIVER/record/HASH   the name of an alert, and its `Record`
+
+Alerts matter most when the cluster is down or full. The ledger therefore works in memory, and
+saves its updates when it can. Workers never read these keys, so they need no format level.
+"""
+
+import hashlib
+from contextlib import AsyncExitStack
+from itertools import islice
+
+import msgspec
+import structlog
+
+from coord.client import ops
+from coord.protocol.requests import TxnOp
+from coord.recipes.mirror import read_all
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.interfaces import KeptLease, SessionStore, only
+from coord.workers.alerts.changes import Record, Updates
+from coord.workers.jobs.keys import Places
+
+SENDER_TTL_MS = 20_000
+_WRITTEN_AT_ONCE = 100
+
+log = structlog.get_logger("alerts")
+
+
+class Ledger:
+    """The records of one receiver. Methods with a client raise its errors, and can be repeated."""
+
+    def __init__(self, places: Places, receiver_id: str) -> None:
+        self.records: dict[str, Record] = {}
+        self._unsaved: Updates = {}
+        self._sender_key = places.alerts + f"{receiver_id}/sender".encode()
+        self._prefix = places.alerts + f"{receiver_id}/record/".encode()
+        self._sessions = AsyncExitStack()
+        self._session: KeptLease | None = None
+
+    def update(self, updates: Updates) -> None:
+        """Change records in memory."""
+        self._unsaved |= updates
+        merged = {**self.records, **updates}
+        self.records = {name: record for name, record in merged.items() if record is not None}
+
+    async def load(self, client: SessionStore) -> None:
+        """Read the stored records. Unsaved updates take precedence over them."""
+        stored, _ = await read_all(client, self._prefix, prefix=True)
+        self.records = {}
+        for kv in stored.values():
+            try:
+                name, record = msgspec.json.decode(kv.value, type=tuple[str, Record])
+            except UNREADABLE:
+                log.warning("ignoring an unreadable record", key=kv.key)
+            else:
+                self.records[name] = record
+        self.update(self._unsaved)
+
+    async def save(self, client: SessionStore) -> None:
+        """Store the unsaved updates."""
+        while names := list(islice(self._unsaved, _WRITTEN_AT_ONCE)):
+            await client.txn(success=[self._build_write(name) for name in names])
+            for name in names:
+                del self._unsaved[name]
+
+    async def elect(self, client: SessionStore) -> bool:
+        """Become the sender if there is none, and tell whether this process is the sender.
+
+        The sender keeps its role. If processes took turns, one would keep resolving a problem that
+        only the other can see.
+        """
+        if sender := only(await client.get(self._sender_key)):
+            return self._session is not None and sender.lease == self._session.lease
+        await self.resign()
+        self._session = await self._sessions.enter_async_context(client.session(SENDER_TTL_MS))
+        claim = ops.put(self._sender_key, lease=self._session.lease)
+        return (await client.txn([ops.missing(self._sender_key)], [claim])).succeeded
+
+    async def resign(self) -> None:
+        """Let another process become the sender."""
+        self._session = None
+        await self._sessions.aclose()
+
+    def _build_write(self, name: str) -> TxnOp:
+        key = self._prefix + hashlib.sha256(name.encode()).hexdigest()[:32].encode()
+        if (record := self._unsaved[name]) is None:
+            return ops.delete(key)
+        return ops.put(key, msgspec.json.encode((name, record)))

@@ -1,0 +1,153 @@
+"""Checks a job space repeatedly, and tells each receiver what has changed."""
+
+import asyncio
+import math
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, contextmanager
+from typing import NoReturn
+
+import structlog
+from attrs import field, frozen
+
+from coord.errors import CoordError
+from coord.workers.alerts.changes import Updates, find_changes, mark_sent, track
+from coord.workers.alerts.check import Check, run_check
+from coord.workers.alerts.debounce import Debouncer
+from coord.workers.alerts.ledger import Ledger
+from coord.workers.alerts.message import Origin, compose
+from coord.workers.alerts.receivers import Receiver
+from coord.workers.events.webhook import Webhook
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
+
+BUSY_SHARE_MAX = 0.25  # checks of a very large space become less frequent
+
+log = structlog.get_logger("alerts")
+
+
+@frozen
+class MonitorSettings:
+    """The options of `coord alerts`."""
+
+    origin: Origin = field(factory=Origin)
+    interval_ms: int = 30_000
+    delay_ms: int = 120_000
+    with_approvals: bool = True
+    heartbeat: Webhook | None = None
+
+
+class Monitor:
+    """One process that sends alerts. Its state survives the loss of its connection."""
+
+    def __init__(
+        self, places: Places, receivers: Sequence[Receiver], settings: MonitorSettings
+    ) -> None:
+        self._settings = settings
+        self._channels = [_Channel(places, receiver, settings) for receiver in receivers]
+
+    async def run(self, connect: Callable[[], AbstractAsyncContextManager[JobStore]]) -> NoReturn:
+        """Check and notify until cancelled."""
+        while True:
+            # After a failure, a new client is used: the old one would reject a restored cluster.
+            async with connect() as store:
+                try:
+                    next_check_s = await self._run_until_outage(store)
+                finally:
+                    await self.resign()
+            await asyncio.sleep(next_check_s - asyncio.get_running_loop().time())
+
+    async def notify(self, store: JobStore, check: Check) -> None:
+        """Send what is due. Failures are logged, and the next call tries again."""
+        results = await asyncio.gather(
+            *(channel.notify(store, check) for channel in self._channels)
+        )
+        if self._settings.heartbeat is not None and all(results):
+            try:
+                await asyncio.to_thread(self._settings.heartbeat.ping)
+            except ConnectionError as error:
+                log.warning("cannot send the heartbeat", error=str(error))
+
+    async def resign(self) -> None:
+        """Let other processes take over all receivers."""
+        await asyncio.gather(*(channel.ledger.resign() for channel in self._channels))
+
+    async def _run_until_outage(self, store: JobStore) -> float:
+        """Check until the store does not answer, and return the loop's time for the next check."""
+        now_s = asyncio.get_running_loop().time
+        interval_s = self._settings.interval_ms / 1000
+        while True:
+            started_s = now_s()
+            check = await run_check(store, with_approvals=self._settings.with_approvals)
+            took_s = now_s() - started_s
+            await self.notify(store, check)
+            if not check.is_complete:
+                return started_s + interval_s
+            await asyncio.sleep(started_s + max(interval_s, took_s / BUSY_SHARE_MAX) - now_s())
+
+
+class _Channel:
+    """One receiver. Each has its own records, so that its outage does not affect the others."""
+
+    def __init__(self, places: Places, receiver: Receiver, settings: MonitorSettings) -> None:
+        self.ledger = Ledger(places, receiver.id)
+        self._receiver = receiver
+        self._origin = settings.origin
+        self._debouncer = Debouncer(1 + math.ceil(settings.delay_ms / settings.interval_ms))
+
+    async def notify(self, store: JobStore, check: Check) -> bool:
+        """Process one check. Return False if a message could not be delivered."""
+        may_send = await self._synchronize(store) if check.is_complete else True
+        records = self.ledger.records
+        active = {name for name, record in records.items() if not record.has_ended}
+        begun, ended = self._debouncer.observe(check, active)
+        if not may_send:
+            return True
+        await self._record(store, check, track(records, check.alerts, begun, ended))
+        return await self._deliver(store, check)
+
+    async def _synchronize(self, store: JobStore) -> bool:
+        """Exchange records with the store, and tell whether this process may send."""
+        is_sender = True  # if no sender can be elected, duplicates are better than silence
+        with _logging_store_errors():
+            is_sender = await self.ledger.elect(store.client)
+        with _logging_store_errors():
+            await self.ledger.load(store.client)
+            await self.ledger.save(store.client)
+        return is_sender
+
+    async def _deliver(self, store: JobStore, check: Check) -> bool:
+        records = self.ledger.records
+        now_unix_ms = store.site.timer.now_unix_ms()
+        changes = find_changes(records, check.alerts, now_unix_ms)
+        if not changes:
+            return True
+        alerts = (
+            check.alerts.get(name, record.alert)
+            for name, record in records.items()
+            if not record.has_ended
+        )
+        open_alerts = [alert for alert in alerts if not alert.is_acknowledged]
+        message = compose(changes, open_alerts, self._origin)
+        try:
+            await self._receiver.send(message)
+        except ConnectionError as error:
+            log.warning("cannot send a message; will try again", error=str(error))
+            await self.ledger.resign()  # another machine may be able to reach the receiver
+            return False
+        await self._record(store, check, mark_sent(records, changes, now_unix_ms))
+        log.info("message sent", to=self._receiver.label, title=message.title)
+        return True
+
+    async def _record(self, store: JobStore, check: Check, updates: Updates) -> None:
+        self.ledger.update(updates)
+        if updates and check.is_complete:
+            with _logging_store_errors():
+                await self.ledger.save(store.client)
+
+
+@contextmanager
+def _logging_store_errors() -> Iterator[None]:
+    try:
+        yield
+    except CoordError as error:
+        log.warning("cannot share the state of alerts, so messages may repeat", error=str(error))

@@ -1,0 +1,87 @@
+"""Finds the gates and pipelines that are waiting for a signal or an approval."""
+
+import shlex
+from collections.abc import Collection
+
+from attrs import frozen
+
+from coord.errors import Misuse
+from coord.workers.errors import UnknownPipeline
+from coord.workers.gates.conditions import Condition, Signal, approval_names_of, holds_if
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.site import Site
+from coord.workers.overview.run_health import RunHealth
+from coord.workers.pipelines.plan import at_their_gates
+from coord.workers.pipelines.run import RUN_ENDED, Run
+from coord.workers.pipelines.store import PipelineStore
+
+
+@frozen
+class WaitingApproval:
+    """A signal that a gate or pipeline needs.
+
+    Attributes:
+        kind: "gate" or "pipeline".
+        name: the name of the gate, or the ID of the pipeline.
+        signal: the name of the signal.
+        round: grows each time that the same subject needs the signal again.
+        title: the title of a pipeline.
+    """
+
+    kind: str
+    name: str
+    signal: str
+    round: int
+    title: str = ""
+
+    @property
+    def command(self) -> str:
+        """The command that sends the signal."""
+        return shlex.join(("coord", self.kind, "signal", self.name, self.signal))
+
+
+async def read_required_approvals(site: Site, runs: RunHealth) -> list[WaitingApproval]:
+    """Return the signals that work is waiting for now.
+
+    This omits a gate with an empty queue, a stage whose predecessors have not ended, and a signal
+    that is only a manual override of another condition.
+    """
+    approvals = [
+        WaitingApproval("gate", closed.gate.name, signal, closed.state.openings)
+        for closed in runs.shut
+        if (closed.ready or not closed.gate.queue) and not closed.state.has_failed
+        if _is_required(closed.gate.condition, closed.signals)
+        for signal in closed.signals
+    ]
+    pipelines = PipelineStore(site.client, site.places, site.timer)
+    unfinished = [(pipeline, run) for pipeline, run in runs.living if run.state not in RUN_ENDED]
+    for of_pipeline in await with_each(unfinished, lambda live: _read_pipeline(pipelines, *live)):
+        approvals += of_pipeline
+    return approvals
+
+
+async def _read_pipeline(
+    pipelines: PipelineStore, pipeline: str, run: Run
+) -> list[WaitingApproval]:
+    try:
+        spec = await pipelines.spec(pipeline)
+        gates = {stage.name: stage.gate for stage in at_their_gates(spec, run)}
+        if not (spec.signal_names and gates):
+            return []
+        explanation = await pipelines.explain(pipeline, brief=True)
+    except (UnknownPipeline, Misuse):
+        return []  # it was just deleted, or it is unreadable and the steward will fail it
+    return [
+        WaitingApproval("pipeline", pipeline, signal, run.retries, run.title)
+        for stage in explanation.stages
+        if (gate := gates.get(stage.name)) is not None
+        for signal in stage.signals
+        if signal in approval_names_of(gate) or _is_required(gate, stage.signals)
+    ]
+
+
+def _is_required(condition: Condition, missing: Collection[str]) -> bool:
+    """Tell whether a condition can never hold without any of the missing signals."""
+    return not holds_if(
+        condition, lambda leaf: not (isinstance(leaf, Signal) and leaf.name in missing)
+    )

@@ -1,0 +1,28 @@
+"""Finds settings whose stored value is rejected by running programs."""
+
+import shlex
+
+from coord.diagnostics.finding import Finding, warning
+from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.setting_rejections import read_rejections
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.overview.backlog import FIX, SEE
+
+
+async def find_setting_findings(client: KeyStore) -> tuple[Finding, ...]:
+    """Return a warning for each rejected setting; none if the user may not read the reports."""
+    with if_permitted():
+        rejections = await read_rejections(client)
+        return tuple(_describe(key, programs) for key, programs in rejections.items())
+    return ()
+
+
+def _describe(key: str, programs: int) -> Finding:
+    who = "1 program" if programs == 1 else f"{programs} programs"
+    text = f"its value is rejected by {who}, so an earlier value or the default is in use"
+    match key.split("/", 2):
+        case ["config", app, name] if app and name:
+            text += f"{FIX}config undo {shlex.join((app, name))}"
+        case _:
+            text += f"{SEE}get {shlex.quote(key)}"
+    return warning(f"setting {key}", text).named("rejected")
