@@ -24,6 +24,9 @@ from coord.workers.jobs.states import State
 
 MESSAGE_BYTES_MAX = 64 * 1024 * 1024
 LOG_BYTES_MAX = 16 * 1024  # by default
+LOG_HEAD_BYTES = 4 * 1024 * 1024  # by default
+LOG_PAGE_BYTES = 8 * 1024  # members compress values of up to 16 KiB, and encryption adds a third
+SNOOZE_LOG_CHARS_MAX = 4_000  # every member keeps it for as long as the job sleeps
 TERM_GRACE_S = 2.0  # from TERM to KILL, for the programs that jobs have started
 TERM_CHECK_S = 0.05
 TERM_SPREAD_S = 1.0  # between the signals to a child and to its worker
@@ -47,6 +50,7 @@ class Configure(msgspec.Struct, frozen=True, array_like=True, tag=1):
         tell_rss: whether to report the memory use after each job.
         log_bytes: how much of the output of an attempt is kept.
         grace_ms: how long the work that an attempt has started may continue after it.
+        log_head_bytes: how much of the beginning of a longer output is sent in pages.
     """
 
     concurrent: bool
@@ -54,6 +58,7 @@ class Configure(msgspec.Struct, frozen=True, array_like=True, tag=1):
     tell_rss: bool = False
     log_bytes: int = LOG_BYTES_MAX
     grace_ms: int = 5_000
+    log_head_bytes: int = 0
 
 
 class RunJob(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -386,6 +391,13 @@ class LogChunk(msgspec.Struct, frozen=True, array_like=True, tag=17):
     is_last: bool = False
 
 
+class PageChunk(LogChunk, frozen=True, array_like=True, tag=70):
+    """Output that the worker stores, whether or not anybody follows the log; see `LogPage`."""
+
+    origin: int = 0
+    encoded: str = ""
+
+
 class Forked(msgspec.Struct, frozen=True, array_like=True, tag=48):
     """A fork server has made the child that the worker asked for."""
 
@@ -414,7 +426,7 @@ ToChild = (
     | OutcomeStored
 )
 Outcome = Finished | Failed | Snoozed | Stopped
-JobEvent = Started | Waiting | ProgressReport | Checkpoint | LogChunk | FromFlow | Stack
+JobEvent = Started | Waiting | ProgressReport | Checkpoint | LogChunk | PageChunk | FromFlow | Stack
 FromChild = (
     Loaded | NotLoaded | JobEvent | Outcome | Lingering | Recalled | Probed | Forked | Exited
     | ProgramMark | Spoiled

@@ -113,6 +113,8 @@ class JobLogs:
 class JobOutput(io.BufferedIOBase):
     """The binary file of a child's standard stream: writes to the logs."""
 
+    is_job_output = True
+
     def __init__(self, logs: JobLogs, fd: int, name: str) -> None:
         """Create one.
 

@@ -62,7 +62,7 @@ class JobLogHandler(logging.Handler):
         try:
             plain = sendable(self.format(record))
             formatted = self._json(record) if self._as_json else self._text(plain)
-            self._write(f"{plain}\n".encode(), formatted)
+            self._write(b"" if _was_printed(record) else f"{plain}\n".encode(), formatted)
         except Exception:  # noqa: BLE001 - as all handlers, it reports this on standard error
             self.handleError(record)
 
@@ -75,6 +75,19 @@ class JobLogHandler(logging.Handler):
         line = {"timestamp": _time(), "event": sendable(record.getMessage()), "logger": record.name}
         trace = {"exception": sendable(record.exc_text)} if record.exc_text else {}
         return _encoded({**line, **self._fields(), "level": record.levelname.lower(), **trace})
+
+
+def _was_printed(record: logging.LogRecord) -> bool:
+    """Tell whether the handler of a named logger has written a record to the job's log already."""
+    logger = logging.Logger.manager.loggerDict.get(record.name)
+    while isinstance(logger, logging.Logger) and logger.parent is not None:
+        for handler in logger.handlers:
+            file = getattr(getattr(handler, "stream", None), "buffer", None)
+            is_captured = getattr(file, "is_job_output", False)
+            if is_captured and record.levelno >= handler.level and handler.filter(record):
+                return True
+        logger = logger.parent
+    return False
 
 
 def _encoded(line: Fields) -> bytes:

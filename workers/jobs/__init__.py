@@ -12,6 +12,7 @@ admission/            how enqueuing enforces quotas and limits
 fleet/                what the live workers support, and holds that stop them from starting
 run_info              the run of a schedule or pipeline that a job belongs to
 logs, checkpoints     the live log of a running job, and its saved position
+log_pages, log_text   the stored pages of long logs, and their joined text
 quota, queue_names    how much a queue may hold; the names of the queues
 activity              the log of the changes that people make
 role_fallback         omits the optional parts of a transaction that a role may not write

@@ -3,12 +3,14 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
+from typing import Annotated
 
 import msgspec
 
 from coord.errors import CoordError
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import Following, next_batch
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.store import JobStore
 
@@ -22,6 +24,7 @@ class LogPiece(msgspec.Struct, frozen=True):
         start: the position of the first byte in the log; earlier ones may be lost.
         data: the bytes.
         is_last: whether the attempt has ended.
+        started_unix_ms: when the run started, which identifies its stored pages; 0 if unknown.
     """
 
     attempt: int
@@ -29,6 +32,7 @@ class LogPiece(msgspec.Struct, frozen=True):
     start: int
     data: bytes
     is_last: bool = False
+    started_unix_ms: Annotated[int, Since(5, is_optional=True)] = 0
 
 
 _encoder = msgspec.msgpack.Encoder()

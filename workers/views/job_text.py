@@ -6,11 +6,11 @@ from typing import Any
 
 from coord.workers.gates.conditions import time_text
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
-from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.encoded import described, described_args
 from coord.workers.jobs.fields.tracebacks import headline
-from coord.workers.jobs.job import Attempt, Job, JobOutcome, own_args, plain_result, plain_value
+from coord.workers.jobs.job import Job, JobOutcome, own_args, plain_result, plain_value
 from coord.workers.jobs.queries.lookup import JobStatus
+from coord.workers.jobs.queries.lookup import attempts_of as attempts_of
 from coord.workers.jobs.states import State
 
 LINE_CHARS = 60
@@ -73,33 +73,6 @@ def job_lines(found: JobStatus) -> Iterator[str]:
     for attempt in history:
         cause = headline(attempt.cause) or "it asked to be run later"
         yield f"attempt {attempt.number} on {attempt.worker or '?'}: {cause}"
-
-
-def attempts_of(found: JobStatus) -> tuple[Attempt, ...]:
-    """Return the ended attempts with their logs, including the last one."""
-    ending = found.ending
-    if ending is None:
-        return found.job.history if found.job else ()
-    # Numbers repeat after a replay or an interruption.
-    alike = [run for run in ending.history if run.number == ending.attempt]
-    is_known = alike and (ending.state is not State.DEAD or _has_same_cause(ending, alike[-1]))
-    if not ending.attempt or (is_known and not ending.started_unix_ms):
-        return ending.history
-    last = Attempt(
-        ending.attempt,
-        ending.cause,
-        ending.worker,
-        ending.started_unix_ms,
-        ending.ended_unix_ms,
-        ending.log,
-        ending.cause_code,
-    )
-    return (*ending.history, last)
-
-
-def _has_same_cause(ending: cause_codes.HasCause, attempt: Attempt) -> bool:
-    is_loss = cause_codes.code_of(ending) == cause_codes.code_of(attempt) == cause_codes.WORKER_LOST
-    return is_loss or ending.cause == attempt.cause
 
 
 def _awaited(job: Job) -> str:

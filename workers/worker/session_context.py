@@ -19,6 +19,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker.children.child_pool import ChildPool, RunTimes
+from coord.workers.worker.held_bytes import HeldBytes
 from coord.workers.worker.held_job import (
     Claim,
     Draw,
@@ -35,6 +36,7 @@ class HeldJobs:
 
     def __init__(self, queue_slots: Mapping[str, int]) -> None:
         self.by_claim: dict[Claim, HeldJob] = {}
+        self.sizes = HeldBytes()
         self.settling = 0
         """How many already have a verdict, so that their slots are free."""
         self.awaiting_space: set[HeldJob] = set()
@@ -56,6 +58,7 @@ class HeldJobs:
     def forget(self, jobs: Sequence[HeldJob]) -> None:
         """Drop jobs whose verdicts the store has answered."""
         self.settling -= len(jobs)
+        self.sizes.remove(jobs)
         if self.awaiting_space:
             self.awaiting_space.difference_update(jobs)
         for held in jobs:

@@ -12,7 +12,7 @@ from attrs import field, frozen
 from attrs.validators import and_, ge, le, matches_re
 
 from coord.aliases import ALIAS, Duration, aliased, seconds
-from coord.workers.child_protocol import LOG_BYTES_MAX
+from coord.workers.child_protocol import LOG_BYTES_MAX, LOG_HEAD_BYTES
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL
 from coord.workers.jobs.keys import Places
@@ -74,6 +74,7 @@ APP_PATTERN = r"[\w.]+(:\w+)?"
 SLOTS_MAX = 100_000
 PROCESSES_MAX = 1024
 JOB_LOG_BYTES_MAX = 256 * 1024  # an ending has two such logs, and is one value
+JOB_LOG_HEAD_BYTES_MAX = 32 * 1024 * 1024  # readers hold a whole log in memory
 GRACE_S: float = _DefaultSeconds(5.0)  # container engines kill after 10 s
 CLEANUP_S = 2.0
 QUEUES_MAX = 1000
@@ -116,6 +117,8 @@ class PoolSettings(_PoolSettingsAliases):
         job_log_bytes: how much of the end of an attempt's output is kept, 1 KiB to 256 KiB.
         overlap_hooks: in a reload, enter the new `around_process` hooks in an extra process, before
             any old child exits. The hooks must not need a fixed port, lock or device.
+        job_log_head_bytes: how much of the beginning of a longer output is also kept, up to 32 MiB;
+            0 to keep only the end.
     """
 
     app: str = field(validator=matches_re(APP_PATTERN))
@@ -133,6 +136,9 @@ class PoolSettings(_PoolSettingsAliases):
         default=LOG_BYTES_MAX, validator=and_(ge(1024), le(JOB_LOG_BYTES_MAX))
     )
     overlap_hooks: bool = False
+    job_log_head_bytes: int = field(
+        default=LOG_HEAD_BYTES, validator=and_(ge(0), le(JOB_LOG_HEAD_BYTES_MAX))
+    )
 
     @property
     def process_count(self) -> int:

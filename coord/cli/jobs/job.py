@@ -9,6 +9,7 @@ from coord.cli.jobs.job_check import check
 from coord.cli.jobs.job_codecs import codecs, decoded
 from coord.cli.jobs.job_flows import answer, flows_of, keep_children, redo, resolve, signal, wake
 from coord.cli.jobs.job_list import list_
+from coord.cli.jobs.job_log_budget import log_budget
 from coord.cli.jobs.job_logs import logs
 from coord.cli.jobs.job_move import move
 from coord.cli.jobs.job_run import run
@@ -56,6 +57,7 @@ job.add_command(answer)
 job.add_command(check)
 job.add_command(codecs)
 job.add_command(list_)
+job.add_command(log_budget)
 job.add_command(logs)
 job.add_command(move)
 job.add_command(redo)

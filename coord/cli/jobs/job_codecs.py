@@ -93,15 +93,20 @@ def decoded_outcome(ending: JobOutcome, chain: Codecs) -> JobOutcome:
     return replace(ending, cause=cause, log=log)
 
 
+def codecs_for(status: JobStatus, app: str | None) -> Codecs | None:
+    """Return the codecs of an application, if a job has encoded values."""
+    # COORD_APP may name an application that cannot be loaded here; a plain job does not need it.
+    is_needed = START.encode() in msgspec.json.encode([status.job, status.ending])
+    return load_app(app).codecs if app and is_needed else None
+
+
 def decoded(found: JobStatus, app: str | None) -> JobStatus:
     """Return a job as the codecs of an application decode it.
 
     Raises:
         Undecodable, StorageUnavailable: they cannot.
     """
-    # COORD_APP may name an application that cannot be loaded here; a plain job does not need it.
-    is_needed = START.encode() in msgspec.json.encode([found.job, found.ending])
-    chain = load_app(app).codecs if app and is_needed else None
+    chain = codecs_for(found, app)
     if chain is None:
         return found
 

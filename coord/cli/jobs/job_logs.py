@@ -4,14 +4,14 @@ from contextlib import aclosing
 
 import click
 
-from coord.cli.jobs.job_codecs import decoded
+from coord.cli.jobs.job_codecs import codecs_for
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.output import Format, print_json, write_out
+from coord.workers.app.job_log import AttemptLog, LogReader, expected_start, piece_text
 from coord.workers.errors import UnknownJob
-from coord.workers.jobs.job import Attempt, JobId
-from coord.workers.jobs.logs import LogPiece, follow_log, log_so_far
-from coord.workers.jobs.queries.lookup import JobStatus, find_moved, find_surely
-from coord.workers.jobs.states import State
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.logs import LogPiece
+from coord.workers.jobs.queries.lookup import find_moved, find_surely
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import attempts_of, when
 
@@ -29,8 +29,8 @@ async def logs(
 
     Shows every attempt, oldest first, including one that is still running.
 
-    For each attempt, coord stores the last part of the log and the cause of failure. Pass -A to
-    decrypt them for finished attempts.
+    By default, coord stores the first 4 MiB and the last 16 KiB of each attempt's output, and the
+    cause of failure. A line that begins with "[…" marks a gap. Pass -A to decrypt encrypted logs.
 
     \b
     Example:
@@ -38,47 +38,44 @@ async def logs(
     """
     if follow and attempt is not None:
         raise click.UsageError("--follow and --attempt are mutually exclusive")
-    found = decoded(await find_moved(store.site, job_id), app)
-    ended = [each for each in attempts_of(found) if attempt in (None, each.number)]
+    status = await find_moved(store.site, job_id)
+    reader = LogReader(store, status, codecs_for(status, app))
     if follow:
-        await _follow(store, found, ended, form)
+        await _follow(store, status.id, reader, form)
         return
-    running = None
-    if found.state is State.HELD and attempt in (None, found.attempt):
-        running = await log_so_far(store, found.id)
+    finished = [
+        await reader.read_finished(index)
+        for index, recorded in enumerate(reader.attempts)
+        if attempt in (None, recorded.number)
+    ]
+    running = await reader.read_running() if attempt in (None, status.attempt) else None
     if form is Format.JSON:
-        entries = [_as_json(each) for each in ended]
-        if running is not None:
-            entries.append({"attempt": running.attempt, "log": _text(running), "cause": ""})
-        print_json(entries)
+        print_json([_as_json(log) for log in (*finished, running) if log is not None])
         return
-    for each in ended:
-        _print_ended(each)
+    for log in finished:
+        _print_ended(log)
     if running is not None:
-        _print_piece(running, None)
+        _print_running_header(running.attempt.number, running.attempt.worker)
+        click.echo(running.text, nl=False)
 
 
-async def _follow(store: JobStore, found: JobStatus, ended: list[Attempt], form: Format) -> None:
+async def _follow(store: JobStore, job_id: JobId, reader: LogReader, form: Format) -> None:
     """Print the existing log, then new output as it arrives, then how the last attempt ended."""
-    for each in ended:
-        if form is Format.JSON:
-            print_json(_as_json(each))
-        else:
-            _print_ended(each)
-    if found.state in (State.DONE, State.DEAD, State.CANCELLED, State.EXPIRED):
-        return
     last: LogPiece | None = None
-    async with aclosing(follow_log(store, found.id)) as pieces:
-        async for piece in pieces:
-            if last is not None and last.attempt != piece.attempt:
-                await _print_cause(store, found.id, last.attempt, form)
-            if form is Format.JSON:
-                print_json({"attempt": piece.attempt, "log": _text(piece)})
+    async with aclosing(reader.follow()) as parts:
+        async for part in parts:
+            piece = part if isinstance(part, LogPiece) else None
+            if last is not None and (piece is None or last.attempt != piece.attempt):
+                await _print_cause(store, job_id, last.attempt, form)
+            if isinstance(part, LogPiece):
+                _print_piece(part, last, form)
+            elif form is Format.JSON:
+                print_json(_as_json(part))
             else:
-                _print_piece(piece, last)
+                _print_ended(part)
             last = piece
     if last is not None:
-        await _print_cause(store, found.id, last.attempt, form)
+        await _print_cause(store, job_id, last.attempt, form)
 
 
 async def _print_cause(store: JobStore, job_id: JobId, attempt: int, form: Format) -> None:
@@ -95,26 +92,32 @@ async def _print_cause(store: JobStore, job_id: JobId, attempt: int, form: Forma
                 click.echo(each.cause.rstrip("\n"))
 
 
-def _print_ended(attempt: Attempt) -> None:
+def _print_ended(log: AttemptLog) -> None:
+    attempt = log.attempt
     started = when(attempt.started_unix_ms)
     click.echo(f"--- attempt {attempt.number} on {attempt.worker or '?'}, {started}")
-    for text in (attempt.log, attempt.cause):
+    for text in (log.text, attempt.cause):
         if text:
             click.echo(text.rstrip("\n"))
 
 
-def _print_piece(piece: LogPiece, before: LogPiece | None) -> None:
-    """Print a piece of output; `before` is the previous one."""
-    is_first = before is None or before.attempt != piece.attempt
-    if is_first:
-        click.echo(f"--- attempt {piece.attempt} on {piece.worker}, running")
-    expected = 0 if before is None or is_first else before.start + len(before.data)
-    click.echo(("…" if piece.start > expected else "") + _text(piece), nl=False)
+def _print_running_header(attempt: int, worker: str) -> None:
+    click.echo(f"--- attempt {attempt} on {worker}, running")
 
 
-def _text(piece: LogPiece) -> str:
-    return piece.data.decode(errors="backslashreplace")
+def _print_piece(piece: LogPiece, previous: LogPiece | None, form: Format) -> None:
+    if form is Format.JSON:
+        missing_bytes = piece.start - expected_start(piece, previous)
+        gap = {"missing_bytes": missing_bytes} if missing_bytes > 0 else {}
+        text = piece.data.decode(errors="backslashreplace")
+        print_json({"attempt": piece.attempt, "log": text, **gap})
+        return
+    if previous is None or previous.attempt != piece.attempt:
+        _print_running_header(piece.attempt, piece.worker)
+    click.echo(piece_text(piece, previous), nl=False)
 
 
-def _as_json(attempt: Attempt) -> dict[str, object]:
-    return {"attempt": attempt.number, "log": attempt.log, "cause": attempt.cause}
+def _as_json(log: AttemptLog) -> dict[str, object]:
+    attempt = log.attempt
+    whole = {} if log.text == attempt.log else {"full_log": log.text}
+    return {"attempt": attempt.number, "log": attempt.log, "cause": attempt.cause, **whole}

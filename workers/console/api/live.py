@@ -5,6 +5,7 @@ from collections.abc import AsyncGenerator
 from starlette.requests import Request
 from starlette.responses import Response
 
+from coord.workers.app.job_log import LogReader
 from coord.workers.console.api.job_results import Id
 from coord.workers.console.console import console_of
 from coord.workers.console.live_feed import Notification
@@ -12,6 +13,7 @@ from coord.workers.console.operation import operation
 from coord.workers.console.responses import event_stream, server_event
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.logs import log_so_far
+from coord.workers.jobs.queries.lookup import find_surely
 
 
 @operation("GET /live", released=True, name="follow_news", events={"news": Notification})
@@ -42,3 +44,20 @@ async def last_output(request: Request, id: Id) -> dict[str, str | None]:
     """Return the end of a running job's log; None if no worker sends it."""
     piece = await log_so_far(console_of(request).jobs, JobId.parse(id))
     return {"text": None if piece is None else piece.data.decode(errors="backslashreplace")}
+
+
+@operation("GET /jobs/{id}/log/full", answer={"text": str | None})
+async def full_log(request: Request, id: Id, index: int | None = None) -> dict[str, str | None]:
+    """Return all stored output of one attempt; None if there is no such attempt.
+
+    `index` is the position in the job's list of attempts, from 0. Without it, this returns the
+    running attempt.
+    """
+    store = console_of(request).jobs
+    reader = LogReader(store, await find_surely(store.site, JobId.parse(id)))
+    log = None
+    if index is None:
+        log = await reader.read_running()
+    elif 0 <= index < len(reader.attempts):
+        log = await reader.read_finished(index)
+    return {"text": None if log is None else log.text}

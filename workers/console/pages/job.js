@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { coloured, searchableLog } from "./log.js";
+import { coloured, logSource, searchableLog } from "./log.js";
 import {
   absoluteTime,
   actionButton,
@@ -14,6 +14,7 @@ import {
   link,
   pageHeader,
   progressText,
+  relativeTime,
   section,
   stateLabel,
 } from "./components.js";
@@ -147,7 +148,7 @@ function currentState(job) {
           job.started_unix_ms > 0 && [absoluteTime(job.started_unix_ms), ", ", elapsedTime(job.started_unix_ms)],
         ],
         ["Progress", progressText(job.progress)],
-        ["Last progress", job.progressed_unix_ms > 0 && [elapsedTime(job.progressed_unix_ms), " ago"]],
+        ["Last progress", job.progressed_unix_ms > 0 && relativeTime(job.progressed_unix_ms)],
       ),
       cancelled,
     );
@@ -251,8 +252,13 @@ function attempt(job, each, at, shownCause, hasResult) {
       h("small", null, each.worker, each.started_unix_ms > 0 && [" ", absoluteTime(each.started_unix_ms)]),
     ),
     failed ? errorOf(each.cause, shownCause) : null,
-    each.log
-      ? h("details", null, h("summary", null, "Log"), searchableLog(each.log, `${job.id} attempt ${at + 1}`))
+    each.log || (failed && !each.started_unix_ms) // a lost worker may have stored a part of the log
+      ? h(
+          "details",
+          null,
+          h("summary", null, "Log"),
+          searchableLog(each.log, `${job.id} attempt ${at + 1}`, logSource(job, each.log, at)),
+        )
       : null,
   );
 }
@@ -263,7 +269,11 @@ function liveLog({ id, attempt }, draw) {
   if (Date.now() >= log.nextAt && !document.hidden) readLog(log).then(draw);
   return [
     log.text
-      ? h("div", { role: "log", "aria-label": "Log" }, searchableLog(log.text, `${id} running`))
+      ? h(
+          "div",
+          { role: "log", "aria-label": "Log" },
+          searchableLog(log.text, `${id} running`, logSource({ id, attempt }, log.text)),
+        )
       : !log.problem && emptyText(log.text === null ? "Loading…" : "The log is empty."),
     log.problem && h("p", { class: "bad" }, log.problem),
   ];

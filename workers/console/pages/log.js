@@ -1,5 +1,6 @@
 // Shows the output of programs in its colours, searches it, and offers it as a file.
 
+import { get } from "./api.js";
 import { h, morph } from "./dom.js";
 import { formatNumber, plural } from "./format.js";
 
@@ -13,19 +14,56 @@ const LEVEL = new RegExp(`\\b(${Object.keys(LEVELS).join("|")})\\b`);
 /** A log, which stays scrolled to its end. */
 export const logText = (text) => h("div", { class: "tail", tabindex: 0 }, h("pre", null, coloured(text)));
 
+const SHOWN_CHARS_MAX = 600_000; // more would make the page slow; search and download use all
+const CUT_BYTES_MIN = 500; // workers never cut a log to less
+const SHOWN_MATCHES_MAX = 2_000;
 const searches = new Map(); // what is typed, by the name of the log
+let whole = null; // {key, text, problem}: the one whole log that is loaded; `text` is null until it arrives
 
-/** The log of an attempt or a step, with a search and a download. `name` is its own, and that of the file. */
-export function searchableLog(text, name) {
+/** Where the whole log of an attempt is; null if `end` is all of it. Without `index`, the attempt is running. */
+export function logSource(job, end, index) {
+  if (end && new Blob([end]).size < CUT_BYTES_MIN) return null;
+  const path = `/api/v1/jobs/${encodeURIComponent(job.id)}/log/full`;
+  if (index === undefined) return { path, key: `${path} ${job.attempt}` };
+  return { path: `${path}?index=${index}`, key: `${path} ${index} ${job.attempts[index].ended_unix_ms}` };
+}
+
+/** The log of an attempt or a step, with a search and a download. `name` is its own, and that of the file.
+ *
+ * `end` may be only the end of the log. With a `source`, the whole log is loaded when it is needed. */
+export function searchableLog(end, name, source = null) {
+  const loaded = source && whole?.key === source.key ? whole : null;
+  const text = loaded?.text ?? end;
   const wanted = searches.get(name) ?? "";
+  const redraw = (control) => control.isConnected && morph(control.closest(".log"), searchableLog(end, name, source));
+  const load = async (control) => {
+    const request = { key: source.key, text: null, problem: "" };
+    whole = request;
+    try {
+      request.text = (await get(source.path)).text ?? end;
+    } catch (error) {
+      request.problem = `The whole log cannot be read: ${error.message}`;
+    }
+    redraw(control);
+    return request.text;
+  };
   const oninput = ({ currentTarget: field }) => {
     searches.set(name, field.value);
-    morph(field.closest(".log"), searchableLog(text, name));
+    if (source && !loaded) load(field);
+    redraw(field);
   };
+  const toggle = ({ currentTarget: button }) => {
+    if (loaded) whole = null;
+    else load(button);
+    redraw(button);
+  };
+  const save = async ({ currentTarget: button }) =>
+    download(withoutEscapes((source && (await load(button))) ?? end), name);
   const pattern = new RegExp(`(${wanted.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")})`, "i");
   const lines = wanted ? withoutEscapes(text).replace(/\n$/, "").split("\n") : [];
-  const found = lines.filter((line) => pattern.test(line));
+  const matches = lines.filter((line) => pattern.test(line));
   const marked = (line) => [line.split(pattern).map((part, at) => (at % 2 ? h("mark", null, part) : part)), "\n"];
+  const shownMatches = fragment(matches.slice(0, SHOWN_MATCHES_MAX).map(marked));
   return h(
     "div",
     { class: "log" },
@@ -39,15 +77,25 @@ export function searchableLog(text, name) {
         placeholder: "Search the log",
         oninput,
       }),
-      h("small", { role: "status" }, wanted && `${formatNumber(found.length)} of ${plural(lines.length, "line")}`),
-      h("button", { type: "button", onclick: () => download(withoutEscapes(text), name) }, "Download"),
+      h("small", { role: "status" }, wanted && `${formatNumber(matches.length)} of ${plural(lines.length, "line")}`),
+      source &&
+        h("button", { type: "button", onclick: toggle }, loaded ? "Show the latest output" : "Show the whole log"),
+      h("button", { type: "button", onclick: save }, "Download"),
     ),
     wanted
-      ? h("div", { class: "tail", tabindex: 0, "data-key": wanted }, h("pre", null, fragment(found.map(marked))))
-      : logText(text),
-    text.startsWith("…") &&
-      h("small", null, "Only the end of the log is kept. To keep more, raise the workers' --job-log-size."),
+      ? h("div", { class: "tail", tabindex: 0, "data-key": wanted }, h("pre", null, shownMatches))
+      : logText(withoutMiddle(text)),
+    matches.length > SHOWN_MATCHES_MAX &&
+      h("small", null, `The first ${formatNumber(SHOWN_MATCHES_MAX)} matching lines are shown.`),
+    loaded?.problem && h("p", { class: "bad" }, loaded.problem),
+    text.startsWith("…") && (!source || loaded?.text) && h("small", null, "Only the end of this log is stored."),
   );
+}
+
+function withoutMiddle(text) {
+  if (text.length <= SHOWN_CHARS_MAX) return text;
+  const note = "\n[… the middle of this log is not shown; search or download it]\n";
+  return text.slice(0, SHOWN_CHARS_MAX / 2) + note + text.slice(-SHOWN_CHARS_MAX / 2);
 }
 
 const withoutEscapes = (text) => text.replace(new RegExp(ESCAPE, "g"), "");

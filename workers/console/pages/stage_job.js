@@ -2,7 +2,7 @@
 
 import { absoluteTime, badge, facts, jsonText, link } from "./components.js";
 import { h } from "./dom.js";
-import { logText, searchableLog } from "./log.js";
+import { logSource, logText, searchableLog } from "./log.js";
 import { detail } from "./time_axis.js";
 
 /** The row of a job; with `isSelected`, the job has its arguments, result and attempts. */
@@ -55,11 +55,14 @@ function details(job) {
     ),
     detail("Result", job.state === "done" && jsonText(job.result)),
     job.attempts
-      .toReversed()
-      .map(({ number, cause, log }) => [
+      .map(({ number, cause, log }, index) => [
         detail(`Error of attempt ${number}`, cause && logText(cause)),
-        detail(`Log of attempt ${number}`, log && searchableLog(log, `${job.id} attempt ${number}`)),
-      ]),
+        detail(
+          `Log of attempt ${number}`,
+          log && searchableLog(log, `${job.id} attempt ${number}`, logSource(job, log, index)),
+        ),
+      ])
+      .toReversed(),
     job.arguments &&
       h("p", null, link(`/jobs/${job.id}`, job.state === "held" ? "Open the job, with its live log" : "Open the job")),
   ];

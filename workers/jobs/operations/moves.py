@@ -5,11 +5,13 @@ function still sees the first one. Under the old id stays an ending that names t
 those who wait, look or cancel follow. The steward deletes that once the job is no longer known.
 """
 
+import logging
+
 import msgspec
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.errors import ErrorCode, Refused
+from coord.errors import CoordError, ErrorCode, Refused
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
@@ -34,6 +36,7 @@ from coord.workers.jobs.lifecycle.transitions import (
     limits_of,
     still_unlimited,
 )
+from coord.workers.jobs.log_pages import move_logs
 from coord.workers.jobs.operations.cancellation import WAITING, take
 from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.jobs.queries.lookup import JobStatus, find, find_moved, leads_to_job
@@ -41,6 +44,8 @@ from coord.workers.jobs.queries.queue_patterns import best_match
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
+
+log = logging.getLogger("coord.workers")
 
 REVIEW_MS = 3_600_000  # between two looks whether the record of a move is still needed
 
@@ -63,8 +68,17 @@ async def move(site: Site, job_id: JobId, queue: str | None, priority: int | Non
         step = _moving(site.places, found, job, new_id, queue_limited=is_limited)
         pointing = _pointing(site, found, new_id)
         if await take(site, Move(step.compare, (*step.ops, *pointing))):
+            if job.history:
+                await _move_logs(site, job_id, new_id)
             return new_id
     raise Contended
+
+
+async def _move_logs(site: Site, old_id: JobId, new_id: JobId) -> None:
+    try:
+        await move_logs(site.client, site.places, old_id, new_id)
+    except CoordError as error:
+        log.warning("job %s was moved, but may have only the ends of its logs: %s", new_id, error)
 
 
 async def _movable(site: Site, found: JobStatus) -> Job:

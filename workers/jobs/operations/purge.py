@@ -7,11 +7,12 @@ has changed its state meanwhile is skipped.
 import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from itertools import groupby, islice, product
 from typing import TypeAlias, TypeVar
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse, Refused, Unavailable
+from coord.errors import CoordError, ErrorCode, Misuse, Refused, Unavailable
 from coord.protocol.requests import TxnOp, TxnReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.paging import read_keys
@@ -21,10 +22,12 @@ from coord.workers.jobs.fleet.functions import wanted_by
 from coord.workers.jobs.job import JobId, enqueued_revision
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.transitions import Move, purge_dead, retract_left
+from coord.workers.jobs.log_pages import delete_logs
 from coord.workers.jobs.operations.cancellation import WAITING, cancelled
 from coord.workers.jobs.queries.listing import every_job, found_at, place_of
 from coord.workers.jobs.queries.lookup import (
     JobStatus,
+    attempts_of,
     find_all,
     find_moved,
     find_surely,
@@ -234,7 +237,19 @@ async def drop(site: Site, chunk: Sequence[JobStatus], warn: Warn = None) -> int
         if job_id in skipped:
             text = f"the planned undos of job {job_id} have not run, and can no longer be run"
             (warn or log.warning)(text)
+    await _delete_logs(site, [status for status in chunk if status.id in removed])
     return len(removed)
+
+
+async def _delete_logs(site: Site, removed: Sequence[JobStatus]) -> None:
+    """Delete the long logs of removed jobs. A job that was waiting remains as a cancelled job."""
+    job_ids = [
+        status.id
+        for status in removed
+        if status.state not in WAITING and any(attempt.log for attempt in attempts_of(status))
+    ]
+    with suppress(CoordError):  # the jobs are gone, so the steward will delete their logs
+        await delete_logs(site.client, site.places, job_ids)
 
 
 async def _drop(site: Site, chunk: Sequence[JobStatus]) -> list[JobId]:

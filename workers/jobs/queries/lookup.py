@@ -16,7 +16,15 @@ from coord.protocol.requests import ClaimReply, Range, RangeReply, TxnOp, TxnOpR
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.fields import cause_codes
-from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, own_args
+from coord.workers.jobs.job import (
+    Attempt,
+    Job,
+    JobId,
+    JobOutcome,
+    decode_ending,
+    decode_job,
+    own_args,
+)
 from coord.workers.jobs.keys import QueueKeys
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.site import Site
@@ -100,6 +108,33 @@ class JobStatus:
 
 
 Found = JobStatus  # its former name
+
+
+def attempts_of(found: JobStatus) -> tuple[Attempt, ...]:
+    """Return the ended attempts with their logs, including the last one."""
+    ending = found.ending
+    if ending is None:
+        return found.job.history if found.job else ()
+    # Numbers repeat after a replay or an interruption.
+    alike = [run for run in ending.history if run.number == ending.attempt]
+    is_known = alike and (ending.state is not State.DEAD or _has_same_cause(ending, alike[-1]))
+    if not ending.attempt or (is_known and not ending.started_unix_ms):
+        return ending.history
+    last = Attempt(
+        ending.attempt,
+        ending.cause,
+        ending.worker,
+        ending.started_unix_ms,
+        ending.ended_unix_ms,
+        ending.log,
+        ending.cause_code,
+    )
+    return (*ending.history, last)
+
+
+def _has_same_cause(ending: cause_codes.HasCause, attempt: Attempt) -> bool:
+    is_loss = cause_codes.code_of(ending) == cause_codes.code_of(attempt) == cause_codes.WORKER_LOST
+    return is_loss or ending.cause == attempt.cause
 
 
 def status_from_key(job_id: JobId, state: State, kv: KeyValue, worker: str = "") -> JobStatus:

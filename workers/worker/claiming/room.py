@@ -77,7 +77,8 @@ class Room:
         is_behind = (waiting and not self._pool.has_few_processes) or self._gatherer.calls
         if is_behind and not ahead:
             return 0
-        return min(self._pool.claimable(free + ahead, waiting), self._room_until_exit())
+        room = self._limit_by_bytes(free + ahead, free - self._held.settling)
+        return min(self._pool.claimable(room, waiting), self._room_until_exit())
 
     def room_for_left(self) -> int:
         """Return how many jobs left by other workers may be claimed now.
@@ -88,7 +89,8 @@ class Room:
         if self._pool.is_stalled or not self._may_claim:
             return 0
         slots = self._pool.slots
-        room = slots + self._run_times.ahead(slots) - self._held.taken
+        free = slots - self._held.taken
+        room = self._limit_by_bytes(free + self._run_times.ahead(slots), free)
         if self._pool.has_few_processes:
             waiting = self._held.taken and sum(
                 bool(held.taken) for held in self._dispatcher.backlog
@@ -117,6 +119,7 @@ class Room:
 
     def on_fetched(self, queue: str, fetched: Fetched) -> None:
         """Pass the claimed jobs on."""
+        self._held.sizes.add_jobs(fetched.kvs)
         self._on_fetched(queue, fetched)
 
     def on_long_job(self, held: HeldJob) -> None:
@@ -125,11 +128,18 @@ class Room:
         if held.job.name not in self._pool.application.batches and self._free_slots <= 0:
             self._gatherer.start_due()  # before this job takes the last slot
 
+    def _limit_by_bytes(self, wanted: int, empty_slots: int) -> int:
+        """Return how many of the wanted jobs fit. An empty slot always gets a job of any size."""
+        fitting = self._held.sizes.room()
+        return wanted if fitting is None else min(wanted, max(fitting, empty_slots))
+
     @property
     def _may_claim(self) -> bool:
         # A full store grants claims, but each further outcome would exist only in this process.
         is_held_up = self._runner.outages.is_in_doubt or self._held.awaiting_space
-        return self._context.is_claiming and self._pool.is_ready and not is_held_up
+        if is_held_up or self._held.sizes.is_congested:
+            return False
+        return self._context.is_claiming and self._pool.is_ready
 
     @property
     def _free_slots(self) -> int:

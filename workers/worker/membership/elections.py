@@ -21,6 +21,7 @@ from coord.workers.schedules.starting.deadlines import DeadlineChore
 from coord.workers.schedules.starting.requested_runs import RunRequestChore
 from coord.workers.steward.chore import Chore
 from coord.workers.steward.due import DueChore
+from coord.workers.steward.log_retention import LogRetentionChore
 from coord.workers.steward.receipts import ReceiptChore
 from coord.workers.steward.spawns import SpawnChore
 from coord.workers.steward.steward import Steward
@@ -86,4 +87,5 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
         AbandonedActionChore(timer),
         QuotaChore(timer),
         ReceiptChore(timer),
+        LogRetentionChore(timer),
     )

@@ -47,6 +47,7 @@ class Dispatcher:
         records: ClaimRecords,
         timer: Timer,
         is_in_doubt: Callable[[], bool],
+        is_congested: Callable[[], bool],
         settle: Callable[[HeldJob, Verdict], None],
         on_slots_freed: Callable[[], None],
     ) -> None:
@@ -54,6 +55,7 @@ class Dispatcher:
 
         Args:
             is_in_doubt: tells whether the claims may have ended.
+            is_congested: tells whether too many bytes of outcomes wait to be stored.
             settle: sends the verdict on a job that will not start here.
             on_slots_freed: called when more may be claimed: fewer jobs wait, or some share a slot.
         """
@@ -68,6 +70,7 @@ class Dispatcher:
         """The last attempts whose starts are recorded and whose verdicts are not."""
         self._records = records
         self._is_in_doubt = is_in_doubt
+        self._is_congested = is_congested
         self._name = worker
         self._pool = pool
         self._gatherer = gatherer
@@ -139,7 +142,7 @@ class Dispatcher:
     def forget(self, jobs: Sequence[HeldJob]) -> None:
         """Note that the verdicts on jobs are stored, which others may have waited for."""
         self._separation.forget(jobs)
-        if self._at_stake or self.suspects.admitted:
+        if self._at_stake or self.suspects.admitted or self._is_congested():
             for held in jobs:
                 self._at_stake.discard(held)
                 self.suspects.forget(held)
@@ -161,7 +164,7 @@ class Dispatcher:
     def dispatch(self) -> None:
         """Give waiting jobs to the children that have room."""
         self._is_scheduled = False
-        if self._is_closed or self._is_in_doubt():
+        if self._is_closed or self._is_in_doubt() or self._is_congested():
             return
         if self.suspects.waiting:
             self.add(list(self.suspects.admit_waiting(self._pool.slots)))

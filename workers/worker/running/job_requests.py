@@ -123,7 +123,9 @@ class LogFeeds(Requests):
             if sent < end or said.is_last:
                 new = said.data[max(0, sent - said.start) :]
                 start = end - len(new)
-                piece = LogPiece(held.attempt, self._worker, start, new, said.is_last)
+                piece = LogPiece(
+                    held.attempt, self._worker, start, new, said.is_last, held.started_unix_ms
+                )
                 if await self._put(request, piece):
                     self._sent[request.key] = (held.attempt, end)
         if not said.is_last:

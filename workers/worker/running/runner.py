@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from coord.recipes.progress import Reporter
 from coord.workers.child_protocol import (
     LogChunk,
+    PageChunk,
     ProgressReport,
 )
 from coord.workers.flows.recorder import Recorder
@@ -18,6 +19,7 @@ from coord.workers.worker.running.claim_records import ClaimRecords
 from coord.workers.worker.running.dispatcher import Dispatcher
 from coord.workers.worker.running.gatherer import Gatherer
 from coord.workers.worker.running.job_requests import CancelRequests, LogFeeds
+from coord.workers.worker.running.log_writer import LogWriter
 from coord.workers.worker.running.outage import OutageGuard
 from coord.workers.worker.running.pipeline_stops import PipelineStops
 from coord.workers.worker.running.progress_watch import watch_progress
@@ -59,6 +61,7 @@ class Runner:
         self._starts = StartReports(client, places, timer)
         self._cancels = CancelRequests(client, places)
         self._log_feeds = LogFeeds(client, places, name, self._request_log)
+        self.log_writer = LogWriter(client, places, timer)
         self.stops = PipelineStops(client, places, held, self._on_checked, self._abort)
         self.gatherer = Gatherer(client, places, name, pool, timer, self)
         self.records = ClaimRecords(client, pool, self._on_recorded)
@@ -72,6 +75,7 @@ class Runner:
             records=self.records,
             timer=timer,
             is_in_doubt=lambda: self.outages.is_in_doubt,
+            is_congested=lambda: context.held.sizes.is_congested,
             settle=settle,
             on_slots_freed=on_slots_freed,
         )
@@ -90,6 +94,7 @@ class Runner:
             self.canceller.run(),
             self.stops.follow(),
             self._log_feeds.follow(),
+            self.log_writer.run(),
             self._starts.send(),
             self.gatherer.run(),
             self.records.send(),
@@ -204,5 +209,8 @@ class Runner:
         self.dispatcher.sweep_later()
 
     def on_log(self, held: HeldJob, said: LogChunk) -> None:
-        """Send the output of a job to those who follow it."""
-        self._context.spawn(self._log_feeds.pass_on(held, said))
+        """Store a page of a job's output, or send new output to those who follow it."""
+        if isinstance(said, PageChunk):
+            self.log_writer.add(held, said)
+        else:
+            self._context.spawn(self._log_feeds.pass_on(held, said))
