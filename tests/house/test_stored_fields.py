@@ -20,7 +20,7 @@ ROOT = Path(__file__).resolve().parents[2]
 OF_THE_OLDEST_LEVEL = ROOT / "tests/golden/releases/0.8.0/stored-fields.txt"
 NOT_STORED = (
     # Between a worker and its children, which have one version.
-    "child_protocol", "flows.messages", "worker",
+    "child", "child_protocol", "flows.messages", "worker",
     # Shown to people, or returned to programs.
     "console", "views", "pipelines.explanation", "pipelines.job_explanation",
     "pipelines.retry_plan", "pipelines.gating.stage_partitions", "gates.evaluation", "testing",
