@@ -15,6 +15,7 @@ from coord.old_names.renamed import add_old_names
 from coord.recipes.mirror import read_all
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.tracebacks import headline
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.fleet.holds import read_holds
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.expiries import Expired
@@ -42,6 +43,7 @@ from coord.workers.overview.run_backlogs import (
     read_steward_backlogs,
 )
 from coord.workers.overview.run_health import RunHealth, are_made_up, read_run_health
+from coord.workers.overview.setting_findings import find_setting_findings
 from coord.workers.overview.started_backlogs import read_started_backlogs
 from coord.workers.overview.successes import Successes
 from coord.workers.overview.superseded_jobs import replay_risk
@@ -112,6 +114,8 @@ class Facts:
         backlogs: the pending work that may be stalled.
         successes: the last success of each function.
         expiries: the jobs that have expired, by queue.
+        settings: the settings that programs reject.
+        limiting_workers: the workers that keep the space below the newest format level.
     """
 
     unix_ms: int
@@ -137,6 +141,8 @@ class Facts:
     backlogs: tuple[Backlog, ...] = ()
     successes: Mapping[str, LastSuccess] = field(factory=dict)
     expiries: Mapping[str, Expired] = field(factory=dict)
+    settings: tuple[Finding, ...] = ()
+    limiting_workers: tuple[str, ...] = ()
 
 
 async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
@@ -198,6 +204,8 @@ async def quick_facts(store: JobStore, overview: Overview, *, all_runs: bool = F
         builds=await read_builds(store),
         successes=await read_last_successes(site),
         expiries=await _expiries(site),
+        settings=await find_setting_findings(store.client),
+        limiting_workers=await FormatLevel(store.client, store.places).read_limiting_workers(),
     )
     return await _with_backlogs(site, overview, facts)
 

@@ -16,6 +16,7 @@ from coord.diagnostics.finding import Finding, Severity, error, note, warning
 from coord.durations import span_text
 from coord.old_names.renamed import add_old_names
 from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL, RELEASES
 from coord.workers.jobs.lifecycle.error_kinds import last_failure
 from coord.workers.jobs.queries.error_groups import ErrorGroup
 from coord.workers.jobs.queries.lookup import JobStatus
@@ -74,6 +75,7 @@ def findings(facts: Facts) -> list[Finding]:
         found += _limits(facts)
         found += _quotas(facts)
         found += facts.flows
+        found += facts.settings
         found += facts.protections
         found += relay_findings(facts.relays, facts.unix_ms)
         found += build_findings(facts.builds, facts.unix_ms)
@@ -129,9 +131,8 @@ def _stalls(facts: Facts, overview: Overview) -> Iterator[Finding]:
                 "no worker is the steward, so delayed jobs, limits, schedules and pipelines are"
                 " stalled"
             )
-            yield error(
-                "steward", f"{text}; live workers: {len(overview.workers)}{FIX}worker start"
-            )
+            text += f"; live workers: {len(overview.workers)}{FIX}worker start -A MODULE"
+            yield error("steward", text)
     yield from stall_findings(stalled, now)
 
 
@@ -140,11 +141,14 @@ def _workers(facts: Facts, overview: Overview) -> Iterator[Finding]:
         yield note("workers", "no workers are running")
     versions = {worker.name: worker.version for worker in overview.workers}
     yield from version_findings("workers", versions)
+    yield from _format_level(facts.limiting_workers)
     for worker in overview.workers:
         about = f"worker {worker.name}"
         if worker.version_fault:
             yield error(about, worker.version_fault)
-        yield from (warning(about, text).named("strained") for text in worker.warnings)
+        for text in worker.warnings:
+            # After the colon, a worker may quote an exception of the application.
+            yield evolve(warning(about, text), safe_text=text.partition(": ")[0]).named("strained")
         if worker.ending:
             yield note(about, f"was asked to {worker.ending}; it holds {worker.held} jobs")
         times = [worker.started_unix_ms, *(job.started_unix_ms for job in worker.jobs)]
@@ -156,6 +160,17 @@ def _workers(facts: Facts, overview: Overview) -> Iterator[Finding]:
         elif ahead_ms > AHEAD_MS:
             text = f"its clock is at least {span_text(ahead_ms)} ahead of this machine's"
             yield warning(about, text)
+
+
+def _format_level(workers: tuple[str, ...]) -> Iterator[Finding]:
+    """This is intended during an upgrade, so it is only a note."""
+    if workers:
+        names = ", ".join(workers[:CAUSES_TOLD]) + (", ..." if len(workers) > CAUSES_TOLD else "")
+        yield note(
+            "format level",
+            f"is kept below {NEWEST_LEVEL} by {names}, so new features are rejected; run these"
+            f" workers with coord {RELEASES[NEWEST_LEVEL]} or later, without --format-level",
+        )
 
 
 def _queue(facts: Facts, queue: QueueFacts, told: set[str]) -> Iterator[Finding]:

@@ -146,5 +146,16 @@ def test_a_handler_takes_one_event():
 def test_stored_events_and_subscriptions_of_version_1_open():
     stored = (Path(__file__).parents[2] / "golden" / "events-1.json").read_bytes()
     event, subscription = msgspec.json.decode(stored, type=tuple[LifecycleEvent, Subscription])
-    assert subscription == Shop("job.dead").app.subscriptions[0]
+    declared = Shop("job.dead").app.subscriptions[0]
+    assert subscription == msgspec.structs.replace(declared, priority=4)  # the default at that time
     assert str(event) == "job.dead charge (a:5), due 2026-01-01 10:00 +0900: ValueError: no"
+
+
+@pytest.mark.parametrize(
+    ("event", "options", "priority"),
+    [("deadline.missed", {}, 9), ("job.*", {}, 9), ("job.done", {}, 4), ("*", {"priority": 2}, 2)],
+)
+def test_handlers_of_failures_overtake_a_backlog_by_default(event, options, priority):
+    app = App()
+    app.webhook("http://127.0.0.1/", event, **options)
+    assert app.subscriptions[0].priority == priority
