@@ -234,10 +234,10 @@ class EditContext:
             old = edits[0].schedule if edits else None
         if old is None:
             return Rescheduled(new)
-        if next_period is None:
-            next_period = sends_once_by_default(old, new)
+        if next_period is None and not sends_once_by_default(old, new):
+            next_period = False
         loses_gaps = not {*gaps_of(old.rule)} <= {*gaps_of(new.rule)}
-        if not (changes_times(old.rule, new.rule) or (next_period and loses_gaps)):
+        if not (changes_times(old.rule, new.rule) or (loses_gaps and next_period is not False)):
             return Rescheduled(new)
         site = site_of(self)
         series = await read_series(site, old, state)
@@ -467,8 +467,11 @@ def _check_still_due(
 
 def _without_gaps(schedule: Schedule, *, keeps_pause: bool) -> Schedule:
     """Return a schedule for the check of its new times, which may all be skipped or moved."""
-    pauses = (gap for gap in gaps_of(schedule.rule) if keeps_pause and gap.kind == "pause")
-    return msgspec.structs.replace(schedule, rule=with_gaps(schedule.rule, pauses))
+    pauses = [gap for gap in gaps_of(schedule.rule) if keeps_pause and gap.kind == "pause"]
+    # A one-time schedule that was postponed is still due after its own time has passed.
+    postponements = [gap for gap in gaps_of(schedule.rule) if gap.to_unix_ms > gap.first_unix_ms]
+    rule = with_gaps(schedule.rule, [*pauses, *postponements])
+    return msgspec.structs.replace(schedule, rule=rule)
 
 
 def _check_due_after(schedule: Schedule, unix_ms: int) -> None:

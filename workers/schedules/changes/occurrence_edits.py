@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from coord.errors import Refused
 from coord.workers.schedules.checks import check_rule
 from coord.workers.schedules.occurrences.ledger import Ledger
-from coord.workers.schedules.occurrences.pairing import local_day
 from coord.workers.schedules.occurrences.series import Series
+from coord.workers.schedules.occurrences.slots import local_day
 from coord.workers.schedules.pauses import gaps
 from coord.workers.schedules.schedule import Edit, Occurrence, Schedule
 from coord.workers.timetable.calendar import Gap

@@ -3,7 +3,7 @@
 from coord.workers.app.context import current_job
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import run_of
-from coord.workers.schedules.occurrences.pairing import pattern_of
+from coord.workers.schedules.occurrences.slots import pattern_of
 from coord.workers.schedules.schedule import Every, Once, Schedule
 
 

@@ -4,8 +4,11 @@ The invariant: an occurrence has exactly one scheduled time, and gets a further 
 earlier runs failed or somebody asks for a repetition. Skips and moves are gaps in the rule, so the
 steward only sees due times. Each edit records which occurrences it gave a different time.
 
-ledger        the records of a history, by identity and by time
-series        the occurrences of one schedule at one moment
-pairing       which time of a new rule takes over which occurrence
-rescheduling  what an edit does to occurrences: its gaps, its records and its preview
+ledger            the records of a history, by identity and by time
+series            the occurrences of one schedule at one moment
+slots             the times that a rule names, before its calendar, skips and moves
+calendar_periods  the day, week, month or year within which an edit moves an occurrence
+pairing           which time of a new rule takes over which occurrence
+carried_gaps      how runs, skips and moves follow their occurrences to those times
+rescheduling      what an edit does to occurrences: its records, preview and warnings
 """

@@ -7,18 +7,18 @@ from attrs import evolve, frozen
 from msgspec.structs import replace
 
 from coord.workers.jobs.job import DAY_MS
-from coord.workers.schedules.occurrences.ledger import Ledger, id_text
-from coord.workers.schedules.occurrences.pairing import (
-    HOUR_MS,
-    Pair,
-    local_day,
-    pairs,
-    pattern_of,
-    step_ms,
+from coord.workers.schedules.occurrences.calendar_periods import common_period, is_much_later
+from coord.workers.schedules.occurrences.carried_gaps import (
+    carry_gaps,
+    gets_new_date,
+    skip_excluded_moves,
 )
+from coord.workers.schedules.occurrences.ledger import Ledger, id_text
+from coord.workers.schedules.occurrences.pairing import Pair, pairs
 from coord.workers.schedules.occurrences.series import Series
+from coord.workers.schedules.occurrences.slots import HOUR_MS, local_day, pattern_of, step_ms
 from coord.workers.schedules.pauses import gaps
-from coord.workers.schedules.schedule import Edit, Occurrence, Once, Rule, Schedule
+from coord.workers.schedules.schedule import Edit, Occurrence, Rule, Schedule
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.times import is_due, is_in_pause, iso
 
@@ -31,7 +31,7 @@ _TEXTS: dict[Effect, str] = {
     "moved": "{before} moves to {after}",
     "added": "{after} is added",
     "repeated": "the occurrence of {before} has already run, and runs again at {after}",
-    "not_repeated": "the occurrence of {before} has already run, and does not run again",
+    "not_repeated": "the occurrence of {before} has already run, and does not run again at {slot}",
     "skipped": "{after} stays skipped",
     "paused": "{after} falls into a pause",
     "passed": (
@@ -89,79 +89,24 @@ def changes_times(old: Rule, new: Rule) -> bool:
     return old != new and gaps.without_stops(old) != gaps.without_stops(new)
 
 
-def reschedule(series: Series, new: Schedule, *, next_period: bool) -> Rescheduled:
+def reschedule(series: Series, new: Schedule, *, next_period: bool | None) -> Rescheduled:
     """Return the effect of replacing a schedule. Giving it its own result changes nothing more.
 
     Args:
         series: the schedule before the edit.
         new: the schedule that was asked for.
         next_period: whether an occurrence that has run is kept from running at its new time.
+            None does so unless that time is more than half a week, month or year later.
     """
-    spent_gaps = tuple(series.spent_gaps) if next_period else ()
+    spent_gaps = () if next_period is False else tuple(series.spent_gaps)
     for gap in spent_gaps:
         if gap not in gaps.gaps_of(new.rule) and gap.first_unix_ms not in gaps.moves_of(new.rule):
             new = gaps.adding(new, gap, series.now_unix_ms)
     paired = pairs(series, new.rule)
     if pattern_of(series.schedule.rule) != pattern_of(new.rule):
-        new = _with_carried_gaps(series, new, paired, next_period=next_period)
+        new = carry_gaps(series, new, paired, next_period=next_period)
+    new = skip_excluded_moves(series, new)
     return evolve(_Comparison(series, new).result(paired), spent_gaps=spent_gaps)
-
-
-def _with_carried_gaps(
-    series: Series, new: Schedule, paired: Sequence[Pair], *, next_period: bool
-) -> Schedule:
-    """Return a schedule whose skips and moves are at the new slots of their occurrences."""
-    old = series.schedule.rule
-    now = series.now_unix_ms
-    shared = gaps.with_gaps(
-        old, (gap for gap in gaps.gaps_of(old) if gap in gaps.gaps_of(new.rule))
-    )
-    targets = gaps.moves_of(new.rule).values()
-    left: set[Gap] = set()
-    added: list[Gap] = []
-    for found, slot in paired:
-        if found is None or slot is None or slot == found.slot_unix_ms:
-            continue
-        due = found.due_unix_ms
-        is_moved = (
-            found.slot_unix_ms in series.moves
-            and due in (slot, *targets)
-            and max(found.slot_unix_ms, due) > now
-        )
-        has_started = series.has_started(due)
-        is_skipped = gaps.is_skipped(shared, due) and not has_started
-        is_reused = _is_reused(series, found, new.rule)
-        left.add(Gap.move(found.slot_unix_ms, due))
-        left.update(gap for gap, ran in series.spent_gaps.items() if ran == due)
-        if is_skipped and due > now and (is_reused or not is_moved):
-            left.add(Gap.skip(due))
-        if is_reused or slot == due or max(slot, due) <= now:
-            continue
-        if has_started:
-            if next_period:
-                added.append(Gap.move(slot, due))
-        elif is_moved:
-            added.append(Gap.move(slot, due))
-        elif is_skipped:
-            added.append(Gap.skip(slot))
-    exact = gaps.gaps_of(gaps.with_exact_skips(shared, now))
-    own = [gap for gap in gaps.gaps_of(new.rule) if gap not in gaps.gaps_of(shared)]
-    kept = [gap for gap in exact if gap not in left]
-    new = replace(new, rule=gaps.with_gaps(new.rule, dict.fromkeys([*kept, *own])))
-    for gap in sorted({*added} - {*kept, *own}, key=lambda gap: gap.first_unix_ms):
-        new = gaps.adding(new, gap, now)
-    return new
-
-
-def _is_reused(series: Series, found: Occurrence, new: Rule) -> bool:
-    """Tell whether a one-time schedule gets a new date, which is a request to run on that date."""
-    old = series.schedule.rule
-    return (
-        isinstance(old, Once)
-        and isinstance(new, Once)
-        and local_day(old.at_unix_ms, old.zone) != local_day(new.at_unix_ms, new.zone)
-        and new.at_unix_ms not in series.ledger.former_times[found.id]
-    )
 
 
 class _Comparison:
@@ -179,15 +124,15 @@ class _Comparison:
         records: list[Occurrence] = []
         changes: list[OccurrenceChange] = []
         added: list[int] = []
-        for found, slot in paired:
-            if found is None or not self._series.exists(found.due_unix_ms):
+        for occurrence, slot in paired:
+            if occurrence is None or not self._series.exists(occurrence.due_unix_ms):
                 if slot and slot > self._now and self._is_free(slot):
                     added.append(slot)
                 continue
-            record = self._record(found, slot)
-            if _placement(record) != _placement(found):
+            record = self._record(occurrence, slot)
+            if _placement(record) != _placement(occurrence):
                 records.append(record)
-            if effect := self._effect(found, record):
+            if effect := self._effect(occurrence, record):
                 changes.append(self._change(record, effect))
         if added:
             ledger = Ledger([*self._series.edits, Edit("set", None, occurrences=(*records,))])
@@ -198,12 +143,16 @@ class _Comparison:
         records.sort(key=lambda record: record.id)
         repeats_in = ""
         is_reused = any(
-            old and _is_reused(self._series, old, self._new.rule) for old, slot in paired if slot
+            old and gets_new_date(self._series, old, self._new.rule) for old, slot in paired if slot
         )
         if not is_reused and any(change.effect == "repeated" for change in changes):
             step = step_ms(self._new.rule, self._now)
             repeats_in = next((unit for unit, least in _PERIODS.items() if step >= least), "hour")
-        warnings = () if is_reused else tuple(self._warnings(changes))
+        warnings = (
+            ()
+            if is_reused
+            else (*self._warnings(changes), *self._spacing_warnings(paired, changes))
+        )
         return Rescheduled(self._new, tuple(records), tuple(changes), warnings, repeats_in)
 
     def _is_free(self, slot: int) -> bool:
@@ -211,10 +160,12 @@ class _Comparison:
         is_taken = slot in self._moves or slot in self._moves.values()
         return not is_taken and is_due(self._unmoved, slot)
 
-    def _record(self, found: Occurrence, slot: int | None) -> Occurrence:
-        was = found.due_unix_ms
-        ran = was if self._series.has_started(was) else found.ran_unix_ms
-        record = Occurrence(found.id, slot or found.slot_unix_ms, was, was, ran, found.status)
+    def _record(self, occurrence: Occurrence, slot: int | None) -> Occurrence:
+        was = occurrence.due_unix_ms
+        ran = was if self._series.has_started(was) else occurrence.ran_unix_ms
+        record = Occurrence(
+            occurrence.id, slot or occurrence.slot_unix_ms, was, was, ran, occurrence.status
+        )
         due = self._moves.get(record.slot_unix_ms)
         if slot is None and due != was and pattern_of(self._old) != pattern_of(self._new.rule):
             due = None  # that move belongs to the occurrence that has taken over its slot
@@ -234,16 +185,16 @@ class _Comparison:
             due -= 1
         return replace(record, due_unix_ms=due, status="passed")
 
-    def _effect(self, found: Occurrence, record: Occurrence) -> Effect | None:
+    def _effect(self, occurrence: Occurrence, record: Occurrence) -> Effect | None:
         """Return what the preview says about an occurrence; None if there is nothing to say."""
-        was = found.due_unix_ms
+        was = occurrence.due_unix_ms
         due = record.due_unix_ms
         if record.status == "dropped":
-            return None if found.status == "dropped" else "dropped"
+            return None if occurrence.status == "dropped" else "dropped"
         if due > self._now:
             if stop := self._stop(due):
                 return stop
-            if found.status == "dropped":
+            if occurrence.status == "dropped":
                 return "added"
             if record.ran_unix_ms == was:
                 return "repeated"
@@ -266,7 +217,9 @@ class _Comparison:
         before = record.ran_unix_ms if effect == "not_repeated" else record.was_unix_ms
         after = record.due_unix_ms
         text = _TEXTS[effect].format(
-            before=iso(before, self._old.zone), after=iso(after, self._new.rule.zone)
+            before=iso(before, self._old.zone),
+            after=iso(after, self._new.rule.zone),
+            slot=iso(record.slot_unix_ms, self._new.rule.zone),
         )
         return OccurrenceChange(id_text(self._new.name, record.id), before, after, effect, text)
 
@@ -286,6 +239,35 @@ class _Comparison:
         until = gaps.paused_until(new, self._now)
         if until and iso(until, old.zone) != iso(until, new.zone):
             yield f"in the new zone, its pause ends at {iso(until, new.zone)}"
+
+    def _spacing_warnings(
+        self, paired: Sequence[Pair], changes: Sequence[OccurrenceChange]
+    ) -> Iterator[str]:
+        """Warn if a change of day puts the next run unusually soon or late after the last one."""
+        new = self._new.rule
+        step = min(step_ms(self._old, self._now), step_ms(new, self._now))
+        slots_of_runs = {
+            occurrence.due_unix_ms: slot
+            for occurrence, slot in paired
+            if occurrence and self._series.has_started(occurrence.due_unix_ms)
+        }
+        if step <= DAY_MS or not slots_of_runs or pattern_of(self._old) == pattern_of(new):
+            return
+        if common_period(self._old, new, self._now) is None:
+            return
+        last_run = max(slots_of_runs)
+        slot = slots_of_runs[last_run]
+        last_day = local_day(last_run, self._old.zone)
+        for change in changes:
+            days_after = local_day(change.after_unix_ms, new.zone) - last_day
+            if change.effect in ("moved", "added") and 0 < days_after * DAY_MS <= step / 2:
+                yield (
+                    f"the run at {iso(change.after_unix_ms, new.zone)} comes soon after the run of "
+                    f"{iso(last_run, self._old.zone)}; skip it if you do not want both"
+                )
+            is_suppressed = change.effect == "not_repeated" and change.before_unix_ms == last_run
+            if is_suppressed and slot and is_much_later(self._old, last_run, new, slot):
+                yield change.text
 
 
 def _placement(record: Occurrence) -> tuple[int, int, str]:

@@ -25,7 +25,7 @@ from coord.workers.timetable.times import dues, iso
 
 MINUTE_MS = 60_000
 HOUR_MS = 60 * MINUTE_MS
-SATURDAY = datetime(2027, 3, 20)  # noqa: DTZ001  # local; Europe changes its clocks on the 28th
+MONDAY = datetime(2027, 3, 22)  # noqa: DTZ001  # local; Europe changes its clocks on the 28th
 STEPS = 20
 RUNS = ("unchanged", "moved", "added", "repeated")
 
@@ -78,13 +78,11 @@ class Office:
 
     def line(self, setting):
         day, hours = setting
-        return (
-            f"0 {','.join(map(str, hours))} * * {(6 + day) % 7 if self.kind == 'weekly' else '*'}"
-        )
+        return f"0 {','.join(map(str, hours))} * * {1 + day if self.kind == 'weekly' else '*'}"
 
     def slots(self, setting):
         day, hours = setting
-        first = SATURDAY.replace(tzinfo=ZoneInfo(self.zone))
+        first = MONDAY.replace(tzinfo=ZoneInfo(self.zone))
         return [
             int((first + timedelta(number * self.period_days + day, hours=hour)).timestamp()) * 1000
             for number in range(45)

@@ -1,0 +1,66 @@
+"""The calendar period within which an edit moves an occurrence. Days are as in `local_day`."""
+
+from datetime import date, timedelta
+from enum import IntEnum
+from itertools import pairwise
+
+from coord.workers.schedules.occurrences.slots import local_day, upcoming_slots
+from coord.workers.schedules.schedule import Rule
+
+_EPOCH = date(1970, 1, 1)
+_LAST_DAY = (date.max - _EPOCH).days
+
+
+class CalendarPeriod(IntEnum):
+    """A local day, an ISO week, a month or a year. The value is the fewest days that it has."""
+
+    DAY = 1
+    WEEK = 7
+    MONTH = 28
+    YEAR = 365
+
+    def first_day(self, day: int) -> int:
+        """Return the first day of the period that contains a day."""
+        fields = (_EPOCH + timedelta(days=min(day, _LAST_DAY))).timetuple()
+        match self:
+            case CalendarPeriod.DAY:
+                return day
+            case CalendarPeriod.WEEK:
+                return day - fields.tm_wday
+            case CalendarPeriod.MONTH:
+                return day - fields.tm_mday + 1
+            case CalendarPeriod.YEAR:
+                return day - fields.tm_yday + 1
+
+
+def common_period(old: Rule, new: Rule, now_unix_ms: int) -> CalendarPeriod | None:
+    """Return the period of two rules; None if they differ, as a weekly and a monthly rule do."""
+    period = _period_of(old, now_unix_ms)
+    return period if period is _period_of(new, now_unix_ms) else None
+
+
+def shifts_by_one_day(old: Rule, new: Rule, now_unix_ms: int) -> bool:
+    """Tell whether every slot moves to a neighbouring day, as from Sunday to Monday."""
+    new_days = _upcoming_days(new, now_unix_ms)
+    # The neighbours of the first and the last day can lie outside the sample.
+    old_days = _upcoming_days(old, now_unix_ms)[1:-1]
+    return all(day - 1 in new_days or day + 1 in new_days for day in old_days)
+
+
+def is_much_later(old: Rule, old_slot: int, new: Rule, new_slot: int) -> bool:
+    """Tell whether a slot moves forward by more than half a week, month or year."""
+    days = local_day(new_slot, new.zone) - local_day(old_slot, old.zone)
+    period = common_period(old, new, old_slot) if days > 1 else None
+    return period is not None and days > period // 2
+
+
+def _period_of(rule: Rule, now_unix_ms: int) -> CalendarPeriod:
+    """Return the longest period that fits between any two upcoming slots of a rule."""
+    days = _upcoming_days(rule, now_unix_ms)
+    fewest_days = min((later - earlier for earlier, later in pairwise(days)), default=0)
+    fitting = (period for period in CalendarPeriod if period <= fewest_days)
+    return max(fitting, default=CalendarPeriod.DAY)
+
+
+def _upcoming_days(rule: Rule, now_unix_ms: int) -> list[int]:
+    return [local_day(slot, rule.zone) for slot in upcoming_slots(rule, now_unix_ms)]

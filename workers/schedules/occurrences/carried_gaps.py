@@ -1,0 +1,108 @@
+"""Carries the runs, skips and moves of occurrences over to the rule that an edit stores."""
+
+from collections.abc import Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from coord.workers.jobs.run_info import local_time
+from coord.workers.schedules.occurrences.calendar_periods import is_much_later
+from coord.workers.schedules.occurrences.pairing import Pair
+from coord.workers.schedules.occurrences.series import Series
+from coord.workers.schedules.occurrences.slots import local_day
+from coord.workers.schedules.pauses import gaps
+from coord.workers.schedules.schedule import Occurrence, Once, Rule, Schedule
+from coord.workers.timetable.calendar import Gap
+from coord.workers.timetable.times import find_zone, first_shown, is_due
+
+
+def carry_gaps(
+    series: Series, new: Schedule, paired: Sequence[Pair], *, next_period: bool | None
+) -> Schedule:
+    """Return a schedule whose skips and moves are at the new slots of their occurrences."""
+    old = series.schedule.rule
+    now = series.now_unix_ms
+    shared = gaps.with_gaps(
+        old, (gap for gap in gaps.gaps_of(old) if gap in gaps.gaps_of(new.rule))
+    )
+    targets = set(gaps.moves_of(new.rule).values())
+    obsolete: set[Gap] = set()
+    added: list[Gap] = []
+    for occurrence, slot in paired:
+        if occurrence is None or slot is None or slot == occurrence.slot_unix_ms:
+            continue
+        due = occurrence.due_unix_ms
+        old_slot = occurrence.slot_unix_ms
+        has_started = series.has_started(due)
+        is_skipped = gaps.is_skipped(shared, due) and not has_started
+        obsolete.add(Gap.move(old_slot, due))
+        obsolete.update(gap for gap, ran in series.spent_gaps.items() if ran == due)
+        if is_skipped and due > now:
+            obsolete.add(Gap.skip(due))
+        if gets_new_date(series, occurrence, new.rule) or max(slot, due) <= now:
+            continue
+        new_due = slot
+        if has_started:
+            if next_period is None and old_slot <= now:
+                runs_again = is_much_later(old, old_slot, new.rule, slot)
+            else:  # a slot in the future is already suppressed, and stays so by default
+                runs_again = next_period is False
+            new_due = slot if runs_again else due
+        elif old_slot in series.moves and due in targets and max(old_slot, due) > now:
+            new_due = _retime_move(series, occurrence, new.rule, slot)
+            if new_due in targets:
+                new_due = due
+            targets.add(new_due)
+        if new_due != slot:
+            added.append(Gap.move(slot, new_due))
+        if is_skipped:
+            added.append(Gap.skip(new_due))
+    exact = gaps.gaps_of(gaps.with_exact_skips(shared, now))
+    own = [gap for gap in gaps.gaps_of(new.rule) if gap not in gaps.gaps_of(shared)]
+    kept = [gap for gap in exact if gap not in obsolete]
+    new = replace(new, rule=gaps.with_gaps(new.rule, dict.fromkeys([*kept, *own])))
+    for gap in sorted({*added} - {*kept, *own}, key=lambda gap: gap.first_unix_ms):
+        new = gaps.adding(new, gap, now)
+    return new
+
+
+def skip_excluded_moves(series: Series, new: Schedule) -> Schedule:
+    """Return a schedule that skips the occurrences moved to days which this edit excludes."""
+    old = series.schedule.rule
+    for due in gaps.moves_of(new.rule).values():
+        is_newly_excluded = _includes_day(old, due) and not _includes_day(new.rule, due)
+        if due > series.now_unix_ms and is_newly_excluded and not gaps.is_skipped(new.rule, due):
+            new = gaps.adding(new, Gap.skip(due), series.now_unix_ms)
+    return new
+
+
+def gets_new_date(series: Series, occurrence: Occurrence, new: Rule) -> bool:
+    """Tell whether a one-time schedule gets a new date, which is a request to run on that date."""
+    old = series.schedule.rule
+    return (
+        isinstance(old, Once)
+        and isinstance(new, Once)
+        and local_day(old.at_unix_ms, old.zone) != local_day(new.at_unix_ms, new.zone)
+        and new.at_unix_ms not in series.ledger.former_times[occurrence.id]
+    )
+
+
+def _retime_move(series: Series, occurrence: Occurrence, new: Rule, slot: int) -> int:
+    """Return the time of a moved occurrence: on its own day, at the time of day of its new slot.
+
+    An occurrence of a recurring rule that was given its own time of day keeps that time.
+    """
+    zone = series.schedule.rule.zone
+    due = occurrence.due_unix_ms
+    moved_to = local_time(due, zone)
+    has_own_time = moved_to.time() != local_time(occurrence.slot_unix_ms, zone).time()
+    if due <= series.now_unix_ms or (has_own_time and not isinstance(new, Once)):
+        return due
+    wanted = datetime.combine(moved_to.date(), local_time(slot, new.zone).time())
+    new_due = 1000 * first_shown(find_zone(new.zone), wanted)
+    is_taken = new_due != slot and is_due(gaps.with_gaps(new, ()), new_due)
+    return due if is_taken else new_due
+
+
+def _includes_day(rule: Rule, unix_ms: int) -> bool:
+    return rule.calendar is None or rule.calendar.includes(local_time(unix_ms, rule.zone).date())
