@@ -4,6 +4,8 @@ Gates and stages both use this, to decide and to explain. Their signals, and the
 pipeline, are their own business.
 """
 
+import functools
+import logging
 from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
@@ -213,6 +215,17 @@ class _Outcome(msgspec.Struct, frozen=True):
     newer: "_Outcome | None" = None  # a repaired run is stored in this wrapper
 
 
+@functools.lru_cache(maxsize=1024)  # a condition is read again whenever another one changes
+def _warn_once_of_ignored_failure(name: str, failed: str, succeeded_unix_ms: int) -> None:
+    logging.getLogger("coord.workers").warning(
+        "PipelineDone(%r) is true since %s, although the earlier pipeline %s failed; "
+        "set `within` if earlier failures must keep it false",
+        name,
+        time_text(succeeded_unix_ms),
+        failed,
+    )
+
+
 class _Reader:
     """Turns the replies of one revision into the states of leaves."""
 
@@ -287,11 +300,16 @@ class _Reader:
             return by_due_time
         last = self._done(leaf, *kvs)
         if last.holds and leaf.well and not is_pipeline_id(leaf.pipeline):
-            return await self._earlier_failure(leaf) or last
+            failed = await self._earlier_failure(leaf)
+            if failed and leaf.within_ms:
+                text = f"the earlier pipeline {failed} failed; retry, acknowledge or remove it"
+                return LeafState(0, 1, by=text)
+            if failed:
+                _warn_once_of_ignored_failure(leaf.pipeline, failed, last.since_unix_ms)
         return last
 
-    async def _earlier_failure(self, leaf: PipelineDone) -> LeafState | None:
-        """Return the state if a pipeline of the name has a failure that nobody has dealt with."""
+    async def _earlier_failure(self, leaf: PipelineDone) -> str | None:
+        """Return the ID of a failed pipeline of the name that nobody has dealt with."""
         places = self._places
         index = Pages(
             self._client, places.failed_pipelines, limit=PAGE_JOBS, revision=self._revision
@@ -313,8 +331,7 @@ class _Reader:
             seen = only(await self._client.get(places.acknowledged_failure(_id_of(run))))
             if seen is None or seen.mod_revision < entry.create_revision:
                 self._wakes_unix_ms.append(counts_until_unix_ms + 1)
-                text = f"the earlier pipeline {_id_of(run)} failed; retry, acknowledge or remove it"
-                return LeafState(0, 1, by=text)
+                return _id_of(run)
         return None
 
     async def _arrival(self, leaf: Arrived, replies: Sequence[TxnOpReply]) -> LeafState:

@@ -418,6 +418,19 @@ def test_pipeline_done_waits_until_an_earlier_failure_is_dealt_with(fix):
         assert shop.ran[-1] == "report"
 
 
+def test_pipeline_done_without_within_only_warns_of_an_earlier_failure(caplog):
+    shop = Shop()
+    shop.broken = {"first"}
+    with Kit(shop.app) as kit:
+        for name in ("first", "second"):
+            shop.app.pipelines.start(Pipeline("refresh", (shop.stage(name),)))
+            kit.advance(hours=1)
+        shop.start(shop.stage("report", gate=PipelineDone("refresh")))
+        kit.run()
+    assert shop.ran[-1] == "report"
+    assert caplog.text.count("set `within` if earlier failures") == 1
+
+
 def test_pipeline_done_sees_a_pipeline_that_gave_up_a_job():
     shop = Shop()
     shop.broken = {"load"}
