@@ -57,7 +57,23 @@ async def without_autocommit_async(ending: str) -> None:
     await sync_to_async(without_autocommit.function)(ending)
 
 
+@app.job(max_attempts=1)
+def read_after_commit() -> None:
+    transaction.set_autocommit(False)
+    with connection.cursor() as cursor:
+        cursor.execute("UPDATE left_open SET number = number + 1")
+        transaction.commit()
+        cursor.execute("SELECT * FROM left_open")
+
+
+@app.job(max_attempts=1)
+def uses_autocommit() -> bool:
+    return transaction.get_autocommit()
+
+
 def check_without_autocommit():
+    read_after_commit.enqueue().result()
+    assert uses_autocommit.enqueue().result()
     for job in (without_autocommit, without_autocommit_async):
         assert "'manual' open" in job.enqueue("forgets").wait().cause
         for ending in ("only reads", "commit()", "COMMIT", "ROLLBACK"):

@@ -141,7 +141,10 @@ def _is_open_in_postgresql(connection: Any) -> bool:
 
 
 def _is_open_in_mysql(connection: Any) -> bool:
-    if not (connection.settings_dict["AUTOCOMMIT"] or recorder_of(connection).has_written):
+    recorder = recorder_of(connection)
+    if not (connection.settings_dict["AUTOCOMMIT"] or recorder.has_written):
+        return False
+    if not connection.autocommit and recorder.has_only_read:
         return False
     try:
         # Not every driver reports the state, but the server rejects this within a transaction.
